@@ -13,9 +13,9 @@ use stonelog::Options;
 use stonelog::disk::{Disk, retry_interrupted};
 
 use crate::error::{Error, Result};
-use crate::identity::Identity;
+use crate::files::identity::Identity;
+use crate::files::sidecar::Sidecar;
 use crate::offline::logs;
-use crate::sidecar::Sidecar;
 
 /// The maximum number of attempts to copy a log. If the node removes entries during the copy, a new
 /// attempt starts.

@@ -1,9 +1,10 @@
 //! Consumers: named positions in a log. The positions are replicated together with the log.
 
 use crate::error::{Error, Result};
-use crate::log::{ReplicatedLog, unexpected};
-use crate::operation::Operation;
-use crate::state::Outcome;
+use crate::format::operation::Operation;
+use crate::format::state::Outcome;
+use crate::host::router::unexpected;
+use crate::log::ReplicatedLog;
 
 /// A named position in a log. See [`ReplicatedLog::consumer`].
 ///
@@ -15,11 +16,15 @@ pub struct Consumer {
     name: String,
 }
 
-impl Consumer {
-    pub(crate) fn new(log: ReplicatedLog, name: String) -> Consumer {
-        Consumer { log, name }
+impl ReplicatedLog {
+    /// The consumer with this name. A consumer is a named position in this log, and is replicated
+    /// together with the log.
+    pub fn consumer(&self, name: impl Into<String>) -> Consumer {
+        Consumer { log: self.clone(), name: name.into() }
     }
+}
 
+impl Consumer {
     /// The last committed position. It does not matter which node committed it. `None` before the
     /// first commit.
     ///

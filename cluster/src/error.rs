@@ -1,9 +1,11 @@
 //! The errors of a node. Each message says what the caller should do.
 
+use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
-use crate::log::Unresolved;
+use futures_util::future::BoxFuture;
 
 /// A result with an [`Error`] of the cluster.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -133,5 +135,37 @@ pub enum Error {
 impl Error {
     pub(crate) fn io(action: &'static str) -> impl Fn(io::Error) -> Error {
         move |source| Error::Io { action, source: Arc::new(source) }
+    }
+}
+
+/// An append with an unknown outcome. See [`Error::OutcomeUnknown`].
+#[derive(Clone)]
+pub struct Unresolved(Arc<dyn Retry>);
+
+/// Repeats an append that has no answer yet.
+pub(crate) trait Retry: fmt::Debug + Send + Sync {
+    fn retry(&self) -> BoxFuture<'_, Result<Range<u64>>>;
+}
+
+impl Unresolved {
+    pub(crate) fn new(append: impl Retry + 'static) -> Unresolved {
+        Unresolved(Arc::new(append))
+    }
+
+    /// Checks whether the records were appended. If they were not, appends them now. A retry never
+    /// appends the records twice.
+    ///
+    /// # Errors
+    /// [`Error::OutcomeUnknown`] if the outcome is still unknown. The cluster remembers appends
+    /// only for a limited time. After this time, every retry returns this error. In this case, you
+    /// must look for the records in the log.
+    pub async fn retry(&self) -> Result<Range<u64>> {
+        self.0.retry().await
+    }
+}
+
+impl fmt::Debug for Unresolved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }

@@ -10,32 +10,17 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
-use openraft::EntryPayload;
 
-use crate::codec::Malformed;
-use crate::entry::Entry;
 use crate::error::{Error, Result};
-use crate::group::Group;
 use crate::io::damaged;
-use crate::log::{Record, ReplicatedLog};
-use crate::machine::Progress;
+use crate::log::ReplicatedLog;
+use crate::record::{Record, records};
+use crate::replica::group::Group;
+use crate::replica::machine::Progress;
 use crate::runtime::watch;
 
 /// The follower reads about this many bytes of entries at once.
 const PIECE_BYTES: usize = 1 << 20;
-
-/// The records of an entry, with their offsets.
-pub(crate) fn records(entry: &Entry) -> Result<Vec<Record>, Malformed> {
-    let EntryPayload::Normal(operations) = &entry.payload else {
-        return Ok(Vec::new());
-    };
-    let payloads = operations.payloads()?;
-    Ok(payloads
-        .into_iter()
-        .zip(entry.first_offset..)
-        .map(|(bytes, offset)| Record { offset, bytes })
-        .collect())
-}
 
 /// Reads the committed records of a log in order. See [`ReplicatedLog::follow`]. Call
 /// [`Follower::next`] for each record, or use the follower as a `Stream`.
@@ -62,11 +47,16 @@ impl std::fmt::Debug for Follower {
     }
 }
 
-impl Follower {
-    pub(crate) fn new(log: ReplicatedLog, from: u64) -> Follower {
-        Follower { log, position: Position { next: from, ..Position::default() }, pending: None }
+impl ReplicatedLog {
+    /// Reads the committed records in order, starting at the offset `from`. After the last record,
+    /// waits for new records.
+    pub fn follow(&self, from: u64) -> Follower {
+        let position = Position { next: from, ..Position::default() };
+        Follower { log: self.clone(), position, pending: None }
     }
+}
 
+impl Follower {
     /// Waits for the next record, and returns it. If the future is dropped, the next call returns
     /// the same record.
     ///

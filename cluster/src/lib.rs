@@ -30,17 +30,15 @@
 //!
 //! # The modules
 //!
-//! | module | owns |
+//! | module | what it does |
 //! |---|---|
-//! | `node` | the logs on this node, and the catalogue: the list of all logs |
-//! | `entrance`, `members` | how a node joins the cluster, and the members of each log |
-//! | `group` | one running log: `store`, `machine`, `proposer` and openraft |
-//! | `log`, `follower`, `consumer` | the API of a log |
-//! | `retention` | finds the records that are too old |
-//! | `entry`, `operation`, `state`, `wire`, `codec` | encodings, and pure functions for decisions |
+//! | `node`, `log`, `follower`, `consumer`, `status` | the API |
+//! | `host` | runs the logs of one node, joins a cluster, and finds the leader of each log |
+//! | `replica` | one log on this node: storage, state machine, consensus, and proposer |
+//! | `format` | the encodings of files and messages, and the replicated state. No I/O. |
 //! | `net` | sockets, TLS, frames, and which nodes may connect |
-//! | `identity`, `sidecar`, `space` | small files next to the logs |
-//! | [`offline`] | tools for the directory of a stopped node |
+//! | `files` | small files next to the logs |
+//! | [`offline`], `backup` | tools for the directory of a node |
 //!
 //! The API of this crate does not contain the types of openraft. The crate uses its own encodings
 //! for files and messages.
@@ -60,43 +58,32 @@
 )]
 
 mod backup;
-mod codec;
 mod config;
 mod consumer;
-mod entrance;
-mod entry;
 mod error;
+mod files;
 mod follower;
-mod group;
-mod identity;
+mod format;
+mod host;
 mod io;
 mod log;
-mod machine;
-mod members;
 mod net;
-mod network;
 mod node;
 pub mod offline;
-mod operation;
-mod proposer;
-mod raft;
+mod record;
+mod replica;
 mod retention;
-mod router;
 mod rules;
 mod runtime;
-mod sidecar;
-mod space;
-mod state;
 mod status;
-mod store;
-mod wire;
 
 pub use config::Config;
 pub use consumer::Consumer;
-pub use error::{Error, Result};
+pub use error::{Error, Result, Unresolved};
 pub use follower::Follower;
-pub use log::{AppendOptions, MAX_APPEND_BYTES, Position, Record, ReplicatedLog, Unresolved};
+pub use log::{AppendOptions, MAX_APPEND_BYTES, Position, ReplicatedLog};
 pub use node::Node;
+pub use record::Record;
 pub use retention::Retention;
 pub use status::{FollowerStatus, LogStatus, Role, Status};
 

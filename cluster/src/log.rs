@@ -11,45 +11,24 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::consumer::Consumer;
-use crate::error::{Error, Result};
-use crate::follower::Follower;
-use crate::group::Group;
+use crate::error::{Error, Result, Retry, Unresolved};
+use crate::format::operation::Operation;
+use crate::format::state::{MAX_UNCONFIRMED, Outcome};
+use crate::format::wire::Proposed;
+use crate::host::core::Host;
+use crate::host::router::{Failure, unexpected};
 use crate::io::damaged;
-use crate::machine::Progress;
-use crate::node::Inner;
-use crate::operation::Operation;
-use crate::router::Failure;
-use crate::state::{MAX_UNCONFIRMED, Outcome};
-use crate::wire::Proposed;
+use crate::record::{Record, records};
+use crate::replica::group::Group;
+use crate::replica::machine::Progress;
 
 /// The maximum size of an append in bytes. The whole append must fit into one message between
 /// nodes.
 pub const MAX_APPEND_BYTES: usize = 32 << 20;
-
-/// A record of a replicated log.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Record {
-    /// The offset, which is the same on every node.
-    pub offset: u64,
-    /// The bytes.
-    pub bytes: Bytes,
-}
-
-impl fmt::Debug for Record {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Record {{ offset: {}, bytes: {} }}", self.offset, self.bytes.len())
-    }
-}
-
-impl AsRef<[u8]> for Record {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
 
 /// The options of an append. See [`ReplicatedLog::append_with`].
 #[derive(Debug, Clone, Default)]
@@ -114,7 +93,7 @@ pub struct ReplicatedLog {
 
 #[derive(Debug)]
 struct Shared {
-    node: Arc<Inner>,
+    node: Arc<Host>,
     name: Arc<str>,
     /// Limits how many writes can wait for an answer at the same time.
     window: Arc<Semaphore>,
@@ -149,7 +128,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl ReplicatedLog {
-    pub(crate) fn new(node: Arc<Inner>, name: &str) -> ReplicatedLog {
+    pub(crate) fn new(node: Arc<Host>, name: &str) -> ReplicatedLog {
         let window = usize::try_from(MAX_UNCONFIRMED).unwrap_or(1);
         let shared = Shared {
             node,
@@ -321,9 +300,7 @@ impl ReplicatedLog {
             }
             Ok(outcome) => unexpected(&outcome),
             Err(Failure::Expired) => return Err(Refused::Expired),
-            Err(Failure::Unknown) => {
-                Error::OutcomeUnknown(Unresolved { log: self.clone(), write: Arc::new(write.clone()) })
-            }
+            Err(Failure::Unknown) => Error::OutcomeUnknown(self.unresolved(write)),
             Err(Failure::Unexpected(next)) => {
                 Error::UnexpectedOffset { expected: write.expected.unwrap_or_default(), next }
             }
@@ -333,6 +310,10 @@ impl ReplicatedLog {
             Err(Failure::Closed) => Error::Closed,
         };
         Err(Refused::Error(error))
+    }
+
+    fn unresolved(&self, write: &Write) -> Unresolved {
+        Unresolved::new(Unanswered { log: self.clone(), write: write.clone() })
     }
 
     /// Runs an operation that can be repeated safely.
@@ -453,18 +434,6 @@ impl ReplicatedLog {
         Ok(self.up_to_date().await?.1.offsets())
     }
 
-    /// Reads the committed records in order, starting at the offset `from`. After the last record,
-    /// waits for new records.
-    pub fn follow(&self, from: u64) -> Follower {
-        Follower::new(self.clone(), from)
-    }
-
-    /// The consumer with this name. A consumer is a named position in this log, and is replicated
-    /// together with the log.
-    pub fn consumer(&self, name: impl Into<String>) -> Consumer {
-        Consumer::new(self.clone(), name.into())
-    }
-
     /// Removes the records below `offset` on all nodes. The nodes free disk space only in whole
     /// segments.
     ///
@@ -490,7 +459,7 @@ async fn read(group: Arc<Group>, now: Progress, offset: u64) -> Result<Record> {
     let store = group.store.clone();
     let read = group.io.run(move || {
         let entry = store.entry(store.find(offset, now.end)?)?;
-        let records = crate::follower::records(&entry).map_err(damaged)?;
+        let records = records(&entry).map_err(damaged)?;
         let record = records.into_iter().find(|record| record.offset == offset);
         record.ok_or_else(|| damaged(format!("the record at offset {offset} is missing")))
     });
@@ -502,13 +471,6 @@ async fn read(group: Arc<Group>, now: Progress, offset: u64) -> Result<Record> {
             false => Error::io("reading a record")(error),
         }
     })
-}
-
-pub(crate) fn unexpected(outcome: &Outcome) -> Error {
-    match outcome {
-        Outcome::Refused(why) => Error::Refused(why.clone()),
-        _ => Error::Refused("the leader answered a different operation".to_string()),
-    }
 }
 
 enum Refused {
@@ -545,31 +507,25 @@ impl Drop for Open<'_> {
     }
 }
 
-/// An append with an unknown outcome. See [`Error::OutcomeUnknown`].
-#[derive(Clone)]
-pub struct Unresolved {
+/// An append without an answer, for [`Unresolved::retry`].
+struct Unanswered {
     log: ReplicatedLog,
-    write: Arc<Write>,
+    write: Write,
 }
 
-impl Unresolved {
-    /// Checks whether the records were appended. If they were not, appends them now. A retry never
-    /// appends the records twice.
-    ///
-    /// # Errors
-    /// [`Error::OutcomeUnknown`] if the outcome is still unknown. The cluster remembers appends
-    /// only for a limited time. After this time, every retry returns this error. In this case, you
-    /// must look for the records in the log.
-    pub async fn retry(&self) -> Result<Range<u64>> {
-        match self.log.try_write(&self.write, self.log.deadline(), true).await {
-            Ok(offsets) => Ok(offsets),
-            Err(Refused::Error(error)) => Err(error),
-            Err(Refused::Expired) => Err(Error::OutcomeUnknown(self.clone())),
-        }
+impl Retry for Unanswered {
+    fn retry(&self) -> BoxFuture<'_, Result<Range<u64>>> {
+        Box::pin(async move {
+            match self.log.try_write(&self.write, self.log.deadline(), true).await {
+                Ok(offsets) => Ok(offsets),
+                Err(Refused::Error(error)) => Err(error),
+                Err(Refused::Expired) => Err(Error::OutcomeUnknown(self.log.unresolved(&self.write))),
+            }
+        })
     }
 }
 
-impl fmt::Debug for Unresolved {
+impl fmt::Debug for Unanswered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} records for log {}", self.write.records.len(), self.log.name())
     }

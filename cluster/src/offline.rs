@@ -16,18 +16,16 @@ use openraft::{EmptyNode, EntryPayload};
 use stonelog::Options;
 use stonelog::disk::{Disk, LockAttempt, retry_interrupted};
 
-use crate::entry::{Batch, Entry};
 use crate::error::{Error, Result};
-use crate::follower::records;
-use crate::identity::Identity;
+use crate::files::identity::Identity;
+use crate::files::sidecar::Sidecar;
+use crate::format::entry::{Batch, Entry};
+use crate::format::ids::{LeaderId, LogId, Membership, Vote};
+use crate::format::operation::Operation;
+use crate::format::state::{CATALOGUE, State};
 use crate::io::{Io, damaged};
-use crate::log::Record;
-use crate::node::CATALOGUE;
-use crate::operation::Operation;
-use crate::raft::{LeaderId, LogId, Membership, Vote};
-use crate::sidecar::Sidecar;
-use crate::state::State;
-use crate::store::Store;
+use crate::record::{Record, records};
+use crate::replica::store::Store;
 
 pub use crate::backup::backup;
 

@@ -1,25 +1,8 @@
-//! Deletes old records of a replicated log.
-//!
-//! The leader compares its log with the limits every few seconds. Then its proposer appends an
-//! ordinary truncation of the front, so all nodes delete the same records. Invariant: the proposer
-//! takes the consumers' positions from the state just before that entry. So a position that was
-//! committed earlier always counts.
+//! The options for deleting old records of replicated logs.
 
-use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-
-use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::io::Io;
-use crate::machine::{Applied, Progress};
-use crate::raft::Raft;
-use crate::store::Store;
-
-/// The pause between two comparisons.
-const PAUSE: Duration = if cfg!(test) { Duration::from_millis(100) } else { Duration::from_secs(5) };
 
 /// Limits for the records that each log of a cluster keeps. Older records are deleted on all nodes.
 /// Without a limit, a log keeps all records. See [`Config::retention`].
@@ -41,17 +24,17 @@ const PAUSE: Duration = if cfg!(test) { Duration::from_millis(100) } else { Dura
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
     /// Records that exceed these limits are deleted.
-    usual: Limits,
+    pub(crate) usual: Limits,
     /// Records that exceed these limits are deleted even if a consumer holds them.
-    held: Limits,
+    pub(crate) held: Limits,
 }
 
 /// `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Limits {
-    bytes: Option<u64>,
-    age: Option<Duration>,
-    records: Option<u64>,
+pub(crate) struct Limits {
+    pub(crate) bytes: Option<u64>,
+    pub(crate) age: Option<Duration>,
+    pub(crate) records: Option<u64>,
 }
 
 impl Retention {
@@ -107,166 +90,10 @@ impl Retention {
     }
 }
 
-/// The records that exceed the limits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Expired {
-    /// All records below this offset exceed the usual limits.
-    usual: u64,
-    /// All records below this offset exceed the limits for held records.
-    held: u64,
-}
-
-impl Expired {
-    /// The end of the records to delete while consumers are at these positions.
-    pub(crate) fn end(self, positions: impl IntoIterator<Item = u64>) -> u64 {
-        match positions.into_iter().min() {
-            Some(lowest) => self.usual.min(lowest.max(self.held)),
-            None => self.usual,
-        }
-    }
-}
-
-/// A segment of the leader's log.
-#[derive(Debug, Clone, Copy)]
-struct Segment {
-    /// The index after its last entry.
-    end: u64,
-    bytes: u64,
-    /// Whether the segment is complete, so that its file can be deleted.
-    complete: bool,
-}
-
-/// The index of the first entry that stays, if complete segments are deleted until the others have
-/// at most `most` bytes.
-fn first_within(most: u64, segments: &[Segment]) -> u64 {
-    let mut bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
-    let mut first = 0;
-    for segment in segments {
-        if bytes <= most || !segment.complete {
-            break;
-        }
-        first = segment.end;
-        bytes -= segment.bytes;
-    }
-    first
-}
-
-impl Limits {
-    /// The offset of the first record that is within the limits. `clock` is the current time since
-    /// the Unix epoch.
-    fn first_to_keep(&self, store: &Store, clock: Duration, now: Progress) -> io::Result<u64> {
-        let by_bytes = match self.bytes {
-            Some(most) => {
-                let segments = store.segments().into_iter().map(|segment| Segment {
-                    end: segment.end,
-                    bytes: segment.length,
-                    complete: segment.sealed,
-                });
-                first_within(most, &segments.collect::<Vec<_>>())
-            }
-            None => 0,
-        };
-        let by_age = match self.age {
-            Some(age) => store.written_since(clock.saturating_sub(age))?,
-            None => 0,
-        };
-        let by_records = self.records.map_or(0, |most| now.next_offset.saturating_sub(most));
-        // The log can end with entries that are not committed yet.
-        let first = match by_bytes.max(by_age) {
-            index if index >= now.end => now.next_offset,
-            index if index <= store.indexes().start => now.first_offset,
-            index => store.entry(index)?.first_offset,
-        };
-        Ok(first.max(by_records))
-    }
-}
-
-/// Tells the proposer which records exceed the limits, while this node is the leader.
-pub(crate) async fn watch(
-    config: Arc<Config>,
-    raft: Raft,
-    applied: Arc<Applied>,
-    store: Arc<Store>,
-    proposer: mpsc::Sender<Expired>,
-) {
-    let Retention { usual, held } = config.retention;
-    if usual == Limits::default() {
-        return;
-    }
-    let io = Io::of(&*config.disk);
-    loop {
-        tokio::time::sleep(PAUSE).await;
-        if raft.as_leader().is_err() {
-            continue;
-        }
-        let now = *applied.progress().borrow();
-        let (store, disk) = (store.clone(), config.disk.clone());
-        let compared = io.run(move || {
-            let clock = Duration::from_nanos(disk.now_nanos());
-            let usual = usual.first_to_keep(&store, clock, now)?;
-            Ok(Expired { usual, held: held.first_to_keep(&store, clock, now)? })
-        });
-        match compared.await {
-            Ok(expired) if expired.usual > now.first_offset => {
-                if proposer.send(expired).await.is_err() {
-                    return;
-                }
-            }
-            Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "old records cannot be found, and stay for now"),
-        }
-    }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-
-    #[test]
-    fn consumers_hold_records_up_to_the_limits_for_held_ones() {
-        for usual in 0..5 {
-            for held in 0..5 {
-                let expired = Expired { usual, held };
-                assert_eq!(expired.end([]), usual);
-                for (one, other) in (0..5).flat_map(|one| (0..5).map(move |other| (one, other))) {
-                    let end = expired.end([one, other]);
-                    for record in 0..5 {
-                        let is_held = record >= one || record >= other;
-                        let deleted = record < usual && (!is_held || record < held);
-                        assert_eq!(record < end, deleted, "{expired:?}, consumers at {one} and {other}");
-                    }
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn no_more_segments_are_deleted_than_the_limit_needs() {
-        // Four segments with 0 to 2 bytes each. The last ones may be incomplete.
-        for case in 0..81_u64 {
-            for complete in 0..=4 {
-                let segment = |place: u64| Segment {
-                    end: (place + 1) * 10,
-                    bytes: case / 3_u64.pow(u32::try_from(place).unwrap()) % 3,
-                    complete: place < complete,
-                };
-                let segments: Vec<Segment> = (0..4).map(segment).collect();
-                for most in 0..=8 {
-                    let left = |first: u64| -> u64 {
-                        segments
-                            .iter()
-                            .filter(|segment| segment.end > first)
-                            .map(|segment| segment.bytes)
-                            .sum()
-                    };
-                    let expected = (0..=complete).map(|count| count * 10).find(|first| left(*first) <= most);
-                    let expected = expected.unwrap_or(complete * 10);
-                    assert_eq!(first_within(most, &segments), expected, "{segments:?}, at most {most}");
-                }
-            }
-        }
-    }
 
     #[test]
     fn held_records_cannot_have_the_lower_limit() {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use openraft::{LogIdOptionExt, ServerState};
 
-use crate::node::{CATALOGUE, Inner, Serving};
+use crate::format::state::CATALOGUE;
+use crate::host::core::{Host, Serving};
 
 /// The role of a node in a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +91,7 @@ pub struct FollowerStatus {
     pub lag: u64,
 }
 
-pub(crate) fn status(node: &Inner) -> Status {
+pub(crate) fn status(node: &Host) -> Status {
     let identity = node.shared.peers.identity();
     let members = node.catalogue().members.into_iter().map(|(id, member)| (id, member.address)).collect();
     let logs = node.serving().into_iter().filter(|(name, _)| name != CATALOGUE);
@@ -103,7 +104,7 @@ pub(crate) fn status(node: &Inner) -> Status {
     }
 }
 
-fn log_status(node: &Inner, name: String, serving: Serving) -> LogStatus {
+fn log_status(node: &Host, name: String, serving: Serving) -> LogStatus {
     let mut status = LogStatus {
         name,
         role: Role::Stopped,
@@ -144,7 +145,7 @@ fn log_status(node: &Inner, name: String, serving: Serving) -> LogStatus {
 }
 
 /// Updates the metrics once a second. Emits an event when the leader of a log changes.
-pub(crate) async fn report(node: Weak<Inner>) {
+pub(crate) async fn report(node: Weak<Host>) {
     let mut leaders = std::collections::BTreeMap::new();
     loop {
         let Some(inner) = node.upgrade() else { return };

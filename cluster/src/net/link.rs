@@ -16,10 +16,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use crate::format::wire::{Hello, Reply, Request};
 use crate::io::damaged;
 use crate::net::frame::{self, MAX_BYTES, MAX_HELLO_BYTES};
-use crate::net::transport::Socket;
-use crate::wire::{Hello, Reply, Request};
+use crate::net::socket::Socket;
 
 /// The maximum number of requests that wait to be sent.
 const QUEUE: usize = 64;

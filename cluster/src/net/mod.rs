@@ -8,5 +8,6 @@ pub(crate) mod frame;
 pub(crate) mod link;
 pub(crate) mod peers;
 pub(crate) mod server;
+pub(crate) mod socket;
 pub(crate) mod tls;
 pub(crate) mod transport;

@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::identity::{Acquaintance, Identity};
+use crate::files::identity::{Acquaintance, Identity};
+use crate::files::sidecar::Sidecar;
+use crate::format::state::Catalogue;
+use crate::format::wire::{Hello, PROTOCOL, Reply, Request};
 use crate::io::Io;
 use crate::net::link::Link;
 use crate::net::transport::Transport;
 use crate::runtime::watch;
-use crate::sidecar::Sidecar;
-use crate::state::Catalogue;
-use crate::wire::{Hello, PROTOCOL, Reply, Request};
 
 /// The time limit for connecting to a node.
 const CONNECTING: Duration = Duration::from_secs(2);
@@ -60,7 +60,7 @@ pub(crate) struct Peers {
     links: Mutex<BTreeMap<(u64, Lane), Slot>>,
     /// The nodes that reported a full disk in their last reply, and the time of this reply.
     full: Mutex<BTreeMap<u64, Instant>>,
-    /// The level of encodings that all members can read. See `members::LEVEL`.
+    /// The level of encodings that all members can read. See `operation::LEVEL`.
     level: AtomicU32,
     /// Whether a test has disconnected this node from the other nodes. See `Node::cut_off`.
     cut: watch::Sender<bool>,
@@ -182,7 +182,7 @@ impl Peers {
         Ok(())
     }
 
-    /// The level of encodings that all members can read. See `members::LEVEL`.
+    /// The level of encodings that all members can read. See `operation::LEVEL`.
     pub(crate) fn level(&self) -> u32 {
         self.level.load(Ordering::Relaxed)
     }

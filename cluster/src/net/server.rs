@@ -14,10 +14,11 @@ use tokio::io::{AsyncWriteExt, BufWriter, WriteHalf, split};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use crate::format::wire::{Hello, Reply, Request};
 use crate::io::damaged;
 use crate::net::frame::{self, MAX_BYTES, MAX_HELLO_BYTES};
-use crate::net::transport::{Listener, Socket};
-use crate::wire::{Hello, Reply, Request};
+use crate::net::socket::Socket;
+use crate::net::transport::Listener;
 
 /// The time limit for the greeting of a new connection.
 const GREETING: Duration = Duration::from_secs(5);

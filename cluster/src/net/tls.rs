@@ -11,7 +11,7 @@ use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig, crypto::ring};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::net::transport::Socket;
+use crate::net::socket::Socket;
 
 /// The certificates of one node.
 #[derive(Clone)]

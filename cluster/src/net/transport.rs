@@ -1,7 +1,4 @@
-//! Opens and accepts sockets.
-//!
-//! A [`Socket`] is a TCP connection, a TLS connection, or a connection in the simulated network of
-//! the tests. All other modules use these connections in the same way.
+//! Opens and accepts sockets: TCP, or TLS if it is configured.
 
 use std::fmt::Debug;
 use std::io;
@@ -9,17 +6,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
+use crate::net::socket::Socket;
 use crate::net::tls::Tls;
-
-/// A connection that can send and receive bytes.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
-
-pub(crate) type Socket = Box<dyn Stream>;
 
 /// Opens connections to other nodes, and accepts connections from them.
 pub(crate) trait Transport: Debug + Send + Sync {

@@ -162,7 +162,7 @@ async fn truncated_records_are_gone_everywhere_and_a_new_node_starts_after_them(
     assert!(matches!(orders.read(149).await, Err(Error::OutOfRange { .. })));
     assert!(matches!(orders.truncate_front(201).await, Err(Error::Refused(_))));
     // Wait until openraft has removed the old entries.
-    let group = first.inner.group("orders", tokio::time::Instant::now()).await.unwrap();
+    let group = first.host.group("orders", tokio::time::Instant::now()).await.unwrap();
     while group.store.indexes().start < 100 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -228,7 +228,7 @@ async fn an_old_copy_of_a_disk_and_a_foreign_cluster_are_refused() {
 
     let stranger = Cluster::new(1);
     let stranger = stranger.start(1).await;
-    let refusal = stranger.inner.shared.peers.dial(first.address()).await.unwrap_err();
+    let refusal = stranger.host.shared.peers.dial(first.address()).await.unwrap_err();
     assert!(refusal.to_string().contains("belongs to cluster"), "{refusal}");
 }
 

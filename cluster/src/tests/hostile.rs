@@ -6,13 +6,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::cluster::Cluster;
-use crate::entry::{Batch, Entry};
+use crate::format::entry::{Batch, Entry};
+use crate::format::ids::{LeaderId, LogId};
+use crate::format::operation::Operation;
+use crate::format::state::{Outcome, State};
+use crate::format::wire::{Hello, Proposed, Reply, Request};
 use crate::net::frame;
-use crate::operation::Operation;
-use crate::raft::{LeaderId, LogId};
 use crate::runtime::{random, seed};
-use crate::state::{Outcome, State};
-use crate::wire::{Hello, Proposed, Reply, Request};
 
 fn operations() -> Vec<Operation> {
     vec![
@@ -46,7 +46,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Members with other versions of Stonelog must be able to read these bytes. If this test fails,
 /// the new encoding needs a new version number or a new tag. It also needs a higher level
-/// (`members::LEVEL`).
+/// (`operation::LEVEL`).
 #[test]
 fn the_encoding_of_entries_does_not_change() {
     assert_eq!(hex(&entry().encode()), ENTRY);
@@ -90,7 +90,7 @@ fn no_bytes_make_a_decoder_panic() {
     let proposal =
         Proposed { records: vec![Bytes::from_static(b"a"); 2], ..Proposed::alone(operations()[0].clone()) };
     let request = openraft::raft::AppendEntriesRequest {
-        vote: crate::raft::Vote::new(1, 2),
+        vote: crate::format::ids::Vote::new(1, 2),
         prev_log_id: Some(LogId::new(LeaderId { term: 7, node_id: 8 }, 8)),
         entries: vec![entry()],
         leader_commit: None,
@@ -115,7 +115,7 @@ fn no_bytes_make_a_decoder_panic() {
         }
         let bytes = Bytes::from(bytes);
         if let Ok(entry) = Entry::decode(9, bytes.clone()) {
-            let _ = crate::follower::records(&entry);
+            let _ = crate::record::records(&entry);
             let _ = State::default().apply(&entry);
         }
         let _ = State::decode(bytes.clone());
@@ -131,7 +131,7 @@ async fn a_node_closes_connections_that_send_garbage_and_goes_on() {
     let node = cluster.start(1).await;
     let orders = node.log("orders").await.unwrap();
     let mut greeting = Vec::new();
-    let hello = Hello { raft: 1, run: 1, ..node.inner.shared.peers.hello() };
+    let hello = Hello { raft: 1, run: 1, ..node.host.shared.peers.hello() };
     frame::write(&mut greeting, 0, &hello.encode()).await.unwrap();
     let too_long = [u32::MAX.to_le_bytes().as_slice(), &[0; 8]].concat();
     let mut garbage = Vec::new();

@@ -14,13 +14,14 @@ use stonelog::Options;
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::{Disk, OsDisk};
 
-use crate::entry::{Batch, Entry};
+use crate::format::entry::{Batch, Entry};
+use crate::format::ids::{LeaderId, LogId, Vote};
+use crate::format::operation::Operation;
+use crate::format::types::Types;
 use crate::io::Io;
-use crate::machine::Machine;
-use crate::operation::Operation;
-use crate::raft::{LeaderId, LogId, Types, Vote};
+use crate::replica::machine::Machine;
+use crate::replica::store::Store;
 use crate::runtime::{random, seed};
-use crate::store::Store;
 
 /// Opens the log in `directory` in the same way as a node.
 pub(super) fn open(disk: Arc<dyn Disk>, directory: &Path) -> std::io::Result<(Arc<Store>, Machine)> {

@@ -11,7 +11,8 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::mpsc;
 
-use crate::net::transport::{Listener, Socket, Transport};
+use crate::net::socket::Socket;
+use crate::net::transport::{Listener, Transport};
 use crate::runtime::random;
 
 /// The maximum delay of a message while the network has no faults.

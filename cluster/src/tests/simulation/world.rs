@@ -12,7 +12,7 @@ use super::faults::Fault;
 use super::history::History;
 use super::network::{Cable, Network};
 use super::{Plan, chance, clients};
-use crate::node::CATALOGUE;
+use crate::format::state::CATALOGUE;
 use crate::runtime::{Tasks, random};
 use crate::status::Role;
 use crate::{Config, Error, Node, ReplicatedLog};
@@ -189,12 +189,12 @@ impl World {
     /// another disk only in this case.
     pub(super) fn all_vote(&self) -> bool {
         let nodes: Vec<Arc<Node>> = self.machines.iter().filter_map(Machine::node).collect();
-        let wanted: BTreeSet<u64> = nodes.iter().map(|node| node.inner.shared.peers.raft()).collect();
+        let wanted: BTreeSet<u64> = nodes.iter().map(|node| node.host.shared.peers.raft()).collect();
         if wanted.len() < self.plan.nodes {
             return false;
         }
         [CATALOGUE, LOG].into_iter().all(|log| {
-            nodes.iter().flat_map(|node| node.inner.groups()).any(|group| {
+            nodes.iter().flat_map(|node| node.host.groups()).any(|group| {
                 let metrics = group.metrics();
                 let membership = &metrics.membership_config;
                 *group.name == *log

@@ -10,16 +10,18 @@ use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, StoredMembership as Stored};
 
-use crate::codec::{Malformed, Put, Reader, length};
-use crate::entry::{Entry, log_id, membership, put_log_id, put_membership};
-use crate::operation::Operation;
-use crate::raft::{LogId, StoredMembership};
+use crate::format::codec::{Malformed, Put, Reader, length};
+use crate::format::entry::Entry;
+use crate::format::ids::{LogId, StoredMembership, log_id, membership, put_log_id, put_membership};
+use crate::format::operation::Operation;
 
 /// The maximum number of remembered producers. If there are more producers, the state forgets the
 /// producer that has not written for the longest time.
 pub(crate) const MAX_PRODUCERS: usize = 4096;
 /// The maximum number of writes of one producer that wait for answers.
 pub(crate) const MAX_UNCONFIRMED: u64 = 1024;
+/// The name of the catalogue, the log that lists the members and the logs of the cluster.
+pub(crate) const CATALOGUE: &str = "_catalogue";
 /// The version of the encoding of a state.
 const VERSION: u8 = 1;
 
@@ -261,7 +263,7 @@ impl State {
 }
 
 impl Catalogue {
-    /// The level of encodings that every member can read. See `members::LEVEL`.
+    /// The level of encodings that every member can read. See `LEVEL`.
     pub(crate) fn level(&self) -> Option<u32> {
         self.members.values().map(|member| member.level).min()
     }

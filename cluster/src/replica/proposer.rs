@@ -13,16 +13,16 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::entry::Batch;
-use crate::machine::Applied;
+use crate::files::space::Space;
+use crate::format::entry::Batch;
+use crate::format::ids::LeaderId;
+use crate::format::operation::Operation;
+use crate::format::state::{Known, Outcome, State};
+use crate::format::wire::{Answer, Proposed};
 use crate::net::peers::Peers;
-use crate::operation::Operation;
-use crate::raft::{LeaderId, Raft};
-use crate::retention::Expired;
+use crate::replica::expiry::Expired;
+use crate::replica::machine::{Applied, Raft};
 use crate::rules::{Rule, broken};
-use crate::space::Space;
-use crate::state::{Known, Outcome, State};
-use crate::wire::{Answer, Proposed};
 
 /// The maximum number of waiting proposals. If more proposals arrive, the leader answers them with
 /// `Busy`.

@@ -9,12 +9,12 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
-use crate::codec::{Malformed, Put, Reader, length};
-use crate::entry::{Entry, log_id, put_log_id};
-use crate::operation::Operation;
-use crate::raft::{LogId, Types, Vote};
-use crate::state::Outcome;
-use crate::store::{decode_vote, encode_vote};
+use crate::format::codec::{Malformed, Put, Reader, length};
+use crate::format::entry::Entry;
+use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
+use crate::format::operation::Operation;
+use crate::format::state::Outcome;
+use crate::format::types::Types;
 
 /// The first bytes of every connection.
 const MAGIC: u64 = u64::from_le_bytes(*b"STONECLU");
@@ -79,6 +79,9 @@ impl Hello {
         })
     }
 }
+
+/// While a node stops, it rejects new connections with this message.
+pub(crate) const STOPPING: &str = "this node is stopping";
 
 /// A request to another node.
 #[derive(Debug, Clone)]
@@ -274,7 +277,7 @@ impl Request {
 /// Decodes the entries of a request. openraft needs consecutive entries that begin right after
 /// `previous`. So a request with other entries is rejected.
 fn entries(reader: &mut Reader, previous: Option<&LogId>) -> Result<Vec<Entry>, Malformed> {
-    let count = reader.count(crate::entry::HEADER_BYTES)?;
+    let count = reader.count(crate::format::entry::HEADER_BYTES)?;
     if count == 0 {
         return Ok(Vec::new());
     }

@@ -18,11 +18,12 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
+use crate::format::ids::{LogId, Vote};
+use crate::format::types::Types;
+use crate::format::wire::{Reply, Request};
 use crate::io::damaged;
 use crate::net::link::Link;
 use crate::net::peers::{Lane, Peers};
-use crate::raft::{LogId, Types, Vote};
-use crate::wire::{Reply, Request};
 
 /// The maximum number of requests with entries that can wait for an answer from the same node. Each
 /// request has up to about 1 MiB.

@@ -4,7 +4,12 @@
 //! and a new [`Operation::level`]. The leader appends an operation only if every member can read
 //! its level.
 
-use crate::codec::{Malformed, Put, Reader};
+use crate::format::codec::{Malformed, Put, Reader};
+
+/// Each encoding has a level. This is the highest level that this build can read. Each new kind of
+/// operation, and each new version of entries, needs a higher level. The catalogue contains the
+/// level of every member. Leaders write only encodings that all members can read.
+pub(crate) const LEVEL: u32 = 1;
 
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +52,7 @@ impl Operation {
         if let Operation::Write { records, .. } = self { *records } else { 0 }
     }
 
-    /// The level that a node needs to read this operation. See `members::LEVEL`.
+    /// The level that a node needs to read this operation. See [`LEVEL`].
     pub(crate) fn level(&self) -> u32 {
         match self {
             Operation::Write { .. }

@@ -12,13 +12,9 @@ use std::time::Duration;
 use openraft::{EmptyNode, LogIdOptionExt, ServerState};
 use tokio::time::Instant;
 
-use crate::group::Group;
-use crate::node::{CATALOGUE, Inner};
-
-/// Each encoding has a level. This is the highest level that this build can read. Each new kind of
-/// operation, and each new version of entries, needs a higher level. The catalogue contains the
-/// level of every member. Leaders write only encodings that all members can read.
-pub(crate) const LEVEL: u32 = 1;
+use crate::format::state::CATALOGUE;
+use crate::host::core::Host;
+use crate::replica::group::Group;
 
 /// The pause between two checks.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -26,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const CAUGHT_UP: u64 = 64;
 
 /// Updates the members of a log regularly, until the log stops.
-pub(crate) async fn reconcile(node: Weak<Inner>, group: Arc<Group>) {
+pub(crate) async fn reconcile(node: Weak<Host>, group: Arc<Group>) {
     loop {
         tokio::time::sleep(PAUSE).await;
         let Some(node) = node.upgrade() else { return };
@@ -36,11 +32,11 @@ pub(crate) async fn reconcile(node: Weak<Inner>, group: Arc<Group>) {
     }
 }
 
-fn wanted(node: &Inner) -> BTreeSet<u64> {
+fn wanted(node: &Host) -> BTreeSet<u64> {
     node.catalogue().members.values().map(|member| member.raft).collect()
 }
 
-async fn look(node: &Inner, group: &Group) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let metrics = group.metrics();
     if metrics.state != ServerState::Leader {
         return Ok(());

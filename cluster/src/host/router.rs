@@ -11,14 +11,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::{Error, Result};
-use crate::group::Group;
-use crate::machine::Progress;
+use crate::format::operation::Operation;
+use crate::format::state::Outcome;
+use crate::format::wire::{Answer, Proposed, Reply, Request};
+use crate::host::core::Host;
 use crate::net::peers::Lane;
-use crate::node::Inner;
-use crate::operation::Operation;
+use crate::replica::group::Group;
+use crate::replica::machine::Progress;
 use crate::rules::{Rule, broken};
-use crate::state::Outcome;
-use crate::wire::{Answer, Proposed, Reply, Request};
 
 /// The pause between two attempts while the nodes elect a leader.
 const PAUSE: Duration = Duration::from_millis(15);
@@ -49,7 +49,7 @@ enum Attempt {
     Silence,
 }
 
-impl Inner {
+impl Host {
     /// Sends an operation to the leader.
     pub(crate) async fn propose(
         &self,
@@ -193,5 +193,13 @@ impl Inner {
             Ok(Reply::Answer(Answer::NotLeader(other))) => Err(other.filter(|other| *other != leader)),
             _ => Err(None),
         }
+    }
+}
+
+/// The error for an outcome that does not belong to the operation, or that refuses it.
+pub(crate) fn unexpected(outcome: &Outcome) -> Error {
+    match outcome {
+        Outcome::Refused(why) => Error::Refused(why.clone()),
+        _ => Error::Refused("the leader answered a different operation".to_string()),
     }
 }

@@ -18,9 +18,9 @@ use bytes::Bytes;
 use openraft::entry::{RaftEntry, RaftPayload};
 use openraft::{EmptyNode, EntryPayload};
 
-use crate::codec::{Malformed, Put, Reader, length};
-use crate::operation::Operation;
-use crate::raft::{LeaderId, LogId, Membership, Payload};
+use crate::format::codec::{Malformed, Put, Reader, length};
+use crate::format::ids::{LeaderId, LogId, Membership, leader, membership, put_leader, put_membership};
+use crate::format::operation::Operation;
 
 /// The version of the encoding of entries. This build reads and writes only this version.
 pub(crate) const VERSION: u8 = 1;
@@ -31,6 +31,8 @@ pub(crate) const HEADER_BYTES: usize = 30;
 const BLANK: u8 = 0;
 const OPERATIONS: u8 = 1;
 const MEMBERSHIP: u8 = 2;
+
+type Payload = EntryPayload<Operations, u64, EmptyNode>;
 
 /// One entry of a Raft log.
 #[derive(Clone)]
@@ -101,67 +103,6 @@ impl Entry {
         };
         Ok(Entry { log_id: LogId::new(leader, index), first_offset, payload })
     }
-}
-
-pub(crate) fn put_leader(bytes: &mut Vec<u8>, leader: &LeaderId) {
-    bytes.put_u64(leader.term);
-    bytes.put_u64(leader.node_id);
-}
-
-pub(crate) fn leader(reader: &mut Reader) -> Result<LeaderId, Malformed> {
-    Ok(LeaderId { term: reader.u64()?, node_id: reader.u64()? })
-}
-
-pub(crate) fn put_log_id(bytes: &mut Vec<u8>, id: Option<&LogId>) {
-    bytes.put_u8(u8::from(id.is_some()));
-    if let Some(id) = id {
-        put_leader(bytes, id.committed_leader_id());
-        bytes.put_u64(id.index());
-    }
-}
-
-pub(crate) fn log_id(reader: &mut Reader) -> Result<Option<LogId>, Malformed> {
-    if !reader.flag()? {
-        return Ok(None);
-    }
-    let leader = leader(reader)?;
-    Ok(Some(LogId::new(leader, reader.u64()?)))
-}
-
-pub(crate) fn put_membership(bytes: &mut Vec<u8>, membership: &Membership) {
-    let configs = membership.get_joint_config();
-    bytes.put_u32(length(configs.len()));
-    for voters in configs {
-        bytes.put_u32(length(voters.len()));
-        for voter in voters {
-            bytes.put_u64(*voter);
-        }
-    }
-    let nodes: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
-    bytes.put_u32(length(nodes.len()));
-    for node in nodes {
-        bytes.put_u64(node);
-    }
-}
-
-pub(crate) fn membership(reader: &mut Reader) -> Result<Membership, Malformed> {
-    let mut configs = Vec::new();
-    for _ in 0..reader.count(4)? {
-        let mut voters = std::collections::BTreeSet::new();
-        for _ in 0..reader.count(8)? {
-            voters.insert(reader.u64()?);
-        }
-        configs.push(voters);
-    }
-    let mut nodes = std::collections::BTreeMap::new();
-    for _ in 0..reader.count(8)? {
-        nodes.insert(reader.u64()?, EmptyNode {});
-    }
-    // Before the first membership entry, a log has no members.
-    if configs.is_empty() && nodes.is_empty() {
-        return Ok(Membership::default());
-    }
-    Membership::new(configs, nodes).map_err(|_| Malformed("membership"))
 }
 
 /// An encoded batch of operations.

@@ -18,10 +18,11 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use stonelog::{Change, Log, SegmentInfo};
 
-use crate::codec::{Malformed, Put, Reader};
-use crate::entry::{Entry, leader, log_id, put_leader, put_log_id};
+use crate::format::codec::{Malformed, Put, Reader};
+use crate::format::entry::Entry;
+use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
+use crate::format::types::Types;
 use crate::io::{Io, damaged};
-use crate::raft::{LogId, Types, Vote};
 use crate::rules::{Rule, broken};
 
 /// The store keeps its last entries in memory, up to this size. The followers and the state machine
@@ -389,25 +390,6 @@ impl Base {
         let log_id = log_id(&mut reader)?.ok_or(Malformed("value raft.purged"))?;
         Ok(Base { log_id, next_offset: reader.u64()? })
     }
-}
-
-pub(crate) fn encode_vote(vote: &Vote) -> Vec<u8> {
-    let mut bytes = vec![1];
-    put_leader(&mut bytes, vote.leader_id());
-    bytes.put_u8(u8::from(vote.is_committed()));
-    bytes
-}
-
-pub(crate) fn decode_vote(reader: &mut Reader) -> Result<Vote, Malformed> {
-    if reader.u8()? != 1 {
-        return Err(Malformed("vote: a newer version wrote it"));
-    }
-    let leader = leader(reader)?;
-    Ok(if reader.flag()? {
-        Vote::new_committed(leader.term, leader.node_id)
-    } else {
-        Vote::new(leader.term, leader.node_id)
-    })
 }
 
 impl RaftLogReader<Types> for Arc<Store> {

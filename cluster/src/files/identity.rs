@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use stonelog::disk::Disk;
 
-use crate::codec::{Malformed, Put, Reader, length};
+use crate::files::sidecar::Sidecar;
+use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::io::damaged;
-use crate::sidecar::Sidecar;
 
 /// What this node knows about another node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

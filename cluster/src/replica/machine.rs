@@ -17,13 +17,14 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{Snapshot, SnapshotMeta};
 use stonelog::disk::Disk;
 
+use crate::files::sidecar::Sidecar;
+use crate::format::ids::{LeaderId, LogId, StoredMembership};
+use crate::format::state::State;
+use crate::format::types::Types;
 use crate::io::{Io, damaged};
-use crate::raft::{LeaderId, LogId, StoredMembership, Types};
+use crate::replica::store::Store;
 use crate::rules::{Rule, broken};
 use crate::runtime::watch;
-use crate::sidecar::Sidecar;
-use crate::state::State;
-use crate::store::Store;
 
 type SnapshotOf = openraft::type_config::alias::SnapshotOf<Types, Bytes>;
 type SnapshotMetaOf = openraft::type_config::alias::SnapshotMetaOf<Types>;
@@ -90,6 +91,9 @@ impl Applied {
         self.progress.send_modify(|progress| progress.stopped = true);
     }
 }
+
+/// One replicated log in openraft.
+pub(crate) type Raft = openraft::Raft<Types, Machine>;
 
 /// The state machine of one log.
 #[derive(Debug)]

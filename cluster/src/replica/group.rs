@@ -18,17 +18,18 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::config::Config;
+use crate::files::space::Space;
+use crate::format::ids::Vote;
+use crate::format::state::State;
+use crate::format::types::Types;
+use crate::format::wire::{Answer, Proposed, Reply, Request};
 use crate::io::{Io, damaged};
-use crate::machine::{Applied, Closer, Machine};
 use crate::net::peers::Peers;
-use crate::network::Network;
-use crate::proposer::{Proposal, Proposer, QUEUE};
-use crate::raft::{Raft, Types, Vote};
-use crate::retention;
-use crate::space::Space;
-use crate::state::State;
-use crate::store::Store;
-use crate::wire::{Answer, Proposed, Reply, Request};
+use crate::replica::expiry;
+use crate::replica::machine::{Applied, Closer, Machine, Raft};
+use crate::replica::network::Network;
+use crate::replica::proposer::{Proposal, Proposer, QUEUE};
+use crate::replica::store::Store;
 
 /// The maximum size of a record in the Raft log, in bytes. Each record contains one entry.
 const ENTRY_LIMIT: u32 = 48 << 20;
@@ -98,7 +99,7 @@ impl Group {
         crate::runtime::spawn_in(&mut tasks, proposer.run());
         crate::runtime::spawn_in(&mut tasks, purge(raft.clone(), applied.clone(), store.clone()));
         let config = shared.config.clone();
-        let retention = retention::watch(config, raft.clone(), applied.clone(), store.clone(), expiring);
+        let retention = expiry::watch(config, raft.clone(), applied.clone(), store.clone(), expiring);
         crate::runtime::spawn_in(&mut tasks, retention);
         let space = shared.space.clone();
         Ok(Group { name, raft, store, applied, io, proposals, space, closer, tasks: tasks.into() })

@@ -13,12 +13,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::{Error, Result};
-use crate::members::LEVEL;
+use crate::format::operation::{LEVEL, Operation};
+use crate::format::state::{CATALOGUE, Outcome};
+use crate::format::wire::{Answer, Proposed, Reply, Request, STOPPING};
+use crate::host::core::Host;
 use crate::net::link::Link;
-use crate::node::{CATALOGUE, Inner, STOPPING};
-use crate::operation::Operation;
-use crate::state::Outcome;
-use crate::wire::{Answer, Proposed, Reply, Request};
 
 /// The pause before a node asks its peers again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -28,10 +27,10 @@ const GREETING: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// A placeholder for the raft id of a replaced member. It is used until this id is known. See
-/// `Inner::complete`.
+/// `Host::complete`.
 const ANYBODY: u64 = 0;
 
-impl Inner {
+impl Host {
     /// Finds the cluster that this node belongs to. If this node creates the cluster, returns the
     /// cluster's first members.
     pub(crate) async fn enter(self: Arc<Self>) -> Result<Option<BTreeSet<u64>>> {
@@ -197,7 +196,7 @@ impl Inner {
 }
 
 /// Tells the cluster that this node has a new address or a new version.
-pub(crate) async fn moved(node: Weak<Inner>) {
+pub(crate) async fn moved(node: Weak<Host>) {
     let Some(node) = node.upgrade() else { return };
     let deadline = Instant::now() + node.timeout();
     if let Err(error) = node.operate(CATALOGUE, node.joining(None), deadline).await {

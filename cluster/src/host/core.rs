@@ -1,0 +1,181 @@
+//! The logs that run on this node, and the data that all tasks of the node share.
+//!
+//! Invariant: after [`Host::stop`], no log starts again, and the data directory is free for the next
+//! start.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use stonelog::disk::DiskLock;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::error::{Error, Result};
+use crate::format::state::{CATALOGUE, Catalogue};
+use crate::replica::group::{Group, Shared};
+use crate::replica::machine::Progress;
+use crate::runtime::watch;
+
+/// The state of a log on this node.
+#[derive(Debug, Clone)]
+pub(crate) enum Serving {
+    Starting,
+    Running(Arc<Group>),
+    Failed(String),
+}
+
+/// The data that the handles and the tasks of a node share.
+#[derive(Debug)]
+pub(crate) struct Host {
+    pub(crate) shared: Shared,
+    logs: watch::Sender<BTreeMap<String, Serving>>,
+    closed: watch::Sender<bool>,
+    tasks: Mutex<JoinSet<()>>,
+    lock: Mutex<Option<Box<dyn DiskLock>>>,
+    pub(crate) address: String,
+}
+
+impl Host {
+    pub(crate) fn new(shared: Shared, address: String, lock: Box<dyn DiskLock>) -> Host {
+        Host {
+            shared,
+            logs: watch::Sender::default(),
+            closed: watch::Sender::default(),
+            tasks: Mutex::default(),
+            lock: Mutex::new(Some(lock)),
+            address,
+        }
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.shared.config.timeout
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        *self.closed.borrow()
+    }
+
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        while tasks.try_join_next().is_some() {}
+        crate::runtime::spawn_in(&mut tasks, task);
+    }
+
+    /// Marks the node as closed, so that all calls fail. Returns whether it was already closed.
+    pub(crate) fn close(&self) -> bool {
+        self.closed.send_replace(true)
+    }
+
+    /// Transfers leadership to other nodes, closes all logs, and ends all tasks.
+    pub(crate) async fn shut_down(&self) {
+        let groups = self.groups();
+        for group in &groups {
+            group.hand_over().await;
+        }
+        self.close();
+        for group in &groups {
+            group.close().await;
+        }
+        let mut tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        tasks.shutdown().await;
+        self.stop();
+    }
+
+    /// Ends all tasks at once, and releases the data directory.
+    pub(crate) fn stop(&self) {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
+        self.logs.send_modify(BTreeMap::clear);
+        self.shared.peers.close();
+        self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
+    }
+
+    /// The running logs. The catalogue comes last.
+    pub(crate) fn groups(&self) -> Vec<Arc<Group>> {
+        let logs = self.logs.borrow();
+        let running = logs.values().filter_map(|serving| match serving {
+            Serving::Running(group) => Some(group.clone()),
+            _ => None,
+        });
+        let mut groups: Vec<Arc<Group>> = running.collect();
+        groups.sort_by_key(|group| &*group.name == CATALOGUE);
+        groups
+    }
+
+    /// The state of one log. `None` if this node has not started the log.
+    pub(crate) fn state_of(&self, name: &str) -> Option<Serving> {
+        self.logs.borrow().get(name).cloned()
+    }
+
+    pub(crate) fn serving(&self) -> BTreeMap<String, Serving> {
+        self.logs.borrow().clone()
+    }
+
+    /// The cluster's members and logs. It is possible that this node does not know the newest
+    /// changes yet.
+    pub(crate) fn catalogue(&self) -> Catalogue {
+        match self.logs.borrow().get(CATALOGUE) {
+            Some(Serving::Running(group)) => group.applied.state().catalogue.clone(),
+            _ => Catalogue::default(),
+        }
+    }
+
+    /// Waits until the log runs on this node, and returns it.
+    pub(crate) async fn group(&self, name: &str, deadline: Instant) -> Result<Arc<Group>> {
+        if let Some(Serving::Running(group)) = self.logs.borrow().get(name) {
+            return Ok(group.clone());
+        }
+        let mut logs = self.logs.subscribe();
+        let mut closed = self.closed.subscribe();
+        let ready = logs.wait_for(|logs| !matches!(logs.get(name), None | Some(Serving::Starting)));
+        let unavailable = |why: &str| Error::Unavailable { log: name.to_string(), why: why.to_string() };
+        tokio::select! {
+            biased;
+            _ = closed.wait_for(|closed| *closed) => Err(Error::Closed),
+            logs = tokio::time::timeout_at(deadline, ready) => match logs {
+                Ok(Ok(logs)) => match logs.get(name) {
+                    Some(Serving::Running(group)) => Ok(group.clone()),
+                    Some(Serving::Failed(why)) => Err(unavailable(why)),
+                    _ => Err(unavailable("the log is starting")),
+                },
+                Ok(Err(_)) => Err(Error::Closed),
+                Err(_) => Err(unavailable("the log has not started yet")),
+            },
+        }
+    }
+
+    /// Waits until `wanted` returns true for the progress of a log on this node. The log may
+    /// restart while this function waits.
+    pub(crate) async fn reach(
+        &self,
+        log: &str,
+        deadline: Instant,
+        wanted: impl Fn(&Progress) -> bool,
+    ) -> Result<(Arc<Group>, Progress)> {
+        loop {
+            let group = self.group(log, deadline).await?;
+            let mut progress = group.applied.progress();
+            let reached = progress.wait_for(|progress| progress.stopped || wanted(progress));
+            match tokio::time::timeout_at(deadline, reached).await {
+                Err(_) => return Err(Error::Behind { log: log.to_string() }),
+                Ok(Err(_)) => return Err(Error::Closed),
+                Ok(Ok(now)) if now.stopped => {}
+                Ok(Ok(now)) => {
+                    let now = *now;
+                    return Ok((group, now));
+                }
+            }
+            // The log is stopping, and may start again soon.
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Changes the state of a log, unless the node is closed.
+    pub(crate) fn serve_log(&self, name: &str, serving: Serving) {
+        if !self.is_closed() {
+            self.logs.send_modify(|logs| {
+                logs.insert(name.to_string(), serving);
+            });
+        }
+    }
+}

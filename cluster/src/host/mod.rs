@@ -1,0 +1,12 @@
+//! One node of a cluster: its logs, and its membership.
+//!
+//! `core` is the shared data. `supervisor` starts the logs, and `service` answers other nodes.
+//! `router` finds the leader of a log. `joining` makes this node a member of a cluster, and
+//! `members` updates the members of each log.
+
+pub(crate) mod core;
+pub(crate) mod joining;
+pub(crate) mod members;
+pub(crate) mod router;
+pub(crate) mod service;
+pub(crate) mod supervisor;

@@ -1,0 +1,13 @@
+//! The type of all connections.
+//!
+//! A [`Socket`] is a TCP connection, a TLS connection, or a connection in the simulated network of
+//! the tests. All other modules use these connections in the same way.
+
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A connection that can send and receive bytes.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+pub(crate) type Socket = Box<dyn Stream>;

@@ -1,0 +1,12 @@
+//! One replicated log on this node.
+//!
+//! `group` starts and stops its parts. `proposer` appends entries on the leader, `store` keeps the
+//! entries on disk, and `machine` applies them after they are committed. `network` carries the
+//! messages of openraft. `expiry` finds old records.
+
+pub(crate) mod expiry;
+pub(crate) mod group;
+pub(crate) mod machine;
+pub(crate) mod network;
+pub(crate) mod proposer;
+pub(crate) mod store;
