@@ -31,6 +31,9 @@ const LONGEST: Duration = Duration::from_millis(1);
 /// If the expected threads do not append again, some of the next commits start without waiting.
 /// This is the largest number of such commits.
 const MOST_SKIPPED: u32 = 64;
+/// A commit waits for at most this many threads. Waking more threads takes about as long as a sync.
+/// So it is faster to sync while the other threads wake up.
+const ENOUGH: u64 = 24;
 
 /// Decides when the next commit starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -63,7 +66,8 @@ impl Plan {
             let penalty = self.penalty.saturating_mul(2).clamp(1, MOST_SKIPPED);
             (penalty, penalty)
         };
-        let expected = if skipped == 0 { arrived.saturating_add(came) } else { 0 };
+        let enough = taken.saturating_add(ENOUGH);
+        let expected = if skipped == 0 { arrived.saturating_add(came).min(enough) } else { 0 };
         Plan { taken, expected, penalty, skipped }
     }
 }
@@ -157,7 +161,7 @@ mod tests {
     fn it_expects_the_woken_threads_and_those_that_wait() {
         for covered in 0..20 {
             for since in 0..20 {
-                assert_eq!(after(covered, since).expected, covered + since + covered);
+                assert_eq!(after(covered, since).expected, covered + (since + covered).min(ENOUGH));
             }
         }
     }
@@ -178,7 +182,7 @@ mod tests {
                 let plan = after(covered, since);
                 for came in since..=since + covered {
                     let next = plan.next(covered + came, covered + came);
-                    let worthwhile = came * 4 >= (covered + since) * 3;
+                    let worthwhile = came * 4 >= (covered + since).min(ENOUGH) * 3;
                     assert_eq!(next.expected > 0, worthwhile, "{came} of {covered} + {since}");
                 }
             }

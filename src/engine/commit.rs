@@ -84,7 +84,7 @@ impl Core {
                 return outcome;
             }
             match early {
-                Some(time) => thread::nap(time),
+                Some(time) => group.nap(time),
                 // Try once more, because the last leader may have finished before this thread was
                 // registered as a waiter. A leader that finishes later sees this thread and wakes
                 // it.

@@ -11,10 +11,11 @@
 
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
 use crate::error::Result;
 use crate::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use crate::sync::thread::Thread;
+use crate::sync::thread::{self, Thread};
 use crate::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A thread or a task that waits for a group.
@@ -59,6 +60,8 @@ pub(crate) struct Group {
     settled: AtomicU32,
     /// Whether the result is set, but some waiting threads are not woken yet.
     chained: AtomicBool,
+    /// Whether a thread waits with a timeout. See [`Group::nap`].
+    has_timer: AtomicBool,
     state: Mutex<GroupState>,
 }
 
@@ -146,6 +149,16 @@ impl Group {
             }
         }
         state.outcome.clone()
+    }
+
+    /// Parks this registered thread. At least one thread of the group wakes up after `time`, and
+    /// can lead the commit. The other threads set no timer, because timers are expensive.
+    pub(crate) fn nap(&self, time: Duration) {
+        if self.has_timer.swap(true, Ordering::SeqCst) {
+            return thread::park();
+        }
+        thread::nap(time);
+        self.has_timer.store(false, Ordering::SeqCst);
     }
 
     /// Whether a caller waits for the result.

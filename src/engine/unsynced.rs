@@ -43,15 +43,14 @@ impl WriteStage {
     pub(crate) fn zero_ahead(&self) {
         const LARGEST_GROUP: u64 = 128 << 10;
         const SMALLEST_STORE: u64 = 32 << 10;
-        const GROUPS_AHEAD: u64 = 16;
-        const LEAST_AHEAD: u64 = 256 << 10;
-        const MOST_AHEAD: u64 = 1 << 20;
+        // More zeros are not faster, and they delay the commit that writes them.
+        const AHEAD: u64 = 256 << 10;
         let Some((store, end, _)) = &self.mark_place else { return };
-        if (1..=LARGEST_GROUP).contains(&self.unsynced_bytes) && *end >= SMALLEST_STORE {
-            let ahead = self.unsynced_bytes.saturating_mul(GROUPS_AHEAD).clamp(LEAST_AHEAD, MOST_AHEAD);
-            if let Err(error) = store.zero_ahead(*end, ahead) {
-                tracing::debug!(%error, "writing zeros ahead of the records failed");
-            }
+        if (1..=LARGEST_GROUP).contains(&self.unsynced_bytes)
+            && *end >= SMALLEST_STORE
+            && let Err(error) = store.zero_ahead(*end, AHEAD)
+        {
+            tracing::debug!(%error, "writing zeros ahead of the records failed");
         }
     }
 }

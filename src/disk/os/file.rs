@@ -123,6 +123,17 @@ impl DiskFile for OsFile {
 
     #[cfg(unix)]
     fn is_deleted(&self) -> io::Result<bool> {
+        // Do not ask for the file's times. After such a question, Linux 6.13 and later update the
+        // inode with the next write, and that makes the next sync slower.
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::fs::{AtFlags, StatxFlags, statx};
+            if let Ok(status) = statx(&self.file, c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK)
+                && status.stx_mask & StatxFlags::NLINK.bits() != 0
+            {
+                return Ok(status.stx_nlink == 0);
+            }
+        }
         Ok(rustix::fs::fstat(&self.file)?.st_nlink == 0)
     }
 
