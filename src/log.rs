@@ -3,6 +3,8 @@
 //! The methods of this type only call the engine. Invariant: a method reports a record as durable
 //! only after the record was committed.
 
+mod append;
+
 use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -17,10 +19,8 @@ use crate::engine::group::Work;
 use crate::engine::open::{self, Opened};
 #[cfg(feature = "object-store")]
 use crate::engine::snapshot::Snapshot;
-use crate::engine::tail::{self, Hashed};
 use crate::error::{Error, Result};
 use crate::follower::Follower;
-use crate::format::frame::PayloadChecksum;
 use crate::manifest::ConsumerInfo;
 use crate::metrics::Timer;
 use crate::options::Options;
@@ -31,7 +31,6 @@ use crate::scrub::Scrub;
 #[cfg(feature = "object-store")]
 use crate::segment::Place;
 use crate::stats::{SegmentInfo, Stats};
-use crate::submit::{self, Submit};
 use crate::sync::Mutex;
 use crate::sync::atomic::Ordering;
 use crate::ticket::{self, Ticket};
@@ -138,142 +137,6 @@ impl Log {
     #[inline]
     pub(crate) fn core(&self) -> Result<&Arc<Core>> {
         self.handle.core.check()
-    }
-
-    /// Appends one record and returns its offset. With
-    /// [`Durability::Always`](crate::Durability::Always), the record is durable when this call
-    /// returns.
-    ///
-    /// # Errors
-    /// [`Error::TooLarge`], [`Error::Poisoned`], [`Error::Closed`], [`Error::ReadOnly`],
-    /// [`Error::Io`]. After [`Error::NoSpace`], nothing was appended. When there is space again,
-    /// repeat the call.
-    pub fn append(&self, record: impl AsRef<[u8]>) -> Result<u64> {
-        let record = record.as_ref();
-        let bytes = tail::batch_bytes(std::iter::once(record), self.core()?.options.max_record_bytes)?;
-        Ok(self.core()?.append(&[(record, PayloadChecksum::of(record))], bytes, None)?.start)
-    }
-
-    /// Appends several records and returns their offsets. After a crash, the log contains either
-    /// all of these records or none of them.
-    ///
-    /// # Errors
-    /// See [`Log::append`].
-    pub fn append_batch<I, R>(&self, records: I) -> Result<Range<u64>>
-    where
-        I: IntoIterator<Item = R>,
-        R: AsRef<[u8]>,
-    {
-        let records: Vec<R> = records.into_iter().collect();
-        let (hashed, bytes) = self.hash(&records)?;
-        self.core()?.append(&hashed, bytes, None)
-    }
-
-    /// Appends records if the first record will get the offset `expected`. Otherwise appends
-    /// nothing.
-    ///
-    /// # Errors
-    /// [`Error::UnexpectedOffset`] if the first record would get another offset. For other errors,
-    /// see [`Log::append`].
-    pub fn append_at<I, R>(&self, expected: u64, records: I) -> Result<Range<u64>>
-    where
-        I: IntoIterator<Item = R>,
-        R: AsRef<[u8]>,
-    {
-        let records: Vec<R> = records.into_iter().collect();
-        let (hashed, bytes) = self.hash(&records)?;
-        self.core()?.append(&hashed, bytes, Some(expected))
-    }
-
-    /// Appends one record without waiting for the disk. This works in every durability mode. The
-    /// returned [`Submit`] waits until the log has room for the record. Usually, the log has room
-    /// at once. The `Submit` then returns a [`Ticket`], which shows when the record is durable.
-    ///
-    /// To keep the records in order, wait for each [`Submit`] before you submit the next record.
-    ///
-    /// ```
-    /// # fn main() -> stonelog::Result<()> {
-    /// # let directory = tempfile::tempdir().unwrap();
-    /// # let log = stonelog::Log::open(directory.path())?;
-    /// let tickets = [log.submit(b"one").wait()?, log.submit(b"two").wait()?]; // or .await?
-    /// for ticket in tickets {
-    ///     ticket.wait()?; // or .await?
-    /// }
-    /// # log.close()
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Waiting for the `Submit` can return all errors of [`Log::append`].
-    pub fn submit(&self, record: impl AsRef<[u8]>) -> Submit {
-        self.submit_batch([record])
-    }
-
-    /// Submits several records without waiting for the disk. See [`Log::submit`].
-    pub fn submit_batch<I, R>(&self, records: I) -> Submit
-    where
-        I: IntoIterator<Item = R>,
-        R: AsRef<[u8]>,
-    {
-        self.submit_where(None, records)
-    }
-
-    /// Submits several records without waiting for the disk, but only if the first record gets the
-    /// offset `expected`. See [`Log::append_at`] and [`Log::submit`].
-    pub fn submit_at<I, R>(&self, expected: u64, records: I) -> Submit
-    where
-        I: IntoIterator<Item = R>,
-        R: AsRef<[u8]>,
-    {
-        self.submit_where(Some(expected), records)
-    }
-
-    fn submit_where<I, R>(&self, expected: Option<u64>, records: I) -> Submit
-    where
-        I: IntoIterator<Item = R>,
-        R: AsRef<[u8]>,
-    {
-        let records: Vec<R> = records.into_iter().collect();
-        match self.hash(&records) {
-            Ok((hashed, bytes)) => Submit::new(&self.handle.core, &hashed, bytes, expected),
-            Err(error) => Submit::failed(&self.handle.core, error),
-        }
-    }
-
-    /// Submits one record if the log has room for it now.
-    ///
-    /// # Errors
-    /// [`Error::WouldBlock`] if there is no room. For other errors, see [`Log::append`].
-    pub fn try_submit(&self, record: impl AsRef<[u8]>) -> Result<Ticket> {
-        self.try_submit_batch([record])
-    }
-
-    /// Submits several records if the log has room for all of them now.
-    ///
-    /// # Errors
-    /// See [`Log::try_submit`].
-    pub fn try_submit_batch<I, R>(&self, records: I) -> Result<Ticket>
-    where
-        I: IntoIterator<Item = R>,
-        R: AsRef<[u8]>,
-    {
-        let records: Vec<R> = records.into_iter().collect();
-        let (hashed, bytes) = self.hash(&records)?;
-        submit::now(&self.handle.core, &hashed, bytes)
-    }
-
-    /// Computes the checksums of the records. `as_ref` runs the caller's code, which could panic or
-    /// return different bytes in a second call. So this function calls `as_ref` only once for each
-    /// record, and holds no lock during the call.
-    fn hash<'a, R: AsRef<[u8]>>(&self, records: &'a [R]) -> Result<(Vec<Hashed<'a>>, u64)> {
-        let hashed = |record: &'a R| {
-            let payload = record.as_ref();
-            (payload, PayloadChecksum::of(payload))
-        };
-        let hashed: Vec<Hashed<'a>> = records.iter().map(hashed).collect();
-        let payloads = hashed.iter().map(|(payload, _)| *payload);
-        let bytes = tail::batch_bytes(payloads, self.core()?.options.max_record_bytes)?;
-        Ok((hashed, bytes))
     }
 
     /// Makes all earlier records and named values durable.

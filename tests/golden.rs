@@ -194,7 +194,7 @@ fn every_kind_of_damage_and_proof_has_a_golden_log() {
     let all: String = names().iter().map(|name| fs::read_to_string(verdict_path(name)).unwrap()).collect();
     let assessment_source = include_str!("../src/recovery/assessment.rs");
     let scan_source = include_str!("../src/format/scan.rs");
-    let store_source = include_str!("../src/segment/store.rs");
+    let store_source = include_str!("../src/segment/store/sectors.rs");
     let mut uncovered = Vec::new();
     for (name, source, field) in [
         ("DamageKind", assessment_source, "\"kind\": \""),

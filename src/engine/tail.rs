@@ -8,6 +8,9 @@
 //! an offset only if space for the record is reserved. A recovery must also have enough space to
 //! copy the record.
 
+mod buffers;
+mod chunk;
+
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,18 +28,17 @@ use crate::segment::store::{self, Base, FIRST_FRAME, FIRST_RESERVE, Store};
 use crate::segment::{Place, SealedEnd, Segment};
 use crate::sync::EXPLORED;
 
+pub(crate) use buffers::Buffers;
+use buffers::{make_capacity, touch_ahead};
+pub(crate) use chunk::Chunk;
+use chunk::FrameAt;
+
 /// If no commit writes the encoded bytes, a write begins when there are at least this many bytes.
 const WRITE_EVERY_BYTES: u64 = if EXPLORED { 128 } else { 1 << 20 };
 /// The limit for encoded bytes that are not written yet. A batch that is larger than this limit is
 /// accepted only if no other encoded bytes are waiting. A write that is in progress may use the
 /// same amount of memory again.
 pub(crate) const MOST_PENDING_BYTES: u64 = if EXPLORED { 256 } else { 3 << 19 };
-/// The number of empty buffers that the tail keeps. The write stage keeps the same number of
-/// buffers. Reusing buffers saves memory, because allocators keep separate free memory for each
-/// thread.
-const MOST_RECYCLED: usize = 2;
-/// A buffer that is larger than this is not kept.
-const MOST_RECYCLED_BYTES: usize = 2 << 20;
 /// If this many full segments wait to be sealed, the log does not start a new segment yet. So a log
 /// has at most eight unsealed segments.
 pub(crate) const MOST_ROLLED: usize = 4;
@@ -63,65 +65,6 @@ pub(crate) fn space_ahead(position: u64) -> u64 {
 
 /// A payload and its checksum. The checksum is computed before the tail is locked.
 pub(crate) type Hashed<'a> = (&'a [u8], PayloadChecksum);
-
-/// Encoded records that will be written to one range of a store.
-pub(crate) struct Chunk {
-    pub(crate) segment: Arc<Segment>,
-    pub(crate) store: Arc<Store>,
-    pub(crate) position: u64,
-    pub(crate) bytes: Vec<u8>,
-    /// The offset of the first record.
-    first_offset: u64,
-    /// The frames that contain a time. The time is set when the chunk is written.
-    timed: Vec<FrameAt>,
-    /// The last frame of the chunk. When the chunk is written, the newest durable end is written
-    /// into the header of this frame.
-    last: Option<FrameAt>,
-}
-
-/// A frame in a chunk.
-struct FrameAt {
-    at: usize,
-    header: Header,
-    /// The checksum of the payload. After the time is set, the checksum also includes the time.
-    checksum: PayloadChecksum,
-}
-
-impl Chunk {
-    /// The position in the store after the chunk.
-    pub(crate) fn end_position(&self) -> u64 {
-        self.position + self.bytes.len() as u64
-    }
-
-    /// The ordinal of the record after this chunk.
-    pub(crate) fn next_ordinal(&self) -> u32 {
-        self.last.as_ref().map_or(0, |last| last.header.ordinal.saturating_add(1))
-    }
-
-    /// Sets the time in the frames, just before the chunk is written.
-    pub(crate) fn stamp(&mut self, nanos: u64) {
-        let seed = self.store.seed();
-        for frame in self.timed.drain(..) {
-            let Some(bytes) = self.bytes.get_mut(frame.at..) else { continue };
-            let checksum = frame::set_time(bytes, &frame.header, frame.checksum, nanos, seed);
-            if let Some(last) = self.last.as_mut().filter(|last| last.at == frame.at) {
-                last.checksum = checksum;
-            }
-        }
-    }
-
-    /// Writes the newest durable end into the last frame. Call this after `stamp`, which sets the
-    /// frame's time.
-    pub(crate) fn restamp(&mut self, durable_end: u64) {
-        let Some(FrameAt { at, header, checksum }) = &self.last else { return };
-        let offset = self.segment.base + u64::from(header.ordinal);
-        let header = Header { lag: Lag::between(offset, durable_end), ..*header };
-        let bytes = frame::encode_header(&header, *checksum, self.store.seed());
-        if let Some(place) = self.bytes.get_mut(*at..*at + bytes.len()) {
-            place.copy_from_slice(&bytes);
-        }
-    }
-}
 
 /// The segment that takes new records.
 pub(crate) struct Active {
@@ -151,39 +94,6 @@ pub(crate) enum Gate {
     Open,
     Closed,
     ReadOnly(&'static str),
-}
-
-/// Empty buffers that can be used again. Buffers that are too large are not kept.
-#[derive(Default)]
-pub(crate) struct Buffers(Vec<Vec<u8>>);
-
-impl Buffers {
-    pub(crate) fn keep(&mut self, mut buffer: Vec<u8>) {
-        if self.0.len() < MOST_RECYCLED && buffer.capacity() <= MOST_RECYCLED_BYTES {
-            buffer.clear();
-            self.0.push(buffer);
-        }
-    }
-
-    fn get(&mut self) -> Vec<u8> {
-        self.0.pop().unwrap_or_default()
-    }
-
-    /// Allocates the memory for a large batch that will be written to `store`. If there is not
-    /// enough memory, the append returns an error, and the process does not abort.
-    fn prepare(&mut self, bytes: u64, store: &Store) -> Result<()> {
-        if bytes <= MOST_RECYCLED_BYTES as u64 {
-            return Ok(());
-        }
-        let mut buffer = self.get();
-        // The first write to a new segment also contains the base sector.
-        let needed = usize::try_from(bytes + FIRST_FRAME).unwrap_or(usize::MAX);
-        buffer.try_reserve_exact(needed).map_err(|_| {
-            Error::io("appending to", store.path(), None, std::io::ErrorKind::OutOfMemory.into())
-        })?;
-        self.0.push(buffer);
-        Ok(())
-    }
 }
 
 /// Encoded records that must be written.
@@ -653,18 +563,6 @@ const fn most_time_bytes(records: usize) -> u64 {
     (records as u64 / frame::TIMED_EVERY as u64 + 2) * frame::TIME_BYTES as u64
 }
 
-/// Makes room for `more` bytes in this buffer. The size of a small buffer is a power of two, so
-/// that the buffer can be used again.
-#[inline]
-fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
-    let more = usize::try_from(more).unwrap_or(usize::MAX);
-    if buffer.capacity() - buffer.len() < more {
-        let needed = buffer.len().saturating_add(more);
-        let wanted = if needed <= MOST_RECYCLED_BYTES { needed.next_power_of_two() } else { needed };
-        buffer.reserve_exact(wanted - buffer.len());
-    }
-}
-
 /// Whether the frames of a batch are large. The thread that encodes large frames also writes them
 /// to the file. Another thread would need more time, because the bytes are in the processor cache
 /// of the first thread.
@@ -672,21 +570,6 @@ fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
 pub(crate) fn are_large(bytes: u64, records: usize) -> bool {
     const LARGE_FRAME: u64 = 1 << 10;
     bytes >= LARGE_FRAME.saturating_mul(records as u64)
-}
-
-/// Writes zeros into the buffer, where the next frames will be encoded. After a write, the buffer
-/// may still be in the cache of another processor core. Fetching all cache lines at once is faster
-/// than fetching them one by one. With these zeros, a small append takes only half of the time.
-#[inline]
-fn touch_ahead(buffer: &mut Vec<u8>, more: u64) {
-    const STEP: usize = 16 << 10;
-    let length = buffer.len();
-    let end = length.saturating_add(usize::try_from(more).unwrap_or(usize::MAX));
-    let may_be_recycled = buffer.capacity() <= MOST_RECYCLED_BYTES;
-    if may_be_recycled && (length == 0 || length / STEP != end / STEP) {
-        buffer.resize(end.saturating_add(STEP).min(buffer.capacity()), 0);
-        buffer.truncate(length);
-    }
 }
 
 /// Checks the size of a batch. Returns the total size of the frames in bytes.

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::edit::Edit;
+use super::head::{HEAD_BYTES, Head, SECTOR};
 use super::state::State;
 use crate::disk::{self, Disk, DiskFile, Hold, OpenMode, SECTOR_BYTES};
 use crate::error::{Damage, Error, Result};
@@ -33,9 +34,6 @@ pub(crate) const FORMAT_VERSION: u32 = 1;
 /// into memory.
 pub(crate) const MAX_FILE_BYTES: u64 = 64 << 20;
 
-const MAGIC: [u8; 8] = *b"STONEMAN";
-const HEAD_BYTES: usize = 52;
-const SECTOR: usize = 512;
 /// A new manifest has at least this many free bytes for later edits.
 const ROOM_BYTES: u64 = 32 << 10;
 
@@ -281,52 +279,6 @@ fn decode_edits<'a>(
         Edit::decode(payload).map_err(|defect| format!("an entry cannot be read: {defect}"))
     };
     frames.map(|frame| decode(frame).map_err(|why: String| (frame.position, why))).collect()
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Head {
-    version: u32,
-    uuid: [u8; 16],
-    generation: u64,
-    /// The length that the file had when it became the MANIFEST. The file never becomes shorter
-    /// than this.
-    length: u64,
-}
-
-impl Head {
-    fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(SECTOR);
-        bytes.extend(MAGIC);
-        bytes.extend(self.version.to_le_bytes());
-        bytes.extend([0; 4]);
-        bytes.extend(self.uuid);
-        bytes.extend(self.generation.to_le_bytes());
-        bytes.extend(self.length.to_le_bytes());
-        let checksum = crc32fast::hash(&bytes);
-        bytes.extend(checksum.to_le_bytes());
-        bytes.resize(SECTOR, 0);
-        bytes
-    }
-
-    fn parse(bytes: &[u8]) -> Option<Head> {
-        let head = bytes.first_chunk::<HEAD_BYTES>()?;
-        let (body, checksum) = head.split_last_chunk::<4>()?;
-        if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
-            return None;
-        }
-        let (magic, rest) = body.split_first_chunk::<8>()?;
-        let (version, rest) = rest.split_first_chunk::<4>()?;
-        let (_, rest) = rest.split_first_chunk::<4>()?;
-        let (uuid, rest) = rest.split_first_chunk::<16>()?;
-        let (generation, rest) = rest.split_first_chunk::<8>()?;
-        let (length, _) = rest.split_first_chunk::<8>()?;
-        (*magic == MAGIC).then(|| Head {
-            version: u32::from_le_bytes(*version),
-            uuid: *uuid,
-            generation: u64::from_le_bytes(*generation),
-            length: u64::from_le_bytes(*length),
-        })
-    }
 }
 
 /// Encodes edits as one batch of frames.

@@ -7,6 +7,7 @@
 pub(crate) mod consumers;
 pub mod edit;
 pub(crate) mod file;
+mod head;
 mod history;
 pub(crate) mod log_directory;
 pub mod state;

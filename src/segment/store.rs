@@ -7,6 +7,8 @@
 //! Invariants: the bytes below the published end never change, and the file never becomes shorter
 //! than this end. Without these rules, it would not be safe to read the file through a memory map.
 
+mod sectors;
+
 use std::fmt;
 use std::io;
 use std::ops::Range;
@@ -23,6 +25,9 @@ use crate::mutant::{self, Mutant};
 use crate::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use crate::sync::{Mutex, PoisonError};
 
+pub use sectors::{Base, Head, Origin};
+pub(crate) use sectors::{SECTOR, encode_base, parse_base, parse_base_unseeded};
+
 /// The position of the first frame.
 pub const FIRST_FRAME: u64 = 2 * SECTOR_BYTES;
 /// The position of the base sector.
@@ -30,138 +35,10 @@ pub const BASE_POSITION: u64 = SECTOR_BYTES;
 /// The format version of stores that this build writes and reads.
 pub const FORMAT_VERSION: u32 = 1;
 
-const HEAD_MAGIC: [u8; 8] = *b"STONELOG";
-const BASE_MAGIC: [u8; 8] = *b"STONBASE";
-const HEAD_BYTES: usize = 52;
-const BASE_BYTES: usize = 28;
-pub(crate) const SECTOR: usize = 512;
 /// The space in bytes that is reserved when a store is created.
 pub(crate) const FIRST_RESERVE: u64 = 64 << 10;
 const LARGEST_RESERVE: u64 = 16 << 20;
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
-
-/// The reason why a store was created.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
-    /// The store was created in advance, as a spare for later records.
-    Roll,
-    /// A recovery or a truncation created the store, to copy records into it.
-    Copy,
-}
-
-/// The first sector of a store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Head {
-    /// The format version.
-    pub version: u32,
-    /// The reason why the store was created.
-    pub origin: Origin,
-    /// The log's uuid.
-    pub uuid: [u8; 16],
-    /// The segment's id.
-    pub id: u64,
-    /// The time when the file was created, in milliseconds since the Unix epoch.
-    pub created_millis: u64,
-}
-
-impl Head {
-    /// Returns the bytes of the head sector.
-    pub fn encode(&self) -> [u8; SECTOR] {
-        let origin: u32 = match self.origin {
-            Origin::Roll => 1,
-            Origin::Copy => 2,
-        };
-        let mut bytes = Vec::with_capacity(HEAD_BYTES);
-        bytes.extend(HEAD_MAGIC);
-        bytes.extend(self.version.to_le_bytes());
-        bytes.extend(origin.to_le_bytes());
-        bytes.extend(self.uuid);
-        bytes.extend(self.id.to_le_bytes());
-        bytes.extend(self.created_millis.to_le_bytes());
-        sector(&bytes, crc32fast::hash(&bytes))
-    }
-
-    /// Reads a head from the bytes of a sector. Returns `None` if the checksum does not match.
-    pub fn parse(bytes: &[u8]) -> Option<Head> {
-        let head = bytes.first_chunk::<HEAD_BYTES>()?;
-        let (body, checksum) = head.split_last_chunk::<4>()?;
-        if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
-            return None;
-        }
-        let (magic, rest) = body.split_first_chunk::<8>()?;
-        let (version, rest) = rest.split_first_chunk::<4>()?;
-        let (origin, rest) = rest.split_first_chunk::<4>()?;
-        let (uuid, rest) = rest.split_first_chunk::<16>()?;
-        let (id, rest) = rest.split_first_chunk::<8>()?;
-        let (created, _) = rest.split_first_chunk::<8>()?;
-        let origin = match u32::from_le_bytes(*origin) {
-            1 => Origin::Roll,
-            2 => Origin::Copy,
-            _ => return None,
-        };
-        (*magic == HEAD_MAGIC).then(|| Head {
-            version: u32::from_le_bytes(*version),
-            origin,
-            uuid: *uuid,
-            id: u64::from_le_bytes(*id),
-            created_millis: u64::from_le_bytes(*created),
-        })
-    }
-}
-
-/// The second sector of a store. The base sector is written together with the first records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Base {
-    /// The offset of the first record.
-    pub offset: u64,
-    /// The epoch of the log in which the first records were written.
-    pub epoch: u64,
-}
-
-/// Returns the bytes of the base sector.
-pub(crate) fn encode_base(base: Base, seed: Seed) -> [u8; SECTOR] {
-    let mut bytes = Vec::with_capacity(BASE_BYTES);
-    bytes.extend(BASE_MAGIC);
-    bytes.extend(base.offset.to_le_bytes());
-    bytes.extend(base.epoch.to_le_bytes());
-    let checksum = base_checksum(&bytes, seed);
-    sector(&bytes, checksum)
-}
-
-/// Reads a base sector. Returns `None` if the sector is damaged.
-pub(crate) fn parse_base(bytes: &[u8], seed: Seed) -> Option<Base> {
-    let base = bytes.first_chunk::<BASE_BYTES>()?;
-    let (body, checksum) = base.split_last_chunk::<4>()?;
-    let (magic, rest) = body.split_first_chunk::<8>()?;
-    let (offset, epoch) = rest.split_first_chunk::<8>()?;
-    let holds = *magic == BASE_MAGIC && base_checksum(body, seed) == u32::from_le_bytes(*checksum);
-    let (offset, epoch) = (u64::from_le_bytes(*offset), u64::from_le_bytes(*epoch.first_chunk::<8>()?));
-    (holds && offset <= names::LARGEST_END).then_some(Base { offset, epoch })
-}
-
-/// Reads the base sector of a store whose segment is unknown. Returns the base. Also returns the
-/// seed, which is computed from the checksum. If there are frames with the same seed, the seed is
-/// right.
-pub(crate) fn parse_base_unseeded(bytes: &[u8]) -> Option<(Base, Seed)> {
-    let (body, checksum) = bytes.first_chunk::<BASE_BYTES>()?.split_last_chunk::<4>()?;
-    let seed = Seed::of_checksum(body, u32::from_le_bytes(*checksum));
-    parse_base(bytes, seed).map(|base| (base, seed))
-}
-
-fn base_checksum(body: &[u8], seed: Seed) -> u32 {
-    let mut hasher = crc32fast::Hasher::new_with_initial(crc32fast::hash(body));
-    hasher.update(&seed.value().to_le_bytes());
-    hasher.finalize()
-}
-
-fn sector(body: &[u8], checksum: u32) -> [u8; SECTOR] {
-    let mut bytes = [0; SECTOR];
-    let content = body.iter().copied().chain(checksum.to_le_bytes());
-    for (place, byte) in bytes.iter_mut().zip(content) {
-        *place = byte;
-    }
-    bytes
-}
 
 /// The bytes of a record. These bytes are either a part of a memory map or a copy.
 #[derive(Clone)]
@@ -175,7 +52,11 @@ impl Payload {
     pub(crate) fn bytes(&self) -> &[u8] {
         match self {
             // This range was checked earlier, so it is always below the published end.
-            Payload::Mapped { map, start, end } => map.bytes(*start..*end).unwrap_or(&[]),
+            Payload::Mapped { map, start, end } => {
+                let bytes = map.bytes(*start..*end);
+                debug_assert!(bytes.is_some(), "the published end of a map has decreased");
+                bytes.unwrap_or_default()
+            }
             Payload::Owned(bytes) => bytes,
         }
     }
@@ -707,28 +588,5 @@ impl Source for Store {
 
     fn read(&self, position: u64, buffer: &mut [u8]) -> io::Result<()> {
         disk::read_exact_at(self.file.as_ref(), buffer, position)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn heads_and_bases_round_trip_and_refuse_strangers() {
-        let uuid = [9; 16];
-        let head = Head { version: 1, origin: Origin::Copy, uuid, id: 12, created_millis: 77 };
-        assert_eq!(Head::parse(&head.encode()), Some(head));
-        let seed = Seed::of_segment(&uuid, 12);
-        let base = Base { offset: 500, epoch: 9 };
-        assert_eq!(parse_base(&encode_base(base, seed), seed), Some(base));
-        assert_eq!(parse_base(&encode_base(base, seed), Seed::of_segment(&uuid, 13)), None);
-        for bit in 0..HEAD_BYTES * 8 {
-            let mut bad = head.encode();
-            bad[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(Head::parse(&bad), None);
-        }
-        assert_eq!(Head::parse(&[0; 512]), None);
-        assert_eq!(parse_base(&[0; 512], seed), None);
     }
 }

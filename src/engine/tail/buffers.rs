@@ -1,0 +1,73 @@
+//! The memory into which records are encoded.
+//!
+//! Invariant: the number and the size of the unused buffers are limited.
+
+use crate::error::{Error, Result};
+use crate::segment::store::{FIRST_FRAME, Store};
+
+/// The number of empty buffers that the tail keeps. The write stage keeps the same number of
+/// buffers. Reusing buffers saves memory, because allocators keep separate free memory for each
+/// thread.
+const MOST_RECYCLED: usize = 2;
+/// A buffer that is larger than this is not kept.
+const MOST_RECYCLED_BYTES: usize = 2 << 20;
+
+/// Empty buffers that can be used again. Buffers that are too large are not kept.
+#[derive(Default)]
+pub(crate) struct Buffers(pub(super) Vec<Vec<u8>>);
+
+impl Buffers {
+    pub(crate) fn keep(&mut self, mut buffer: Vec<u8>) {
+        if self.0.len() < MOST_RECYCLED && buffer.capacity() <= MOST_RECYCLED_BYTES {
+            buffer.clear();
+            self.0.push(buffer);
+        }
+    }
+
+    pub(super) fn get(&mut self) -> Vec<u8> {
+        self.0.pop().unwrap_or_default()
+    }
+
+    /// Allocates the memory for a large batch that will be written to `store`. If there is not
+    /// enough memory, the append returns an error, and the process does not abort.
+    pub(super) fn prepare(&mut self, bytes: u64, store: &Store) -> Result<()> {
+        if bytes <= MOST_RECYCLED_BYTES as u64 {
+            return Ok(());
+        }
+        let mut buffer = self.get();
+        // The first write to a new segment also contains the base sector.
+        let needed = usize::try_from(bytes + FIRST_FRAME).unwrap_or(usize::MAX);
+        buffer.try_reserve_exact(needed).map_err(|_| {
+            Error::io("appending to", store.path(), None, std::io::ErrorKind::OutOfMemory.into())
+        })?;
+        self.0.push(buffer);
+        Ok(())
+    }
+}
+
+/// Makes room for `more` bytes in this buffer. The size of a small buffer is a power of two, so
+/// that the buffer can be used again.
+#[inline]
+pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
+    let more = usize::try_from(more).unwrap_or(usize::MAX);
+    if buffer.capacity() - buffer.len() < more {
+        let needed = buffer.len().saturating_add(more);
+        let wanted = if needed <= MOST_RECYCLED_BYTES { needed.next_power_of_two() } else { needed };
+        buffer.reserve_exact(wanted - buffer.len());
+    }
+}
+
+/// Writes zeros into the buffer, where the next frames will be encoded. After a write, the buffer
+/// may still be in the cache of another processor core. Fetching all cache lines at once is faster
+/// than fetching them one by one. With these zeros, a small append takes only half of the time.
+#[inline]
+pub(super) fn touch_ahead(buffer: &mut Vec<u8>, more: u64) {
+    const STEP: usize = 16 << 10;
+    let length = buffer.len();
+    let end = length.saturating_add(usize::try_from(more).unwrap_or(usize::MAX));
+    let may_be_recycled = buffer.capacity() <= MOST_RECYCLED_BYTES;
+    if may_be_recycled && (length == 0 || length / STEP != end / STEP) {
+        buffer.resize(end.saturating_add(STEP).min(buffer.capacity()), 0);
+        buffer.truncate(length);
+    }
+}

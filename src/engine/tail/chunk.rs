@@ -1,0 +1,69 @@
+//! A chunk: encoded records that one call writes to a store.
+//!
+//! The time and the durable end are set just before the write. Invariant: each of these changes
+//! also updates the checksum of the frame.
+
+use std::sync::Arc;
+
+use crate::format::frame::{self, Header, Lag, PayloadChecksum};
+use crate::segment::Segment;
+use crate::segment::store::Store;
+
+/// Encoded records that will be written to one range of a store.
+pub(crate) struct Chunk {
+    pub(crate) segment: Arc<Segment>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) position: u64,
+    pub(crate) bytes: Vec<u8>,
+    /// The offset of the first record.
+    pub(super) first_offset: u64,
+    /// The frames that contain a time. The time is set when the chunk is written.
+    pub(super) timed: Vec<FrameAt>,
+    /// The last frame of the chunk. When the chunk is written, the newest durable end is written
+    /// into the header of this frame.
+    pub(super) last: Option<FrameAt>,
+}
+
+/// A frame in a chunk.
+pub(super) struct FrameAt {
+    pub(super) at: usize,
+    pub(super) header: Header,
+    /// The checksum of the payload. After the time is set, the checksum also includes the time.
+    pub(super) checksum: PayloadChecksum,
+}
+
+impl Chunk {
+    /// The position in the store after the chunk.
+    pub(crate) fn end_position(&self) -> u64 {
+        self.position + self.bytes.len() as u64
+    }
+
+    /// The ordinal of the record after this chunk.
+    pub(crate) fn next_ordinal(&self) -> u32 {
+        self.last.as_ref().map_or(0, |last| last.header.ordinal.saturating_add(1))
+    }
+
+    /// Sets the time in the frames, just before the chunk is written.
+    pub(crate) fn stamp(&mut self, nanos: u64) {
+        let seed = self.store.seed();
+        for frame in self.timed.drain(..) {
+            let Some(bytes) = self.bytes.get_mut(frame.at..) else { continue };
+            let checksum = frame::set_time(bytes, &frame.header, frame.checksum, nanos, seed);
+            if let Some(last) = self.last.as_mut().filter(|last| last.at == frame.at) {
+                last.checksum = checksum;
+            }
+        }
+    }
+
+    /// Writes the newest durable end into the last frame. Call this after `stamp`, which sets the
+    /// frame's time.
+    pub(crate) fn restamp(&mut self, durable_end: u64) {
+        let Some(FrameAt { at, header, checksum }) = &self.last else { return };
+        let offset = self.segment.base + u64::from(header.ordinal);
+        let header = Header { lag: Lag::between(offset, durable_end), ..*header };
+        let bytes = frame::encode_header(&header, *checksum, self.store.seed());
+        if let Some(place) = self.bytes.get_mut(*at..*at + bytes.len()) {
+            place.copy_from_slice(&bytes);
+        }
+    }
+}
