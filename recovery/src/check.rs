@@ -69,7 +69,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     if arguments.json {
         output.document(&report.json())?;
     } else if !output.is_quiet() || damaged {
-        report.show(output)?;
+        report.show(&arguments.search, output)?;
     }
     Ok(Exit::of(damaged))
 }
@@ -99,7 +99,7 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
     let holder = lock::holder(directory);
     let mut before: Vec<Finding> = Vec::new();
     let mut looks = 0;
-    let report = loop {
+    let mut report = loop {
         looks += 1;
         progress.begin();
         let mut report = look_once(directory, &disk, holder)?;
@@ -120,15 +120,23 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
         before = damage.cloned().collect();
     };
     let bytes_read = disk.bytes_read();
-    let is_damaged = report.worst() == Some(Severity::Damage) && !report.is_advisory();
-    let outlook = if is_damaged {
+    let is_damaged = report.worst() == Some(Severity::Damage);
+    // After a crash, nothing states where the log ends. Later records may be in another place.
+    let may_go_on = report.has(Code::Unclean) && (report.list.len() > 1 || !places.is_empty());
+    if (is_damaged || may_go_on) && !report.is_advisory() {
         progress.search();
-        Outlook::of(&disk, directory, &places, &report.findings.segments)
-    } else {
-        None
-    };
+        report.outlook = Outlook::of(&disk, directory, &places, &report.findings.segments);
+    }
+    if !is_damaged && let Some(outlook) = report.outlook.take() {
+        let later = outlook.later_records(directory);
+        if !later.is_empty() {
+            report.list.retain(|finding| finding.code != Code::TailTorn);
+            report.list.splice(..0, later);
+            (report.lost, report.outlook) = (findings::unreadable(&report.list), Some(outlook));
+        }
+    }
     progress.end();
-    Ok(Report { bytes_read, outlook, ..report })
+    Ok(Report { bytes_read, ..report })
 }
 
 fn look_once(directory: &Path, disk: &ReadOnlyDisk, holder: Option<Holder>) -> Result<Report, Failure> {
@@ -354,7 +362,7 @@ impl Report {
         state.closed.is_some() || (assessment.loss_is_bounded && !unsealed.into_iter().any(gone))
     }
 
-    fn show(&self, output: &mut Output) -> io::Result<()> {
+    fn show(&self, search: &crate::Search, output: &mut Output) -> io::Result<()> {
         let style = match self.worst() {
             Some(Severity::Damage) => BAD,
             Some(Severity::Warning) => ODD,
@@ -381,7 +389,8 @@ impl Report {
             output.paragraph(Style::new(), &self.next_opening())?;
             output.line("")?;
             output.line("To see what a repair would do, run:")?;
-            output.command(&format!("log-repair plan {}", names::shell(&self.findings.directory)))?;
+            let directory = names::shell(&self.findings.directory);
+            output.command(&format!("log-repair plan {directory}{}", search.options()))?;
             output.line("")?;
         }
         let summary = format!(

@@ -191,6 +191,11 @@ struct Search {
 }
 
 impl Search {
+    /// These options as text, for the next command that the operator runs.
+    fn options(&self) -> String {
+        self.search.iter().map(|place| format!(" --search {}", names::shell(place))).collect()
+    }
+
     /// The files and directories to search. The progress bar counts the bytes that are read during
     /// the search.
     fn places(&self, progress: &progress::Progress) -> Result<Places, Failure> {

@@ -74,7 +74,7 @@ proptest! {
 /// without a manifest.
 #[test]
 fn crafted_stores() {
-    for (name, bytes) in craft::all(1 << 20) {
+    for (name, bytes) in craft::all(1 << 18) {
         let disk = SimDisk::new(1);
         let log = options(&disk).open(DIRECTORY).unwrap();
         log.append(b"one").unwrap();

@@ -9,6 +9,7 @@ mod support;
 use std::fs::{self, FileTimes};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::Value;
 use stonelog::{DamagePolicy, Error, Options};
@@ -425,4 +426,31 @@ fn an_interrupted_repair_is_said_to_be_one() {
     assert_eq!(practice.run("undo", &[]).code, 0);
     assert_eq!(practice.run("undo", &["--apply"]).code, 1);
     assert!(contents(&practice.directory) == before);
+}
+
+/// logrotate compresses old files. The operator runs only the commands that the plan prints.
+#[test]
+fn a_compressed_store_is_unpacked_before_any_loss_is_offered() {
+    let shell = |line: &str| assert!(Command::new("sh").args(["-c", line]).status().unwrap().success());
+    let bench = support::Bench::closed(200);
+    shell(&format!("gzip '{}'", bench.find(0).0.display()));
+    let plan = bench.run("plan", &[]).stdout;
+    assert!(!plan.contains("--accept-loss"), "{plan}");
+    let json: Value = serde_json::from_str(&bench.run("plan", &["--json"]).stdout).unwrap();
+    shell(json["not_searched"][0]["command"].as_str().unwrap());
+    assert_eq!(bench.run("repair", &["--apply"]).code, 1);
+    assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 200);
+}
+
+#[test]
+fn shifted_records_at_the_end_of_a_crashed_log_are_not_a_torn_write() {
+    let bench = support::Bench::killed(10);
+    let (store, position) = bench.find(4);
+    let mut bytes = fs::read(&store).unwrap();
+    bytes.insert(position as usize + 20, 0xee);
+    fs::write(store, bytes).unwrap();
+    let (code, check) = bench.check_json();
+    assert_eq!((code, support::codes(&check)[0].as_str()), (4, "E-TAIL-MOVED"));
+    assert_eq!(bench.run("repair", &["--apply"]).code, 1);
+    assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 10);
 }

@@ -62,7 +62,7 @@ pub struct Back {
 pub(super) struct Assembled {
     pub(super) patched: Patched,
     pub(super) back: Vec<Back>,
-    /// Whether all records were restored.
+    /// Whether it is certain that all records were restored.
     pub(super) is_whole: bool,
 }
 
@@ -445,7 +445,7 @@ impl<'a> Assembler<'a> {
         });
         let patches = sectors.chain(self.patches).filter(|patch| !patch.at.is_empty()).collect();
         let length = own_length.max(self.position).max(self.lacking.length.unwrap_or(0));
-        let is_whole = !self.has_gap && self.ordinal >= self.lacking.least;
+        let is_whole = !self.has_gap && self.lacking.count.is_some_and(|count| self.ordinal >= count);
         Some(Assembled {
             patched: Patched { has_own: self.has_own, length, patches },
             back: self.back,

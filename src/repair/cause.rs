@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::assemble::How;
 use super::view::{Arrangement, From};
-use crate::format::frame::HEADER_BYTES;
+use crate::format::frame::{ALIGNMENT, HEADER_BYTES};
 use crate::format::names;
 use crate::format::scan::Defect;
 use crate::manifest::State;
@@ -29,6 +29,16 @@ pub enum Cause {
         id: u64,
         /// The offset after the last record in the copy.
         end: u64,
+    },
+    /// A store was copied as text, so its line endings were changed.
+    TextCopy {
+        /// The id of the segment.
+        id: u64,
+    },
+    /// Bytes were inserted into a store, or removed from it.
+    Shifted {
+        /// The id of the segment.
+        id: u64,
     },
     /// Two stores contain blocks of each other.
     Exchanged {
@@ -75,6 +85,8 @@ impl Cause {
             Cause::OtherLog { id, .. }
             | Cause::OlderCopy { id, .. }
             | Cause::Misnamed { id, .. }
+            | Cause::TextCopy { id }
+            | Cause::Shifted { id }
             | Cause::Missing { id }
             | Cause::Damaged { id } => *id == segment,
             Cause::Exchanged { ids } | Cause::Flipped { ids, .. } => ids.contains(&segment),
@@ -137,13 +149,23 @@ pub(super) fn causes(
 
 /// Finds blocks that are at a wrong position.
 fn moved_blocks(arranged: &Arrangement) -> BTreeSet<Cause> {
-    let mut moves = BTreeSet::new();
+    let (mut moves, mut edits) = (BTreeSet::new(), BTreeSet::new());
     for (id, patched) in &arranged.patched {
+        let is_text_copy = patched
+            .patches
+            .iter()
+            .any(|patch| matches!(&patch.from, From::File(file, _) if file.is_text_copy));
         for patch in &patched.patches {
             let From::File(file, position) = &patch.from else { continue };
             let name = file.within().and_then(|path| path.to_str());
             let within = name.and_then(names::id_of_store);
-            moves.extend(within.map(|within| (*id, within, *position > patch.at.start)));
+            if is_text_copy {
+                edits.insert(Cause::TextCopy { id: *id });
+            } else if within == Some(*id) && !position.abs_diff(patch.at.start).is_multiple_of(ALIGNMENT) {
+                edits.insert(Cause::Shifted { id: *id });
+            } else {
+                moves.extend(within.map(|within| (*id, within, *position > patch.at.start)));
+            }
         }
     }
     let cause = |(of, within, is_later): &(u64, u64, bool)| {
@@ -156,7 +178,7 @@ fn moved_blocks(arranged: &Arrangement) -> BTreeSet<Cause> {
             false => Cause::Misplaced { of: *of, within: *within },
         }
     };
-    moves.iter().map(cause).collect()
+    moves.iter().map(cause).chain(edits).collect()
 }
 
 fn other_log(state: &State, segment: &SegmentFindings) -> Option<Cause> {

@@ -1,8 +1,8 @@
 //! Lists the records that are missing from the stores of a log. All functions are pure.
 //!
-//! A record counts as missing only if there is a proof that it existed. This proof can be an edit
-//! in the MANIFEST, a later record, or a frame that states that the record was durable. If only the
-//! last write of the log is unfinished, no record is missing, and no search is necessary.
+//! A record is missing if there is a proof that it existed: an edit in the MANIFEST, a later record,
+//! or a frame that states that the record was durable. The proof of the last records can be lost
+//! together with them. So if the end of the log is unknown, the repair also looks for later records.
 
 use std::ops::Range;
 
@@ -26,8 +26,6 @@ pub(super) struct Lacking {
     pub(super) runs: Vec<Run>,
     /// The number of records that the store must contain, if it is known.
     pub(super) count: Option<u32>,
-    /// The minimum number of records that the store must contain.
-    pub(super) least: u32,
     /// The position after the last record, if it is known.
     pub(super) length: Option<u64>,
     /// The ordinals of the missing records.
@@ -50,7 +48,7 @@ pub(super) fn lacking(findings: &Findings, state: &State) -> Vec<Lacking> {
     all
 }
 
-/// Finds missing segments between the known segments, and the offsets that their records can have.
+/// Finds missing segments between and after the known segments, and their possible offsets.
 /// This function is for a log without a MANIFEST. Only the MANIFEST would list the missing stores.
 pub(super) fn unnamed(findings: &Findings, state: &State) -> Vec<(Lacking, Range<u64>)> {
     /// The maximum number of ids that are tried between two known segments. Usually, only a few ids
@@ -70,6 +68,16 @@ pub(super) fn unnamed(findings: &Findings, state: &State) -> Vec<(Lacking, Range
         let ids = (before.id + 1..next.id).take(MOST_IDS);
         all.extend(ids.map(|id| (Lacking::unknown(id, Seed::of_segment(&state.uuid, id)), offsets.clone())));
     }
+    // The newest stores can be missing too. A store with a later epoch may come from a copy of the
+    // log, so accept only the epoch of the last known records.
+    let last = findings.segments.iter().rev().find_map(|last| Some((last.id, last.store.epoch()?)));
+    if let Some(((id, epoch), assessment)) = last.zip(findings.assessment.as_ref()) {
+        let ids = (id + 1..).take(MOST_IDS).filter(|id| !state.segments.contains_key(id));
+        all.extend(ids.map(|id| {
+            let store = Lacking::unknown(id, Seed::of_segment(&state.uuid, id));
+            (Lacking { epoch: Some(epoch), ..store }, assessment.valid_end..u64::MAX)
+        }));
+    }
     all
 }
 
@@ -83,7 +91,6 @@ impl Lacking {
             epoch: None,
             runs: Vec::new(),
             count: None,
-            least: u32::MAX,
             length: None,
             missing: missing_of(&[], u32::MAX),
             has_head: false,
@@ -135,7 +142,7 @@ fn look(
     let certain = ordinal(certain).unwrap_or(0).max(if end.is_some() { 0 } else { last });
     let mut missing = missing_of(runs, certain);
     let is_open = end.is_none() && state.closed.is_none();
-    if (is_open && (is_gone || !missing.is_empty())) || (is_gone && base.is_none()) {
+    if (is_open && (is_gone || next.is_none() || !missing.is_empty())) || (is_gone && base.is_none()) {
         // It is unknown how many records the store contained.
         let from = runs.last().map_or(0, |run| run.ordinals.end).max(certain);
         missing.push(from..u32::MAX);
@@ -160,8 +167,6 @@ fn look(
         epoch: segment.store.epoch(),
         runs: runs.to_vec(),
         count: end.and_then(ordinal),
-        // If the first offset is unknown, the records of a missing store cannot be counted.
-        least: if base.is_some() { certain } else { u32::MAX },
         length,
         missing,
         has_head: head.is_some(),

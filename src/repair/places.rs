@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::text_mode::Original;
 use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::format::names;
 
@@ -44,12 +45,19 @@ pub struct FileAt {
     place: Option<usize>,
     /// The path of the file, relative to the log's directory or to the other place.
     path: PathBuf,
+    /// Whether the file was copied as text. Positions then refer to its [`Original`].
+    pub(super) is_text_copy: bool,
 }
 
 impl FileAt {
     /// Creates the value for a file in the log's directory or in a subdirectory.
     pub(super) fn inside(path: impl Into<PathBuf>) -> FileAt {
-        FileAt { place: None, path: path.into() }
+        FileAt { place: None, path: path.into(), is_text_copy: false }
+    }
+
+    /// The same file, as it was before it was copied as text.
+    pub(super) fn original(&self) -> FileAt {
+        FileAt { is_text_copy: true, ..self.clone() }
     }
 
     /// The path of the file. The path is relative if the file is in the log's directory.
@@ -58,12 +66,12 @@ impl FileAt {
     }
 
     /// Returns the path of the file if it is in the log's directory or in a subdirectory.
-    pub(super) fn within(&self) -> Option<&Path> {
+    pub fn within(&self) -> Option<&Path> {
         Some(self.path.as_path()).filter(|_| self.place.is_none())
     }
 }
 
-/// A file and its length.
+/// A file and its length. The length is `u64::MAX` if it is unknown.
 #[derive(Debug, Clone)]
 pub(super) struct Listed {
     pub(super) file: FileAt,
@@ -81,33 +89,35 @@ pub(super) struct Reach<'a> {
 impl<'a> Reach<'a> {
     pub(super) fn open(&self, file: &FileAt) -> io::Result<Arc<dyn DiskFile>> {
         let open = |disk: &dyn Disk, path: &Path| disk::retry_interrupted(|| disk.open(path, OpenMode::Read));
-        match file.place {
+        let opened = match file.place {
             None => open(self.disk, &self.directory.join(&file.path)),
             Some(number) => match self.places.0.get(number) {
                 Some(place) => open(place.disk.as_ref(), &file.path),
                 None => Err(io::ErrorKind::NotFound.into()),
             },
-        }
+        }?;
+        if file.is_text_copy { Original::open(opened) } else { Ok(opened) }
     }
 
     /// Calls `each` once for every directory, with the files in this directory. So only the names
-    /// from one directory are in memory at a time. Skips directories that cannot be read.
+    /// from one directory are in memory at a time. An unreadable directory is listed as a file.
     pub(super) fn walk(&self, mut each: impl FnMut(Vec<Listed>)) {
         let inside = FileAt::inside("");
         let others = self.places.0.iter().enumerate();
-        let others = others.map(|(number, place)| FileAt { place: Some(number), path: place.path.clone() });
+        let others =
+            others.map(|(number, place)| FileAt { place: Some(number), ..FileAt::inside(&place.path) });
         for root in std::iter::once(inside).chain(others) {
             let mut left = vec![(root, 0)];
             while let Some((at, depth)) = left.pop() {
                 let Some(entries) = self.list(&at) else {
                     // The place may be a file, for example a disk image.
                     let length = self.open(&at).and_then(|file| file.length());
-                    each(length.map(|length| Listed { file: at, length }).into_iter().collect());
+                    each(vec![Listed { file: at, length: length.unwrap_or(u64::MAX) }]);
                     continue;
                 };
                 let mut files = Vec::new();
                 for entry in entries {
-                    let file = FileAt { place: at.place, path: at.path.join(&entry.name) };
+                    let file = FileAt { place: at.place, ..FileAt::inside(at.path.join(&entry.name)) };
                     match entry.is_directory {
                         true if depth < MOST_DEPTH => left.push((file, depth + 1)),
                         true => {}

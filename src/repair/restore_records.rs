@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::assemble::{Assembled, Back, assemble};
+use super::forks;
 use super::missing::{Lacking, lacking, unnamed};
 use super::places::{FileAt, Reach, store_at};
 use super::search::{Found, Pieces, Scanned, search};
+use super::skipped::Skipped;
 use super::view::{Arrangement, Patched};
 use crate::format::frame::ALIGNMENT;
 use crate::format::names;
@@ -22,7 +24,8 @@ pub(super) struct Restored {
     pub(super) patched: BTreeMap<u64, Patched>,
     pub(super) back: BTreeMap<u64, Vec<Back>>,
     /// Descriptions of the data that the search could not use.
-    pub(super) notes: Vec<String>,
+    pub(super) notes: BTreeSet<String>,
+    pub(super) skipped: BTreeSet<Skipped>,
 }
 
 impl Restored {
@@ -71,10 +74,12 @@ pub(super) fn restore(
             break;
         }
         let mut found = search(reach, &left, &scanned, history, shifts);
-        restored.notes.extend(notes(&found));
         left.retain(|store| {
             let all = pieces.entry(store.id).or_default();
             all.append(found.pieces.remove(&store.id).unwrap_or_default());
+            if let Some(own) = own(store.id) {
+                found.forks.extend(forks::remove(reach, &own, store, all));
+            }
             let fits =
                 limits.get(&store.id).is_none_or(|limits| all.base.is_some_and(|b| limits.contains(&b)));
             let assembled = if fits { assemble(reach, own(store.id).as_ref(), store, all) } else { None };
@@ -84,6 +89,8 @@ pub(super) fn restore(
             }
             !is_whole
         });
+        restored.notes.extend(notes(&found));
+        restored.skipped.extend(found.skipped);
     }
     restored
 }

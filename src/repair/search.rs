@@ -8,21 +8,27 @@
 //! log was opened for writing, its new records have another epoch, and the search ignores them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::missing::{Lacking, wanted};
 use super::places::{FileAt, Listed, Places, Reach};
-use crate::disk::Disk;
-use crate::format::frame::Seed;
-use crate::format::scan::Source;
+use super::skipped::{Obstacle, Skipped, packing};
+use super::text_mode;
+use crate::disk::{self, Disk};
+use crate::format::frame::{HEADER_BYTES, Seed};
 use crate::manifest::History;
 use crate::recovery::each;
 use crate::salvage::carve::{self, Carved, FoundBase, Wanted};
-use crate::segment::store::FileSource;
+use crate::segment::store::{FileSource, Head};
 
 /// The search keeps at most this many pieces. Each piece needs about 200 bytes.
 const MOST_PIECES: usize = 1 << 18;
+/// The search lists at most this many files that it cannot look into.
+const MOST_SKIPPED: usize = 10_000;
+/// This many bytes at the start of a file show which kind of file it is.
+const FIRST_BYTES: u64 = 64 << 10;
 
 /// Frames of one segment that follow each other in a file.
 #[derive(Debug, Clone)]
@@ -66,6 +72,7 @@ pub(super) struct Found {
     /// Files that contain records of a copy of this log. These records were written after the copy
     /// was made.
     pub(super) forks: BTreeSet<FileAt>,
+    pub(super) skipped: BTreeSet<Skipped>,
     /// Whether some pieces are missing in `pieces`, because there were too many.
     pub(super) is_cut: bool,
 }
@@ -82,6 +89,8 @@ impl Found {
             self.pieces.entry(id).or_default().append(pieces);
         }
         self.forks.extend(other.forks);
+        let room = MOST_SKIPPED.saturating_sub(self.skipped.len());
+        self.skipped.extend(other.skipped.into_iter().take(room));
         self.is_cut |= other.is_cut;
     }
 }
@@ -130,30 +139,78 @@ struct Seeker<'a> {
 }
 
 impl Seeker<'_> {
-    /// Searches one file. Skips the file if it cannot be read.
+    /// Searches one file, or notes why this is not possible.
     fn look(&self, reach: Reach<'_>, listed: &Listed, intact: Option<&Vec<Range<u64>>>) -> Found {
         let mut found = Found::default();
-        let Ok(file) = reach.open(&listed.file) else { return found };
-        let source = FileSource { file: file.as_ref(), length: listed.length };
-        if self.shifts.start > 0 && (intact.is_some() || !may_be_cut(&source)) {
-            return found;
-        }
-        let ranges = match intact {
-            Some(intact) => between(intact, listed.length),
-            None => self.shifts.clone().map(|shift| shift..listed.length).collect(),
+        let obstacle = match self.read(reach, listed, intact, &mut found) {
+            Ok(format) => format.map(Obstacle::Packed),
+            Err(error) => Some(Obstacle::Unreadable(error.to_string())),
         };
-        // For each segment, the epoch in its last base sector.
-        let mut epochs = BTreeMap::new();
-        for range in ranges {
-            let mut start = Some(range.start);
-            while let Some(from) = start {
-                let carved = carve::carve_for(&source, from..range.end, &self.wanted);
-                // The search in a file stops after many results, so continue at this position.
-                start = carved.stopped_at.filter(|stopped| *stopped > from);
-                self.add(&listed.file, carved, &mut epochs, &mut found);
+        found.skipped.extend(obstacle.map(|obstacle| Skipped { file: listed.file.clone(), obstacle }));
+        found
+    }
+
+    /// Adds the frames of one file to `found`. Returns the format of the file if it is compressed.
+    fn read(
+        &self,
+        reach: Reach<'_>,
+        listed: &Listed,
+        intact: Option<&Vec<Range<u64>>>,
+        found: &mut Found,
+    ) -> io::Result<Option<&'static str>> {
+        if listed.length < HEADER_BYTES {
+            return Ok(None);
+        }
+        let file = reach.open(&listed.file)?;
+        let source = FileSource { file: file.as_ref(), length: file.length()? };
+        let mut first = vec![0; usize::try_from(source.length.min(FIRST_BYTES)).unwrap_or(0)];
+        // If the first bytes are unreadable, the rest of the file may still contain records.
+        let _ = disk::read_up_to(file.as_ref(), &mut first, 0);
+        let is_first_pass = self.shifts.start == 0;
+        if is_first_pass && text_mode::is_converted(&first) {
+            let at = listed.file.original();
+            if let Ok(file) = reach.open(&at) {
+                let original = FileSource { file: file.as_ref(), length: file.length()? };
+                self.carve(&at, &original, std::iter::once(0..original.length), found);
             }
         }
-        found
+        if is_first_pass || self.may_be_shifted(&first, source.length) {
+            let gaps = between(intact.map_or(&[], Vec::as_slice), source.length);
+            let shifted = |gap: Range<u64>| self.shifts.clone().map(move |shift| gap.start + shift..gap.end);
+            self.carve(&listed.file, &source, gaps.into_iter().flat_map(shifted), found);
+        }
+        Ok(packing(&first))
+    }
+
+    /// Whether frames can begin at any position of the file that begins with `first`. This is so in
+    /// a part of a store, and in a store that has gained or lost bytes. Very large files are not
+    /// searched in this way, because it would take too long.
+    fn may_be_shifted(&self, first: &[u8], length: u64) -> bool {
+        const MOST_BYTES: u64 = 256 << 20;
+        match Head::parse(first) {
+            Some(head) => self.stores.contains_key(&Seed::of_segment(&head.uuid, head.id).value()),
+            None => length <= MOST_BYTES && !first.starts_with(b"STONEIDX"),
+        }
+    }
+
+    fn carve(
+        &self,
+        file: &FileAt,
+        source: &FileSource<'_>,
+        ranges: impl Iterator<Item = Range<u64>>,
+        found: &mut Found,
+    ) {
+        // For each segment, the epoch in its last base sector.
+        let mut epochs = BTreeMap::new();
+        for range in ranges.filter(|range| !range.is_empty()) {
+            let mut start = Some(range.start);
+            while let Some(from) = start {
+                let carved = carve::carve_for(source, from..range.end, &self.wanted);
+                // The search in a file stops after many results, so continue at this position.
+                start = carved.stopped_at.filter(|stopped| *stopped > from);
+                self.add(file, carved, &mut epochs, found);
+            }
+        }
     }
 
     fn add(&self, file: &FileAt, carved: Carved, epochs: &mut BTreeMap<u32, u64>, found: &mut Found) {
@@ -217,8 +274,9 @@ pub fn traces(disk: &dyn Disk, directory: &Path) -> Option<PathBuf> {
     let reach = Reach { disk, directory, places: &places };
     let has_traces = |listed: &Listed| {
         let Ok(file) = reach.open(&listed.file) else { return false };
-        let source = FileSource { file: file.as_ref(), length: listed.length };
-        let mut starts = (0..listed.length).step_by(usize::try_from(PIECE_BYTES).unwrap_or(usize::MAX));
+        let Ok(length) = file.length() else { return false };
+        let source = FileSource { file: file.as_ref(), length };
+        let mut starts = (0..length).step_by(usize::try_from(PIECE_BYTES).unwrap_or(usize::MAX));
         starts.any(|start| {
             let found = carve::carve(&source, start..start.saturating_add(PIECE_BYTES));
             !(found.heads.is_empty() && found.manifests.is_empty() && found.runs.is_empty())
@@ -231,15 +289,6 @@ pub fn traces(disk: &dyn Disk, directory: &Path) -> Option<PathBuf> {
         }
     });
     found.map(|listed| listed.file.path().to_path_buf())
-}
-
-/// Whether a file may contain only a part of a store, so that frames can begin at any position.
-/// Returns `false` for large files, because the search would take too long. Also returns `false`
-/// for whole stores, because their frames begin at multiples of 8.
-fn may_be_cut(source: &FileSource<'_>) -> bool {
-    const MOST_BYTES: u64 = 64 << 20;
-    let mut first = [0; 8];
-    source.length <= MOST_BYTES && source.read(0, &mut first).is_ok() && first != *b"STONELOG"
 }
 
 /// Returns the ranges of a file that are not in `intact`, which must be sorted.

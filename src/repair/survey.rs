@@ -15,6 +15,7 @@ use super::misplaced::Strays;
 use super::places::{Places, Reach};
 use super::rebuild::{self, Hints};
 use super::restore_records::{Restored, restore};
+use super::skipped::Skipped;
 use super::view::{Arrangement, View};
 use crate::disk::Disk;
 use crate::error::Result;
@@ -134,6 +135,8 @@ pub struct Survey {
     /// Whether the log was damaged before missing records were restored. By default, such a log
     /// cannot be opened.
     pub was_damaged: bool,
+    /// The files that the search for missing records could not look into.
+    pub skipped: Vec<Skipped>,
     /// The stores that have a wrong name or are in a wrong directory, and the restored stores.
     pub(super) arranged: Arrangement,
     /// The segment ids in the names of the store files.
@@ -230,7 +233,8 @@ pub fn survey_seen(
         let Survey { scanned, hit, was_damaged, .. } = survey;
         survey = Survey { scanned, hit, was_damaged, ..whole };
     }
-    survey.notes = restored.notes;
+    survey.notes = restored.notes.into_iter().collect();
+    survey.skipped = restored.skipped.into_iter().collect();
     survey.open_end |= known.may_be_old;
     for (id, path) in &arranged.misnamed {
         if let Some(mend) = survey.write_again(*id) {
@@ -411,6 +415,7 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         rebuilt,
         open_end: false,
         was_damaged: false,
+        skipped: Vec::new(),
         arranged: Arrangement::default(),
         files: BTreeSet::new(),
         scanned: findings.segments.clone(),

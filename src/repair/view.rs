@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::places::{FileAt, Places, Reach};
-use crate::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode};
+use super::read_only::{Content, ReadOnly};
+use crate::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, OpenMode};
 use crate::format::names;
 
 /// The segments whose store has a wrong name or is in a wrong directory, with the paths of the
@@ -117,7 +118,7 @@ impl<'a> View<'a> {
             }
         }
         let own_length = own.as_ref().map_or(Ok(0), |own| own.length())?;
-        Ok(Arc::new(PatchedFile { own, own_length, files, patched: patched.clone() }))
+        Ok(Arc::new(ReadOnly(PatchedFile { own, own_length, files, patched: patched.clone() })))
     }
 }
 
@@ -250,9 +251,9 @@ fn until(buffer: &mut [u8], position: u64, end: u64) -> &mut [u8] {
     buffer.get_mut(..take).unwrap_or_default()
 }
 
-impl DiskFile for PatchedFile {
-    fn length(&self) -> io::Result<u64> {
-        Ok(self.patched.length)
+impl Content for PatchedFile {
+    fn length(&self) -> u64 {
+        self.patched.length
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
@@ -295,25 +296,5 @@ impl DiskFile for PatchedFile {
                 (Err(_), _) => return Ok(self.patched.length),
             }
         }
-    }
-
-    fn write_at(&self, _bytes: &[u8], _position: u64) -> io::Result<usize> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn set_length(&self, _length: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn reserve(&self, _length: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn map(&self, _length: u64) -> io::Result<Option<Map>> {
-        Ok(None)
     }
 }

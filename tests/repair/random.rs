@@ -220,8 +220,7 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
         }
     }
     if !is_end_known {
-        // No file proves that these records existed. They look like an unfinished write, so the
-        // repair does not search for them.
+        // No file proves that these records existed. They look like an unfinished write.
         hit.unsure.extend(flipped.into_iter().filter(|offset| Some(*offset) > last_intact));
     }
     hit
@@ -268,14 +267,9 @@ fn one(seed: u64) -> &'static str {
     if unplaced {
         return "unplaced";
     }
-    // After a crash or without a MANIFEST, only a later frame proves that the last records were
-    // durable. If this frame was moved or overwritten, the repair does not search for these
-    // records. The search takes place before the operator states the end of the log.
-    let is_tail_moved = !is_end_known && blows.iter().any(|b| matches!(b, Blow::Copy | Blow::Swap));
-    let sure = if is_tail_moved { records.keys().next_back().copied().unwrap_or(0) } else { world.end };
     let is_expected = |offset: &u64| !hit.contains(offset) && !unsure.contains(offset);
     let left_out: Vec<u64> =
-        (0..sure).filter(|offset| !records.contains_key(offset) && is_expected(offset)).collect();
+        (0..world.end).filter(|offset| !records.contains_key(offset) && is_expected(offset)).collect();
     assert_eq!(left_out, [], "{name}: intact records that are not served");
     if blows.iter().any(|blow| matches!(blow, Blow::Copy | Blow::Swap)) {
         // The damage can copy frames to other places. So the repair may restore more records than

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use stonelog::Error;
 use stonelog::disk::Disk;
-use stonelog::disk::sim::{Fault, FaultError, Operation, SimDisk};
+use stonelog::disk::sim::{Fault, FaultError, Loss, Operation, SimDisk};
 use stonelog::internals::names;
 use stonelog::repair::{Basis, Cause, How, Places, Plan, pending, plan};
 
-use crate::common::{StoreAt, append, content, open, path, take_apart};
+use crate::common::{StoreAt, after, append, content, open, path, take_apart};
 use crate::golden::load;
 use crate::mended::{check, contents, repair, session, undo};
 
@@ -261,4 +261,62 @@ fn a_repair_takes_itself_back_if_a_file_cannot_be_moved() {
         assert!(contents(&disk) == before, "rename {nth}");
     }
     panic!("the repair has too many renames");
+}
+
+#[test]
+fn stores_that_were_copied_as_text_are_restored() {
+    for (log, id) in [("closed", 1), ("closed", 3), ("unclean", 2), ("unclean", 3)] {
+        let disk = load(log);
+        let bytes = disk.read_file(store(id)).unwrap();
+        let lines: Vec<&[u8]> = bytes.split(|byte| *byte == b'\n').collect();
+        disk.write_file(store(id), lines.join(&b"\r\n"[..])).unwrap();
+        let plan = whole(&disk, &format!("{log}, store {id}"));
+        assert!(plan.causes.contains(&Cause::TextCopy { id }), "{:?}", plan.causes);
+    }
+}
+
+/// In the last store of a crashed log, the shifted records look like an unfinished write.
+#[test]
+fn records_after_inserted_bytes_are_found() {
+    for (log, nth) in [("closed", 0), ("unclean", 2)] {
+        for count in 1..=9 {
+            let disk = load(log);
+            let at = store_at(&disk, nth);
+            let mut bytes = disk.read_file(path(&at.name)).unwrap();
+            let position = at.frames[2].position as usize + 20;
+            bytes.splice(position..position, vec![b'x'; count]);
+            disk.write_file(path(&at.name), bytes).unwrap();
+            whole(&disk, &format!("{log}, {count} bytes"));
+        }
+    }
+}
+
+/// Nothing in the log proves that these records existed.
+#[test]
+fn the_last_records_are_found_in_a_newer_copy() {
+    let disk = load("unclean");
+    let at = store_at(&disk, 2);
+    disk.copy_file(path(&at.name), path("newer")).unwrap();
+    disk.zero(path(&at.name), at.frames[2].position..at.end_of_frames()).unwrap();
+    whole(&disk, "a newer copy");
+}
+
+/// Both copies of a closed log append to the same store, so their stores have the same epoch.
+#[test]
+fn later_records_of_a_copy_with_other_records_are_not_taken() {
+    let disk = load("closed");
+    let other = disk.fork();
+    let log = open(&other);
+    for _ in 0..3 {
+        log.append(b"copy").unwrap();
+    }
+    log.close().unwrap();
+    let log = open(&disk);
+    log.append(content(70)).unwrap();
+    let disk = after(&disk, Loss::Nothing);
+    drop(log);
+    for at in take_apart(&other).stores {
+        disk.write_file(path(&format!("copy{}", at.id)), other.read_file(path(&at.name)).unwrap()).unwrap();
+    }
+    assert_eq!(repair(&disk, Basis::Manifest, None).unwrap().offsets, 0..71);
 }

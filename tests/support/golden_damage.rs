@@ -65,6 +65,24 @@ pub fn frame_ordinal() -> SimDisk {
     disk
 }
 
+/// Gives store number `nth` a name that Stonelog does not use.
+pub fn renamed(disk: SimDisk, nth: usize) -> SimDisk {
+    let name = path(&store_at(&disk, nth).name);
+    disk.copy_file(&name, path("FILE0001.CHK")).unwrap();
+    disk.remove_file(name).unwrap();
+    disk
+}
+
+/// Exchanges one block between the first two stores.
+pub fn exchanged(disk: SimDisk) -> SimDisk {
+    let names = [0, 1].map(|nth| path(&store_at(&disk, nth).name));
+    let blocks = names.each_ref().map(|name| disk.read_file(name).unwrap()[2048..2560].to_vec());
+    for (name, block) in names.iter().rev().zip(blocks) {
+        disk.overwrite(name, 2048, block).unwrap();
+    }
+    disk
+}
+
 pub fn zeroed(disk: SimDisk, nth: usize, range: std::ops::Range<u64>) -> SimDisk {
     disk.zero(path(&store_at(&disk, nth).name), range).unwrap();
     disk

@@ -107,6 +107,22 @@ pub fn all() -> Vec<(&'static str, SimDisk)> {
         ("seal-names-too-many", seal_names_too_many),
         ("no-store-for-proven-records", no_store),
         ("no-store-at-all", no_store_at_all),
+        ("byte-inserted-unclean", || {
+            let disk = unclean();
+            let store = store_at(&disk, 2);
+            let mut bytes = disk.read_file(path(&store.name)).unwrap();
+            bytes.insert(store.frames[2].position as usize + 20, 0xee);
+            disk.write_file(path(&store.name), bytes).unwrap();
+            disk
+        }),
+        // Two accidents in one log.
+        ("renamed-and-flipped", || renamed(damaged(closed(), 0, 4, Blow::Payload), 1)),
+        ("exchanged-without-manifest", || {
+            let disk = exchanged(unclean());
+            disk.remove_file(path("MANIFEST")).unwrap();
+            disk
+        }),
+        ("exchanged-and-head-zeroed", || zeroed(exchanged(closed()), 0, 0..512)),
         // Damaged bases.
         ("base-lost-recoverable", || zeroed(unclean(), 2, BASE_POSITION..FIRST_FRAME)),
         ("base-lost-unrecoverable", base_lost_unrecoverable),

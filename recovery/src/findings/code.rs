@@ -120,6 +120,9 @@ codes! {
     Gap "E-GAP" "acknowledged records are missing from all stores"
         "records are lost here"
         Certain "later records were durable, and every store was read",
+    TailMoved "E-TAIL-MOVED" "the last records of the log are in the wrong place"
+        "the log would be opened without these records"
+        Likely "if a program appended records to a copy of this log, the files would look the same",
     Unreadable "E-UNREADABLE" "the disk cannot read some bytes"
         "no known record is in these bytes"
         Likely "the disk may be able to read these bytes later, or in another machine",

@@ -14,6 +14,7 @@ mod planned;
 mod ranges;
 mod text;
 mod undo;
+mod unsearched;
 mod words;
 
 use std::ops::Range;
@@ -191,7 +192,7 @@ impl<'a> Task<'a> {
         let accepted = self.accepted.clone();
         let mut planned =
             Planned::new(self.verb, self.directory(), self.basis(), plan, survey, digest, accepted);
-        planned.searched.clone_from(&self.choices.search.search);
+        planned.searched = self.choices.search.options();
         Ok(planned)
     }
 

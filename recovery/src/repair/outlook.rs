@@ -5,9 +5,11 @@ use std::path::Path;
 
 use stonelog::disk::Disk;
 use stonelog::internals::recovery::SegmentFindings;
-use stonelog::repair::{self, Basis, Places, Plan};
+use stonelog::repair::{self, Basis, How, Places, Plan, Recovered};
 
-use super::words;
+use super::text::was;
+use super::{unsearched, words};
+use crate::findings::{Code, Finding, see_the_plan};
 use crate::output;
 
 /// The result of searching all files for missing records.
@@ -15,6 +17,8 @@ pub(crate) struct Outlook {
     /// The cause of the damage, in one sentence.
     pub(crate) cause: String,
     pub(crate) plan: Plan,
+    /// The number of files that the search could not look into.
+    unsearched: u64,
 }
 
 impl Outlook {
@@ -29,7 +33,8 @@ impl Outlook {
     ) -> Option<Outlook> {
         let survey = repair::survey_seen(disk, directory, Basis::Manifest, places, seen).ok()?;
         let plan = repair::plan(&survey, None).ok()?;
-        Some(Outlook { cause: words::happened(&plan, &survey, Basis::Manifest), plan })
+        let unsearched = unsearched::list(directory, &survey.skipped).len() as u64;
+        Some(Outlook { unsearched, cause: words::happened(&plan, &survey, Basis::Manifest), plan })
     }
 
     /// What a repair can do, in one sentence.
@@ -38,18 +43,36 @@ impl Outlook {
         let back: u64 = self.plan.recovered.iter().map(|recovered| count(&recovered.offsets)).sum();
         let lost = self.plan.loss.offsets.count();
         match (back, lost) {
+            _ if self.unsearched > 0 && !self.plan.loss.is_nothing() => {
+                format!(
+                    "A repair needs your help, because {} could not be searched.",
+                    output::count(self.unsearched, "file")
+                )
+            }
             _ if self.plan.loss.open_from.is_some() => {
                 "A repair needs your help, because the end of the log is unknown.".to_string()
             }
             (0, 0) => "A repair is possible, and loses no record.".to_string(),
             (_, 0) => format!("A repair recovers {}, and loses no record.", output::count(back, "record")),
-            (0, _) => format!("{} missing from all files.", are(lost)),
+            (0, _) => format!("{} not found in any file.", was(lost)),
             _ => format!(
-                "A repair recovers {}. {} missing from all files.",
+                "A repair recovers {}. {} not found in any file.",
                 output::count(back, "record"),
-                are(lost)
+                was(lost)
             ),
         }
+    }
+
+    /// The findings for a log that looks intact, although the search has found later records.
+    pub(crate) fn later_records(&self, directory: &Path) -> Vec<Finding> {
+        let found =
+            self.plan.recovered.iter().filter(|it| matches!(it.how, How::Found(..) | How::Joined(..)));
+        let finding = |it: &Recovered| {
+            Finding::new(Code::TailMoved, Code::TailMoved.meaning(), see_the_plan(directory))
+                .in_store(it.id)
+                .about(Some(it.offsets.clone()))
+        };
+        found.map(finding).collect()
     }
 
     /// How a repair restores the records in `offsets`.
@@ -58,9 +81,4 @@ impl Outlook {
         let found = self.plan.recovered.iter().filter(|recovered| touches(&recovered.offsets));
         found.map(words::comes_back).collect()
     }
-}
-
-/// Returns a text such as "1 record is" or "3 records are".
-fn are(count: u64) -> String {
-    format!("{} {}", output::count(count, "record"), if count == 1 { "is" } else { "are" })
 }

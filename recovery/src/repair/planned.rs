@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use stonelog::internals::{manifest, names};
 use stonelog::repair::{Action, Basis, Done, FileAt, How, Plan, Recovered, Survey};
 
+use super::unsearched::{self, Unsearched};
 use super::words;
 use crate::Exit;
 use crate::lock::Holder;
@@ -18,8 +19,10 @@ pub(crate) struct Planned {
     verb: &'static str,
     pub(super) directory: PathBuf,
     pub(super) basis: Basis,
-    /// Additional files and directories that were searched.
-    pub(super) searched: Vec<PathBuf>,
+    /// The `--search` options of the command.
+    pub(super) searched: String,
+    /// Files that may contain missing records.
+    pub(super) unsearched: Vec<Unsearched>,
     pub(crate) plan: Plan,
     digest: String,
     /// The losses that the operator accepts.
@@ -57,11 +60,14 @@ impl Planned {
         // If the operator asks to rebuild an intact log, the log does not count as damaged.
         let has_damage = has_damage && (basis == Basis::Manifest || !plan.loss.is_nothing());
         let cause = words::happened(&plan, survey, basis);
+        // Without a MANIFEST, records can be missing although the plan lists no loss.
+        let may_lose = !plan.loss.is_nothing() || survey.rebuilt.is_some();
         Planned {
             verb,
+            unsearched: unsearched::list(directory, if may_lose { &survey.skipped } else { &[] }),
             directory: directory.to_path_buf(),
             basis,
-            searched: Vec::new(),
+            searched: String::new(),
             plan,
             digest,
             accepted,
@@ -148,6 +154,7 @@ impl Planned {
             recovered: self.plan.recovered.iter().map(RecoveredDocument::of).collect(),
             to_accept: self.to_accept().iter().map(Span::from).collect(),
             left_out: self.plan.beyond.iter().map(Span::from).collect(),
+            not_searched: &self.unsearched,
             not_known: &self.plan.unknown,
             offsets: Span::from(&self.plan.offsets),
             done: outcome,
@@ -194,6 +201,8 @@ pub(crate) struct Document<'a> {
     recovered: Vec<RecoveredDocument>,
     to_accept: Vec<Span>,
     left_out: Vec<Span>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    not_searched: &'a [Unsearched],
     not_known: &'a [String],
     offsets: Span,
     done: Option<Outcome>,

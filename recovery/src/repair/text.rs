@@ -69,7 +69,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
         .loss
         .offsets
         .iter()
-        .map(|range| format!("{}: no file contains an intact copy", output::records(&range)));
+        .map(|range| format!("{}: the search found no intact copy", output::records(&range)));
     fields(output, BAD, "lost", lost, most)?;
     if let Some(from) = plan.loss.open_from {
         output.field(BAD, "lost", &open_loss(planned, from))?;
@@ -87,6 +87,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     });
     fields(output, ODD, "left out", left_out, most)?;
     fields(output, ODD, "not known", plan.unknown.iter().cloned(), most)?;
+    fields(output, ODD, "skipped", planned.unsearched.iter().map(|file| file.what.clone()), most)?;
     fields(output, ODD, "warning", words::warnings(plan), most)?;
     if !plan.loss.is_nothing() {
         output.field(STRONG, "decide", LOOK_FIRST)?;
@@ -125,10 +126,8 @@ const LOOK_FIRST: &str = "look for a copy of these records first: in backups, in
 /// Prints the command that applies the plan.
 fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
     let directory = names::shell(&planned.directory);
-    let mut options = if planned.basis == Basis::Stores { " --from-stores" } else { "" }.to_string();
-    for place in &planned.searched {
-        options += &format!(" --search {}", names::shell(place));
-    }
+    let basis = if planned.basis == Basis::Stores { " --from-stores" } else { "" };
+    let options = format!("{basis}{}", planned.searched);
     let open_from = planned.plan.loss.open_from.filter(|_| planned.accepted.is_empty());
     let accept = |range: &Range<u64>| match open_from {
         Some(from) if from == range.start => format!(" --accept-loss {from}..B"),
@@ -136,6 +135,13 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
     };
     let to_accept = planned.plan.to_accept();
     output.line("")?;
+    let mut unpacking = planned.unsearched.iter().filter_map(|file| file.command.as_ref()).peekable();
+    if unpacking.peek().is_some() {
+        output.line("Do not repair the log yet. Unpack the skipped files, and make a new plan:")?;
+        unpacking.try_for_each(|command| output.command(command))?;
+        output.command(&format!("log-repair plan {directory}{options}"))?;
+        return output.line("If you cannot unpack a file, move it to a place that is not searched.");
+    }
     if to_accept.len() > MOST_NAMED {
         let open = to_accept.last().filter(|range| open_from == Some(range.start)).map(accept);
         let open = open.unwrap_or_default();
@@ -205,7 +211,7 @@ pub(super) fn result(
 }
 
 /// Returns a text such as "1 record was" or "3 records were".
-fn was(count: u64) -> String {
+pub(super) fn was(count: u64) -> String {
     format!("{} {}", output::count(count, "record"), if count == 1 { "was" } else { "were" })
 }
 

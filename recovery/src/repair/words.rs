@@ -29,6 +29,7 @@ pub(super) fn happened(plan: &Plan, survey: &Survey, basis: Basis) -> String {
         return output::capital(&clauses.join("; ")) + ".";
     }
     match survey.state() {
+        _ if !plan.recovered.is_empty() => "The last records of the log are not in their place.",
         Some(state) if !state.damaged.is_empty() => "Damaged records were found earlier.",
         Some(state) if state.closed.is_none() => "The log was not closed, for example because of a crash.",
         _ => "Some files of the log are outdated or missing.",
@@ -56,6 +57,7 @@ fn alike(causes: &[Cause]) -> Vec<String> {
             [Cause::Damaged { .. }, _, ..] => clauses.push(format!("{count} are damaged")),
             [Cause::Missing { .. }, _, ..] => clauses.push(format!("{count} are missing")),
             [Cause::Misnamed { .. }, _, ..] => clauses.push(format!("{count} were moved or renamed")),
+            [Cause::TextCopy { .. }, _, ..] => clauses.push(format!("{count} were copied as text")),
             group => clauses.extend(group.iter().map(clause)),
         }
     }
@@ -95,6 +97,8 @@ fn clause(cause: &Cause) -> String {
             let deed = if path.contains('/') { "moved" } else { "renamed" };
             format!("{} was {deed} to {}", store(id), output::escaped(path.as_bytes()))
         }
+        Cause::TextCopy { id } => format!("{} was copied as text, which changed its line endings", store(id)),
+        Cause::Shifted { id } => format!("bytes were inserted into {}, or removed from it", store(id)),
         Cause::Missing { id } => format!("{} is missing", store(id)),
         Cause::Damaged { id } => format!("{} is damaged", store(id)),
         _ => "something else happened".to_string(),

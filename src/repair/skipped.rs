@@ -1,0 +1,39 @@
+//! Files that the search for missing records cannot look into.
+//!
+//! Invariant: a plan names these files before an operator accepts a loss, because they may contain
+//! the missing records.
+
+use super::places::FileAt;
+
+/// A file or a directory that was not searched.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Skipped {
+    /// The file or the directory.
+    pub file: FileAt,
+    /// Why it was not searched.
+    pub obstacle: Obstacle,
+}
+
+/// The reason why a file was not searched.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// The file is compressed or encoded. The value is the name of the format.
+    Packed(&'static str),
+    /// The file cannot be read. The value is the error.
+    Unreadable(String),
+}
+
+/// Recognises a compressed or encoded file by its first bytes. Returns the name of the format.
+pub(super) fn packing(first: &[u8]) -> Option<&'static str> {
+    const FORMATS: [(&[u8], &str); 7] = [
+        (b"\x1f\x8b\x08", "gzip"),
+        (b"\x28\xb5\x2f\xfd", "zstd"),
+        (b"\xfd7zXZ\0", "xz"),
+        (b"BZh", "bzip2"),
+        (b"\x04\x22\x4d\x18", "lz4"),
+        (b"PK\x03\x04", "zip"),
+        // The first bytes of a store, in Base64.
+        (b"U1RPTkVMT0", "base64"),
+    ];
+    FORMATS.iter().find(|(magic, _)| first.starts_with(magic)).map(|(_, name)| *name)
+}
