@@ -263,7 +263,7 @@ fn walk(store: &[u8]) -> u64 {
         let word = u32::from_le_bytes([header[4], header[5], header[6], header[7]]);
         let (kind, length) = (word >> 28, (word & 0x0FFF_FFFF) as usize);
         let Some(payload) = behind.get(..length) else { break };
-        if kind != 1 && kind != 2 {
+        if !matches!(kind, 1 | 2 | 4 | 5) {
             break;
         }
         let mut hasher = fresh.clone();

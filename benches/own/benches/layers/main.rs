@@ -23,6 +23,7 @@ mod open;
 mod read;
 mod scan;
 mod times;
+mod upkeep;
 
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ fn short() -> Criterion {
 criterion_group! {
     name = layers;
     config = short();
-    targets = frame::bench, scan::bench, index::bench, append::bench, commit::bench, read::bench, times::bench, open::bench, backup::bench
+    targets = frame::bench, scan::bench, index::bench, append::bench, commit::bench, read::bench, times::bench,
+        open::bench, backup::bench, upkeep::bench
 }
 criterion_main!(layers);

@@ -1,0 +1,29 @@
+//! Tests that the example `monitor` deletes old records, finds times, scrubs, and prints metrics.
+
+mod support;
+
+use std::fs::{self, File};
+use std::process::Command;
+
+#[test]
+fn old_records_are_deleted_and_the_metrics_count_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let input = directory.path().join("input");
+    fs::write(&input, "an event\n".repeat(30_000)).unwrap();
+    let output = Command::new(support::example("stonelog-example-queue", "monitor"))
+        .arg(directory.path().join("log"))
+        .stdin(File::open(input).unwrap())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8(output.stdout).unwrap();
+    let value = |start: &str| -> u64 {
+        let line = text.lines().find(|line| line.starts_with(start)).expect(start);
+        line.rsplit(' ').next().unwrap().parse().unwrap()
+    };
+    assert_eq!(value("stonelog_appended_records_total"), 30_000);
+    assert_eq!(value("stonelog_expired_records_total"), 20_000);
+    assert_eq!(value("# the last hour"), 20_000);
+    assert!(value("stonelog_scrubbed_bytes_total") > 0);
+    assert!(!text.contains("# damage"), "{text}");
+}
