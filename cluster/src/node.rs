@@ -15,7 +15,7 @@ use crate::format::state::{CATALOGUE, Outcome};
 use crate::host::core::Host;
 use crate::host::router::unexpected;
 use crate::host::service::Requests;
-use crate::host::supervisor::attend;
+use crate::host::supervisor::{advertise, attend};
 use crate::io::Io;
 use crate::log::ReplicatedLog;
 use crate::net::peers::Peers;
@@ -68,6 +68,7 @@ impl Node {
         let founding = host.clone().enter().await?;
         host.clone().supervise(CATALOGUE.to_string(), founding);
         host.spawn(attend(Arc::downgrade(&host)));
+        host.spawn(advertise(Arc::downgrade(&host)));
         host.settle().await?;
         host.spawn(crate::status::report(Arc::downgrade(&host)));
         Ok(node)
@@ -107,14 +108,14 @@ impl Node {
     /// Permanently removes a member from the cluster and from all logs. A node with the data
     /// directory of this member cannot join again.
     ///
+    /// If the member is running, stop it only after this call has returned `Ok`. The logs may need
+    /// its vote to complete the removal.
+    ///
     /// # Errors
-    /// [`Error::Refused`] if this is the last member. [`Error::TimedOut`] if no leader answers.
+    /// [`Error::Refused`] if this is the last member. [`Error::TimedOut`] if the removal is not
+    /// complete in time. In this case, call this function again.
     pub async fn remove_member(&self, id: u64) -> Result<()> {
-        let deadline = Instant::now() + self.host.timeout();
-        match self.host.operate(CATALOGUE, Operation::Leave { member: id }, deadline).await? {
-            Outcome::Done => Ok(()),
-            outcome => Err(unexpected(&outcome)),
-        }
+        self.host.remove_member(id, Instant::now() + self.host.timeout()).await
     }
 
     /// If `cut` is true, disconnects this node from the other nodes. Otherwise, connects it again.

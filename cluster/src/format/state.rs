@@ -141,7 +141,11 @@ impl State {
                     producer.used = index;
                     producer.confirmed = producer.confirmed.max(confirmed);
                     producer.answers.insert(number, first);
-                    producer.answers = producer.answers.split_off(&producer.confirmed);
+                    while let Some(oldest) = producer.answers.first_entry()
+                        && *oldest.key() < producer.confirmed
+                    {
+                        oldest.remove();
+                    }
                 }
                 Outcome::Written(first)
             }

@@ -82,6 +82,8 @@ impl Hello {
 
 /// While a node stops, it rejects new connections with this message.
 pub(crate) const STOPPING: &str = "this node is stopping";
+/// A part of the reason with which a node rejects a former member.
+pub(crate) const REMOVED: &str = "was removed from this cluster";
 
 /// A request to another node.
 #[derive(Debug, Clone)]

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -176,30 +176,28 @@ impl Host {
         } else if identity.starts > 1 {
             return Ok(());
         }
-        let group = self.group(CATALOGUE, far()).await?;
-        let mut progress = group.applied.progress();
         let size = usize::try_from(identity.founding).unwrap_or(usize::MAX);
+        let mut seen = None;
         loop {
-            {
-                let members = &group.applied.state().catalogue.members;
-                if members.len() >= size && members.values().any(|member| member.raft == identity.raft) {
-                    break;
-                }
+            // The catalogue can stop and start again while this node waits.
+            let (group, now) = self.reach(CATALOGUE, far(), |now| Some(now.end) != seen).await?;
+            seen = Some(now.end);
+            let members = &group.applied.state().catalogue.members;
+            if members.len() >= size && members.values().any(|member| member.raft == identity.raft) {
+                break;
             }
-            progress.changed().await.map_err(|_| Error::Closed)?;
         }
         if let (Some(cluster), true) = (identity.cluster, identity.founding > 0) {
             self.shared.peers.join(cluster, 0).await.map_err(Error::io("founding the cluster"))?;
         }
         Ok(())
     }
-}
 
-/// Tells the cluster that this node has a new address or a new version.
-pub(crate) async fn moved(node: Weak<Host>) {
-    let Some(node) = node.upgrade() else { return };
-    let deadline = Instant::now() + node.timeout();
-    if let Err(error) = node.operate(CATALOGUE, node.joining(None), deadline).await {
-        tracing::warn!(%error, "the cluster does not know the new address of this node yet");
+    /// Tells the cluster that this node has a new address or a new version.
+    pub(crate) async fn moved(&self) {
+        let deadline = Instant::now() + self.timeout();
+        if let Err(error) = self.operate(CATALOGUE, self.joining(None), deadline).await {
+            tracing::warn!(%error, "the cluster does not know the new address of this node yet");
+        }
     }
 }

@@ -3,17 +3,23 @@
 //!
 //! The leader of a log first adds new members as learners, which do not vote yet. When the learners
 //! have caught up, the leader changes the voters in one step. If the leader fails before it has
-//! finished, the next leader continues.
+//! finished, the next leader continues. Invariant: a removed member can connect until it has left
+//! every log, because a log may need its vote for this change.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::{EmptyNode, LogIdOptionExt, ServerState};
+use openraft::{ChangeMembers, EmptyNode, LogIdOptionExt, ServerState};
 use tokio::time::Instant;
 
-use crate::format::state::CATALOGUE;
-use crate::host::core::Host;
+use crate::error::{Error, Result};
+use crate::format::operation::Operation;
+use crate::format::state::{CATALOGUE, Catalogue, Outcome};
+use crate::format::wire::REMOVED;
+use crate::host::core::{Host, Serving};
+use crate::host::router::unexpected;
 use crate::replica::group::Group;
 
 /// The pause between two checks.
@@ -56,6 +62,16 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
     if done(&wanted) {
         return Ok(());
     }
+    // A removed member may still lead a log. It must read the catalogue to give up that log, so it
+    // leaves the catalogue last.
+    let is_catalogue = &*group.name == CATALOGUE;
+    let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
+    let logs = node.catalogue().logs;
+    former.retain(|raft| !is_catalogue || !logs.keys().any(|log| node.may_be_in(log, *raft)));
+    if !former.is_empty() && !joint {
+        group.raft.change_membership(ChangeMembers::RemoveNodes(former), false).await?;
+        return Ok(());
+    }
     for newcomer in wanted.difference(&nodes) {
         group.raft.add_learner(*newcomer, EmptyNode {}, false).await?;
     }
@@ -65,13 +81,81 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
         let matched = replication.get(id).and_then(|matched| matched.index());
         matched.is_some_and(|matched| matched + CAUGHT_UP >= metrics.last_log_index.unwrap_or_default())
     };
-    if wanted.iter().all(|id| voters.contains(id) || caught_up(id)) {
+    if (joint || wanted != voters) && wanted.iter().all(|id| voters.contains(id) || caught_up(id)) {
         tracing::info!(
             name: "stonelog.cluster.members",
             log = %group.name, members = wanted.len(),
             "the voting members of the log change"
         );
-        group.raft.change_membership(wanted, false).await?;
+        group.raft.change_membership(wanted, is_catalogue).await?;
     }
     Ok(())
+}
+
+impl Host {
+    /// Removes a member from the catalogue, and waits until it has left every log.
+    pub(crate) async fn remove_member(&self, id: u64, deadline: Instant) -> Result<()> {
+        let is_own = id == self.shared.config.id;
+        let removed = async {
+            if is_own && self.is_known_as_removed().await {
+                return Ok(());
+            }
+            match self.operate(CATALOGUE, Operation::Leave { member: id }, deadline).await? {
+                Outcome::Done => {}
+                outcome => return Err(unexpected(&outcome)),
+            }
+            if is_own {
+                // A removed member gets no more entries, so it must ask the other nodes.
+                while !self.is_known_as_removed().await {
+                    tokio::time::sleep(PAUSE).await;
+                }
+                return Ok(());
+            }
+            let catalogue = self.latest(CATALOGUE, deadline).await?.0.applied.state().catalogue.clone();
+            while catalogue.gone.iter().any(|raft| self.may_be_in_a_log(&catalogue, *raft)) {
+                tokio::time::sleep(PAUSE).await;
+            }
+            self.forget_former_members(&catalogue);
+            Ok(())
+        };
+        let removed = tokio::time::timeout_at(deadline, removed).await;
+        removed.unwrap_or_else(|_| Err(Error::TimedOut { log: CATALOGUE.to_string() }))
+    }
+
+    /// Whether another node rejects this node as a former member.
+    async fn is_known_as_removed(&self) -> bool {
+        let addresses = self.shared.peers.addresses();
+        let greetings = addresses.iter().map(|address| self.shared.peers.dial(address));
+        let mut errors = futures_util::future::join_all(greetings).await.into_iter().filter_map(Result::err);
+        errors.any(|error| error.kind() == ErrorKind::PermissionDenied && error.to_string().contains(REMOVED))
+    }
+
+    /// Rejects the connections of all removed members that have left every log.
+    pub(crate) fn forget_former_members(&self, catalogue: &Catalogue) {
+        let peers = &self.shared.peers;
+        for raft in &catalogue.gone {
+            if !peers.is_gone(*raft) && !self.may_be_in_a_log(catalogue, *raft) {
+                peers.forget(*raft);
+            }
+        }
+    }
+
+    /// Returns `false` if no log on this node has the member `raft`.
+    fn may_be_in_a_log(&self, catalogue: &Catalogue, raft: u64) -> bool {
+        let mut logs = catalogue.logs.keys().map(String::as_str).chain([CATALOGUE]);
+        logs.any(|log| self.may_be_in(log, raft))
+    }
+
+    fn may_be_in(&self, log: &str, raft: u64) -> bool {
+        match self.state_of(log) {
+            Some(Serving::Running(group)) => {
+                let committed = group.applied.state().membership.clone();
+                [&committed, &*group.metrics().membership_config].into_iter().any(|members| {
+                    members.log_id().is_none() || members.membership().get_node(&raft).is_some()
+                })
+            }
+            Some(Serving::Failed(_)) => false,
+            Some(Serving::Starting) | None => true,
+        }
+    }
 }

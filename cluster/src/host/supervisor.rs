@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::error::Error;
 use crate::format::operation::LEVEL;
-use crate::format::state::CATALOGUE;
+use crate::format::state::{CATALOGUE, Catalogue};
 use crate::host::core::{Host, Serving};
-use crate::host::joining::moved;
 use crate::host::members::reconcile;
 use crate::replica::group::Group;
 use crate::replica::store::Failure;
@@ -21,11 +21,29 @@ use crate::replica::store::Failure;
 /// The pause before a failed log starts again.
 const RESTART: Duration = Duration::from_millis(500);
 
+/// The pause between two checks while the catalogue does not change.
+const RECHECK: Duration = Duration::from_millis(500);
+
 /// The advice in the error message for a damaged log.
 const REPLACE: &str = "If other members have this log, empty the data directory of this node. Then start the node \
                        once with Config::replace_member";
 
 impl Host {
+    /// Starts the logs of the catalogue that this node has not started yet.
+    fn start_logs(self: &Arc<Self>, catalogue: &Catalogue) {
+        let own = self.shared.peers.raft();
+        let is_member = catalogue.members.values().any(|member| member.raft == own);
+        // A log may still need the vote of a removed member, to complete the removal.
+        if !is_member && !catalogue.gone.contains(&own) {
+            return;
+        }
+        for (name, first) in &catalogue.logs {
+            if self.state_of(name).is_none() {
+                self.clone().supervise(name.clone(), first.contains(&own).then(|| first.clone()));
+            }
+        }
+    }
+
     /// Starts a log, and starts it again after each temporary failure.
     pub(crate) fn supervise(self: Arc<Self>, name: String, members: Option<BTreeSet<u64>>) {
         let weak = Arc::downgrade(&self);
@@ -83,38 +101,31 @@ impl Host {
 /// Reads all changes of the catalogue. Starts each log that the catalogue lists, and remembers the
 /// members.
 pub(crate) async fn attend(node: Weak<Host>) {
-    loop {
-        let Some(inner) = node.upgrade() else { return };
-        let deadline = Instant::now() + Duration::from_secs(3600);
-        let Ok(group) = inner.group(CATALOGUE, deadline).await else {
-            if inner.is_closed() {
-                return;
-            }
-            continue;
-        };
-        drop(inner);
-        let mut progress = group.applied.progress();
-        drop(group);
-        loop {
-            let Some(inner) = node.upgrade() else { return };
-            let catalogue = inner.catalogue();
-            inner.shared.peers.learn(&catalogue);
-            let own = inner.shared.peers.raft();
-            if let Some(member) = catalogue.members.values().find(|member| member.raft == own) {
-                if member.address != inner.address || member.level != LEVEL {
-                    inner.spawn(moved(node.clone()));
-                }
-                for (name, first) in &catalogue.logs {
-                    if inner.state_of(name).is_none() {
-                        let first = first.contains(&own).then(|| first.clone());
-                        inner.clone().supervise(name.clone(), first);
-                    }
-                }
-            }
-            drop(inner);
-            if progress.changed().await.is_err() {
-                break;
-            }
+    let mut seen = None;
+    while let Some(host) = node.upgrade().filter(|host| !host.is_closed()) {
+        let changed = host.reach(CATALOGUE, Instant::now() + RECHECK, |now| Some(now.end) != seen);
+        match changed.await {
+            Ok((_, now)) => seen = Some(now.end),
+            Err(Error::Behind { .. }) => {}
+            Err(_) => tokio::time::sleep(RESTART).await,
         }
+        let catalogue = host.catalogue();
+        host.shared.peers.learn(&catalogue);
+        host.start_logs(&catalogue);
+        host.forget_former_members(&catalogue);
+    }
+}
+
+/// Tells the cluster about a new address or a new version of this node. Repeats the request until
+/// the catalogue contains the change.
+pub(crate) async fn advertise(node: Weak<Host>) {
+    while let Some(host) = node.upgrade() {
+        let own = host.shared.peers.raft();
+        let member = host.catalogue().members.into_values().find(|member| member.raft == own);
+        if member.is_some_and(|member| member.address != host.address || member.level != LEVEL) {
+            host.moved().await;
+        }
+        drop(host);
+        tokio::time::sleep(RECHECK).await;
     }
 }

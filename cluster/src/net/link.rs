@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncWriteExt, BufWriter, ReadHalf, WriteHalf, split};
+use tokio::io::{AsyncWriteExt, BufReader, BufWriter, ReadHalf, WriteHalf, split};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -153,7 +153,8 @@ async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::Receiver<(u64, Vec<u8
     lock(&waiting).take();
 }
 
-async fn read(mut socket: ReadHalf<Socket>, waiting: Waiting) {
+async fn read(socket: ReadHalf<Socket>, waiting: Waiting) {
+    let mut socket = BufReader::with_capacity(64 << 10, socket);
     while let Ok(Some((number, message))) = frame::read(&mut socket, MAX_BYTES).await {
         let answer = lock(&waiting).as_mut().and_then(|requests| {
             let answer = requests.answers.remove(&number);

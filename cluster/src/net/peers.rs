@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::files::identity::{Acquaintance, Identity};
 use crate::files::sidecar::Sidecar;
 use crate::format::state::Catalogue;
-use crate::format::wire::{Hello, PROTOCOL, Reply, Request};
+use crate::format::wire::{Hello, PROTOCOL, REMOVED, Reply, Request};
 use crate::io::Io;
 use crate::net::link::Link;
 use crate::net::transport::Transport;
@@ -129,11 +129,8 @@ impl Peers {
 
     /// Checks whether a node may connect. Remembers its address and its number of starts.
     pub(crate) fn admit(&self, peer: &Hello) -> Result<(), String> {
-        if lock(&self.gone).contains(&peer.raft) {
-            return Err(format!(
-                "node {} was removed from this cluster. Start it with an empty data directory",
-                peer.member
-            ));
+        if self.is_gone(peer.raft) {
+            return Err(format!("node {} {REMOVED}. Start it with an empty data directory", peer.member));
         }
         let mut identity = lock(&self.identity);
         if peer.raft == identity.raft {
@@ -192,7 +189,6 @@ impl Peers {
         if let Some(level) = catalogue.level() {
             self.level.store(level, Ordering::Relaxed);
         }
-        let gone = &catalogue.gone;
         let mut changed = false;
         {
             let mut identity = lock(&self.identity);
@@ -204,13 +200,23 @@ impl Peers {
                     changed = true;
                 }
             }
-            let known = identity.peers.len();
-            identity.peers.retain(|raft, _| !gone.contains(raft));
-            changed |= identity.peers.len() != known;
         }
-        lock(&self.gone).clone_from(gone);
-        lock(&self.full).retain(|raft, _| !gone.contains(raft));
         if changed {
+            self.save_soon();
+        }
+    }
+
+    /// Whether this node rejects `raft` as a former member.
+    pub(crate) fn is_gone(&self, raft: u64) -> bool {
+        lock(&self.gone).contains(&raft)
+    }
+
+    /// Closes the connections to a former member, and rejects its new connections.
+    pub(crate) fn forget(&self, raft: u64) {
+        lock(&self.gone).insert(raft);
+        lock(&self.full).remove(&raft);
+        lock(&self.links).retain(|(node, _), _| *node != raft);
+        if lock(&self.identity).peers.remove(&raft).is_some() {
             self.save_soon();
         }
     }
@@ -319,9 +325,10 @@ impl Peers {
 
     /// If this node is cut off, waits until it is connected again. Returns whether it was cut off.
     pub(crate) async fn connected(&self) -> bool {
-        let mut cut = self.cut.subscribe();
-        let was = *cut.borrow();
-        let _ = cut.wait_for(|cut| !*cut).await;
+        let was = *self.cut.borrow();
+        if was {
+            let _ = self.cut.subscribe().wait_for(|cut| !*cut).await;
+        }
         was
     }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::io::{AsyncWriteExt, BufWriter, WriteHalf, split};
+use tokio::io::{AsyncWriteExt, BufReader, BufWriter, WriteHalf, split};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -124,7 +124,8 @@ async fn greet(mut socket: Socket, service: &dyn Service) -> io::Result<(Socket,
 }
 
 async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -> io::Result<()> {
-    let (mut reading, writing) = split(socket);
+    let (reading, writing) = split(socket);
+    let mut reading = BufReader::with_capacity(64 << 10, reading);
     let (replies, queue) = mpsc::unbounded_channel();
     let room = Arc::new(Semaphore::new(OPEN_KIB as usize));
     // All tasks end when this function returns.
@@ -138,8 +139,8 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
         let request = Request::decode(message).map_err(damaged)?;
         let mut answer = service.answer(&peer, request);
         // The first poll passes the request to its log. To keep the requests in order, poll each
-        // answer before the next request is read.
-        match futures_util::poll!(&mut answer) {
+        // answer before the next request is read. tokio must not delay this poll for fairness.
+        match futures_util::poll!(tokio::task::unconstrained(&mut answer)) {
             std::task::Poll::Ready(reply) => {
                 let _ = replies.send((number, reply, permit));
             }

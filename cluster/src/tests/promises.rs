@@ -13,7 +13,10 @@ use super::cluster::{Cluster, contents};
 use crate::{AppendOptions, Config, Error, Node, ReplicatedLog, Retention, Role};
 
 async fn until(holds: impl AsyncFn() -> bool) {
+    // The limit only ends a test that would hang.
+    let start = tokio::time::Instant::now();
     while !holds().await {
+        assert!(start.elapsed() < Duration::from_secs(120), "the condition never became true");
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -149,11 +152,18 @@ async fn members_join_are_replaced_and_leave_while_appends_go_on() {
     }
 }
 
-/// If the full node stops before it has reported its full disk, the other two nodes accept appends
-/// without an end. Then this test does not end either.
-#[ignore = "about every second run does not end"]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_rejects_appends_until_records_are_removed() {
+    fill_the_disk_of_a_follower(0).await;
+}
+
+/// The missed records do not fit on the disk, so the follower cannot receive the truncation entry.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_fills_its_disk_while_it_catches_up_recovers() {
+    fill_the_disk_of_a_follower(300).await;
+}
+
+async fn fill_the_disk_of_a_follower(missed: u64) {
     let cluster = Cluster::new(3);
     let disk = SimDisk::new(1);
     let config = |id| {
@@ -166,7 +176,17 @@ async fn a_full_disk_rejects_appends_until_records_are_removed() {
     disk.set_capacity(Some(disk.used_bytes() + (1 << 20)));
 
     let record = [7; 8 << 10];
-    let mut count = 1;
+    if missed > 0 {
+        nodes[2].cut_off(true);
+        for _ in 0..missed {
+            orders.append(record).await.unwrap();
+        }
+        nodes[2].cut_off(false);
+        until(async || nodes[2].status().disk_full).await;
+        // Give the follower time to use up its reserve.
+        sleep(Duration::from_secs(3)).await;
+    }
+    let mut count = 1 + missed;
     let refusal = loop {
         match orders.append(record).await {
             Ok(_) => count += 1,
@@ -178,8 +198,12 @@ async fn a_full_disk_rejects_appends_until_records_are_removed() {
     assert_eq!(orders.latest().await.unwrap(), 0..count);
 
     // The nodes continue without a restart.
-    orders.truncate_front(count).await.unwrap();
-    until(async || orders.append(record).await.is_ok()).await;
+    until(async || {
+        // A simulated disk has no threads. It may delete the files only during a later write.
+        orders.truncate_front(count).await.unwrap();
+        orders.append(record).await.is_ok()
+    })
+    .await;
     let copy = nodes[2].log("orders").await.unwrap();
     assert_eq!(copy.latest().await.unwrap(), orders.latest().await.unwrap());
     assert!(!nodes[2].status().disk_full);
@@ -267,4 +291,19 @@ async fn records_are_deleted_when_they_are_too_old() {
     let orders = node.log("orders").await.unwrap();
     until(async || orders.offsets().await.unwrap() == (2..2)).await;
     assert_eq!(orders.append(b"c").await.unwrap(), 2);
+}
+
+/// With two members, every log needs the vote of the member that leaves.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_can_stop_as_soon_as_it_was_removed() {
+    for (caller, leaving) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+        let cluster = Cluster::new(2);
+        let mut nodes = cluster.start_all().await;
+        let orders = nodes[1 - leaving].log("orders").await.unwrap();
+        orders.append(b"before").await.unwrap();
+        nodes[caller].remove_member(leaving as u64 + 1).await.unwrap();
+        drop(nodes.remove(leaving));
+        assert_eq!(orders.append(b"after").await.unwrap(), 1);
+        nodes[0].log("payments").await.unwrap().append(b"first").await.unwrap();
+    }
 }

@@ -135,13 +135,12 @@ fn simulate_all(nodes: usize, seeds: Range<u64>) {
 
 #[test]
 fn three_nodes_keep_their_promises_during_any_fault() {
-    simulate_all(3, seeds(0..60));
+    simulate_all(3, seeds(0..140));
 }
 
 #[test]
 fn five_nodes_keep_their_promises_during_any_fault() {
-    // Seed 30 is an open problem: no record is lost, but the cluster does not recover by itself.
-    simulate_all(5, seeds(0..30));
+    simulate_all(5, seeds(0..60));
 }
 
 #[test]
