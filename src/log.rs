@@ -568,9 +568,9 @@ impl Options {
         Ok(log)
     }
 
-    /// Opens the log in `directory` for reading only. Another process can write to the log at the
-    /// same time, because this call takes no lock and writes nothing. The log can also be on
-    /// read-only media. Readers see a record only if the files prove that the record is durable.
+    /// Opens the log in `directory` for reading only. This call takes no lock and writes nothing.
+    /// So another process can write to the log while you read it. The log can also be on read-only
+    /// media. Readers see a record only if the files prove that the record is durable.
     ///
     /// # Errors
     /// [`Error::NoLog`], [`Error::Damaged`], [`Error::Busy`], [`Error::UnsupportedVersion`],

@@ -129,6 +129,13 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
     }
     if !is_damaged && let Some(outlook) = report.outlook.take() {
         let later = outlook.later_records(directory);
+        if outlook.unsearched > 0 {
+            let what = "compressed files may contain later records of this log";
+            let finding = Finding::new(Code::Strange, what, findings::see_the_plan(directory));
+            report
+                .list
+                .push(finding.only(findings::Certainty::Possible, "the search cannot read compressed files"));
+        }
         if !later.is_empty() {
             report.list.retain(|finding| finding.code != Code::TailTorn);
             report.list.splice(..0, later);
@@ -374,18 +381,20 @@ impl Report {
             output.paragraph(Style::new(), &outlook.sentence())?;
         }
         // The output names the command `log-repair plan` only once, at the end.
+        let is_damaged = self.worst() == Some(Severity::Damage);
         let see_the_plan = findings::see_the_plan(&self.findings.directory);
         for finding in &self.list {
             output.line("")?;
             let next = finding.next.strip_suffix(&format!(". Then {see_the_plan}"));
             let next = Some(next.unwrap_or(&finding.next));
-            let next = next.filter(|next| *next != see_the_plan && *next != findings::NOTHING_TO_DO);
+            let next = next
+                .filter(|next| (*next != see_the_plan || !is_damaged) && *next != findings::NOTHING_TO_DO);
             let found = finding.offsets.as_ref().zip(self.outlook.as_ref());
             let found = found.map_or(Vec::new(), |(offsets, outlook)| outlook.found(offsets));
             show_finding(output, finding, &found, next)?;
         }
         output.line("")?;
-        if self.worst() == Some(Severity::Damage) {
+        if is_damaged {
             output.paragraph(Style::new(), &self.next_opening())?;
             output.line("")?;
             output.line("To see what a repair would do, run:")?;

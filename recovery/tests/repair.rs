@@ -454,3 +454,15 @@ fn shifted_records_at_the_end_of_a_crashed_log_are_not_a_torn_write() {
     assert_eq!(bench.run("repair", &["--apply"]).code, 1);
     assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 10);
 }
+
+/// A transfer was interrupted. The second attempt appended the whole file to the first part.
+#[test]
+fn check_reports_damage_if_the_log_cannot_be_opened() {
+    let bench = support::Bench::killed(10);
+    let (store, position) = bench.find(4);
+    let bytes = fs::read(&store).unwrap();
+    fs::write(store, [&bytes[..position as usize / 8 * 8 + 16], &bytes].concat()).unwrap();
+    assert_eq!(bench.check().code, 4);
+    assert_eq!(bench.run("repair", &["--apply"]).code, 1);
+    assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 10);
+}

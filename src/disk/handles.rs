@@ -363,9 +363,9 @@ mod tests {
     use super::*;
     use crate::disk::{Hold, OsDisk, write_all_at};
 
-    /// A directory whose pool closes every idle file. To find out whether a file is closed, the
-    /// tests rename the file for a short time. If the file is closed, it cannot be opened again
-    /// under its old name.
+    /// A test directory, and a disk that closes every idle file. To find out whether a file is
+    /// closed, the tests rename the file for a short time. If the file is closed, it cannot be
+    /// opened again under its old name.
     struct Place {
         directory: tempfile::TempDir,
         disk: Closing,

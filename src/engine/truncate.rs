@@ -244,8 +244,8 @@ impl Core {
 
         let _room = manifest.make_room(&edits)?;
         self.readers_leave(end);
-        // Readers already see the new end, but after an error it is unknown which end the disk
-        // contains. So the log must be opened again.
+        // Readers already see the truncated log. After an error, the truncation may not be on disk.
+        // So the log must be opened again.
         if !mutant::on(Mutant::BackWithoutEdit) {
             let appended = self.append_edits(manifest, edits);
             appended.map_err(|failure| Failure::Unknown(failure.into_error()))?;

@@ -89,8 +89,8 @@ pub struct Plan {
     pub generation: u64,
     /// Empty segments that can be removed first if the disk is full.
     pub unused: Vec<u64>,
-    /// Unfinished copies from an interrupted recovery. If the disk is full, the frames of these
-    /// copies are removed first.
+    /// Unfinished copies from an interrupted recovery. If the disk is full, the recovery shortens
+    /// these files to free space.
     pub leftover_copies: Vec<u64>,
     /// The stores whose unused space is removed after the new manifest is durable.
     pub shorten: Vec<Shortened>,

@@ -30,7 +30,7 @@ pub enum Cause {
         /// The offset after the last record in the copy.
         end: u64,
     },
-    /// A store was copied as text, so its line endings were changed.
+    /// A store was copied as text, so its line endings or its encoding were changed.
     TextCopy {
         /// The id of the segment.
         id: u64,
@@ -154,7 +154,7 @@ fn moved_blocks(arranged: &Arrangement) -> BTreeSet<Cause> {
         let is_text_copy = patched
             .patches
             .iter()
-            .any(|patch| matches!(&patch.from, From::File(file, _) if file.is_text_copy));
+            .any(|patch| matches!(&patch.from, From::File(file, _) if file.conversion.is_some()));
         for patch in &patched.patches {
             let From::File(file, position) = &patch.from else { continue };
             let name = file.within().and_then(|path| path.to_str());

@@ -184,6 +184,8 @@ pub(super) fn cut(
         .map(|number| (position / step + number) * step)
         .take_while(|cut| *cut < end)
         .filter(|cut| *cut >= position + 8)
+        // The bytes after the cut must exist in the second file, even if they are zeros.
+        .filter(|cut| second.at.saturating_add_unsigned(cut - position) >= 0)
         .collect();
     let inner: Vec<u64> = cuts.iter().copied().filter(|cut| *cut > start).collect();
     let edges: Vec<u64> = std::iter::once(start).chain(inner.iter().copied()).chain([end]).collect();

@@ -9,13 +9,15 @@ use std::path::Path;
 
 use super::misplaced::{self, StrayManifest, Strays, Wanted};
 use super::renamed;
+use super::text_mode::{Conversion, first_bytes};
 use super::view::Misnamed;
-use crate::disk::Disk;
+use crate::disk::{Disk, OpenMode};
 use crate::error::{Damage, Error, Result};
 use crate::format::frame::Seed;
 use crate::format::names;
 use crate::manifest::{self, Reading, State};
 use crate::recovery::{Listing, sectors};
+use crate::segment::store::Head;
 
 /// The facts about a log that are known before its stores are read.
 #[derive(Debug, Clone)]
@@ -202,7 +204,7 @@ pub(super) fn identity(
     let mut votes: BTreeMap<[u8; 16], usize> = BTreeMap::new();
     for id in listing.stores.keys() {
         let found = sectors(disk, directory, *id, Seed::of_segment(&[0; 16], *id))?;
-        if let Some(head) = found.head() {
+        if let Some(head) = found.head().copied().or_else(|| head_of_text_copy(disk, directory, *id)) {
             // If two uuids are equally frequent, prefer the uuid whose stores have the right names.
             *votes.entry(head.uuid).or_default() += if head.id == *id { 3 } else { 2 };
         }
@@ -213,6 +215,11 @@ pub(super) fn identity(
         }
     }
     Ok(votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(uuid, _)| uuid))
+}
+
+fn head_of_text_copy(disk: &dyn Disk, directory: &Path, id: u64) -> Option<Head> {
+    let first = first_bytes(disk.open(&directory.join(names::store(id)), OpenMode::Read).ok()?.as_ref());
+    Head::parse(&Conversion::of(&first)?.undo(&first))
 }
 
 pub(super) fn no_identity(directory: &Path) -> Error {

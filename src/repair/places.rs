@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::text_mode::Original;
+use super::text_mode::{Conversion, Original};
 use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::format::names;
 
@@ -45,19 +45,19 @@ pub struct FileAt {
     place: Option<usize>,
     /// The path of the file, relative to the log's directory or to the other place.
     path: PathBuf,
-    /// Whether the file was copied as text. Positions then refer to its [`Original`].
-    pub(super) is_text_copy: bool,
+    /// Set if the file was copied as text. Positions then refer to its [`Original`].
+    pub(super) conversion: Option<Conversion>,
 }
 
 impl FileAt {
     /// Creates the value for a file in the log's directory or in a subdirectory.
     pub(super) fn inside(path: impl Into<PathBuf>) -> FileAt {
-        FileAt { place: None, path: path.into(), is_text_copy: false }
+        FileAt { place: None, path: path.into(), conversion: None }
     }
 
     /// The same file, as it was before it was copied as text.
-    pub(super) fn original(&self) -> FileAt {
-        FileAt { is_text_copy: true, ..self.clone() }
+    pub(super) fn original(&self, conversion: Conversion) -> FileAt {
+        FileAt { conversion: Some(conversion), ..self.clone() }
     }
 
     /// The path of the file. The path is relative if the file is in the log's directory.
@@ -96,7 +96,10 @@ impl<'a> Reach<'a> {
                 None => Err(io::ErrorKind::NotFound.into()),
             },
         }?;
-        if file.is_text_copy { Original::open(opened) } else { Ok(opened) }
+        match file.conversion {
+            Some(conversion) => Original::open(opened, conversion),
+            None => Ok(opened),
+        }
     }
 
     /// Calls `each` once for every directory, with the files in this directory. So only the names

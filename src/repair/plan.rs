@@ -125,9 +125,8 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
         let directory = names::shell(&survey.findings.directory);
         return Err(Error::RepairRefused {
             why: format!(
-                "{directory} contains no log. Choose the directory that contains MANIFEST. If it contains a disk \
-                 image or \
-                 stores with other names, run: log-repair salvage {directory} --carve --out DEST"
+                "{directory} contains no MANIFEST and no store. Check the path. If the directory contains an \
+                 archive or a disk image, run: log-repair salvage {directory} --carve --out DEST"
             ),
         });
     };
@@ -171,9 +170,15 @@ fn recovered<'a>(mends: &[Mend], offsets: &Range<u64>, runs: impl Fn(u64) -> &'a
             mend.base.saturating_add(u64::from(ordinals.start)).max(offsets.start)
                 ..mend.base.saturating_add(u64::from(ordinals.end)).min(offsets.end)
         };
-        if let (Some(path), [first, .., last] | [first @ last]) = (&mend.misnamed, runs(mend.id)) {
-            let offsets = within(&(first.ordinals.start..last.ordinals.end));
-            all.push(Recovered { id: mend.id, offsets, how: How::Moved(path.clone()) });
+        if let Some(path) = &mend.misnamed {
+            let mut moved = OffsetRanges::default();
+            runs(mend.id).iter().for_each(|run| moved.insert(within(&run.ordinals)));
+            mend.back.iter().for_each(|back| moved.remove(within(&back.ordinals)));
+            all.extend(moved.iter().map(|offsets| Recovered {
+                id: mend.id,
+                offsets,
+                how: How::Moved(path.clone()),
+            }));
         }
         for back in &mend.back {
             let next = Recovered { id: mend.id, offsets: within(&back.ordinals), how: back.how.clone() };

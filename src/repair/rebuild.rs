@@ -348,42 +348,31 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
 pub(super) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
     let mut unknown = Vec::new();
     if hints.is_empty() {
-        unknown.push("the named values (put_meta), which are lost".to_string());
-        unknown.push(
-            "which records were truncated at the start of the log. These records may appear again"
-                .to_string(),
-        );
+        unknown.push("all named values (put_meta) are lost".to_string());
+        unknown.push("truncated records may appear again, at the start or the end of the log".to_string());
         if let Some(first) = settled.places.first().filter(|place| place.base > 0) {
             unknown.push(format!(
-                "whether there were records below offset {}. Such records count as truncated",
+                "no store contains records below offset {}. The repair treats them as truncated",
                 first.base
             ));
         }
-        unknown.push(
-            "which records earlier repairs gave up. These records are listed as lost again".to_string(),
-        );
-        unknown.push("the original first offset of the log".to_string());
+        unknown.push("if an earlier repair gave up records, this plan lists them as lost again".to_string());
     } else {
-        unknown.push("the latest changes of named values (put_meta), which may be lost".to_string());
+        unknown.push("the latest changes of named values (put_meta) may be lost".to_string());
         unknown.push(
-            "which records were recently truncated at the start of the log. These records may appear again"
-                .to_string(),
+            "recently truncated records may appear again, at the start or the end of the log".to_string(),
         );
     }
-    unknown.push(
-        "which records were recently truncated at the end of the log. These records may appear again"
-            .to_string(),
-    );
     for (id, end) in &settled.cut_back {
         unknown.push(format!(
-            "whether the records of segment {id:x} from offset {end} on were truncated. Newer records have the \
-             same offsets, so the old records are left out"
+            "the repair leaves out the records of segment {id:x} from offset {end} on. Newer records have the \
+             same offsets"
         ));
     }
     for id in &settled.unplaced {
         unknown.push(format!(
-            "the offsets of the records in segment {id:x}. The store is kept. To copy its \
-                              records, use log-repair salvage"
+            "the offsets of the records in segment {id:x} are unknown. The repair keeps the store. To copy its \
+             records, use log-repair salvage"
         ));
     }
     unknown

@@ -25,6 +25,8 @@ pub(super) struct Restored {
     pub(super) back: BTreeMap<u64, Vec<Back>>,
     /// Descriptions of the data that the search could not use.
     pub(super) notes: BTreeSet<String>,
+    /// Segments whose records were found, but whose first offset is unknown.
+    pub(super) unplaced: BTreeSet<u64>,
     pub(super) skipped: BTreeSet<Skipped>,
 }
 
@@ -92,6 +94,16 @@ pub(super) fn restore(
         restored.notes.extend(notes(&found));
         restored.skipped.extend(found.skipped);
     }
+    for (id, all) in pieces.iter().filter(|(id, all)| limits.contains_key(id) && all.base.is_none()) {
+        let Some(block) = all.blocks.first() else { continue };
+        restored.unplaced.insert(*id);
+        restored.notes.insert(format!(
+            "{} contains records of segment {id:x}, but their offsets are unknown. To copy these records, \
+             run: log-repair salvage {} --carve --out DEST",
+            block.file.path().display(),
+            names::shell(block.file.within().map_or(block.file.path(), |_| reach.directory))
+        ));
+    }
     restored
 }
 
@@ -118,8 +130,7 @@ fn notes(found: &Found) -> Vec<String> {
     }
     if found.is_cut {
         notes.push(
-            "whether more records can be recovered, because the missing records are in very many places. Repair \
-             the log again after this repair"
+            "the missing records are in too many places for one search. Repair the log again after this repair"
                 .to_string(),
         );
     }

@@ -1,8 +1,8 @@
 //! Searches all files for missing records. The search looks at the content of the files, not at
 //! names and positions.
 //!
-//! The search reads each file once. Only missing records are kept in memory. Frames that follow
-//! each other need only one entry.
+//! The search reads each file once. Only missing records are kept in memory. One [`Block`]
+//! describes any number of consecutive frames.
 //!
 //! Records of another log have other checksums, so the search does not find them. If a copy of this
 //! log was opened for writing, its new records have another epoch, and the search ignores them.
@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use super::missing::{Lacking, wanted};
 use super::places::{FileAt, Listed, Places, Reach};
 use super::skipped::{Obstacle, Skipped, packing};
-use super::text_mode;
-use crate::disk::{self, Disk};
+use super::text_mode::{Conversion, first_bytes};
+use crate::disk::Disk;
 use crate::format::frame::{HEADER_BYTES, Seed};
 use crate::manifest::History;
 use crate::recovery::each;
@@ -27,8 +27,6 @@ use crate::segment::store::{FileSource, Head};
 const MOST_PIECES: usize = 1 << 18;
 /// The search lists at most this many files that it cannot look into.
 const MOST_SKIPPED: usize = 10_000;
-/// This many bytes at the start of a file show which kind of file it is.
-const FIRST_BYTES: u64 = 64 << 10;
 
 /// Frames of one segment that follow each other in a file.
 #[derive(Debug, Clone)]
@@ -163,12 +161,10 @@ impl Seeker<'_> {
         }
         let file = reach.open(&listed.file)?;
         let source = FileSource { file: file.as_ref(), length: file.length()? };
-        let mut first = vec![0; usize::try_from(source.length.min(FIRST_BYTES)).unwrap_or(0)];
-        // If the first bytes are unreadable, the rest of the file may still contain records.
-        let _ = disk::read_up_to(file.as_ref(), &mut first, 0);
+        let first = first_bytes(file.as_ref());
         let is_first_pass = self.shifts.start == 0;
-        if is_first_pass && text_mode::is_converted(&first) {
-            let at = listed.file.original();
+        if is_first_pass && let Some(conversion) = Conversion::of(&first) {
+            let at = listed.file.original(conversion);
             if let Ok(file) = reach.open(&at) {
                 let original = FileSource { file: file.as_ref(), length: file.length()? };
                 self.carve(&at, &original, std::iter::once(0..original.length), found);

@@ -111,8 +111,8 @@ impl Rebuilt {
             why: "it is in another place".to_string(),
             found_in: Some(path.to_string()),
             unknown: vec![format!(
-                "whether {path} is the newest MANIFEST. If not, truncated records may appear again, and the \
-                 latest named values (put_meta) are missing"
+                "{path} may be an old MANIFEST. In that case, truncated records may appear again, and the latest \
+                 named values (put_meta) are missing"
             )],
         }
     }
@@ -165,6 +165,16 @@ impl Survey {
             self.mends.sort_by_key(|mend| mend.id);
         }
         self.mends.iter_mut().find(|mend| mend.id == id)
+    }
+
+    /// Whether the log had a segment after its last known records. Without a MANIFEST, only an index
+    /// or the records of the segment `unplaced` can show this.
+    fn ends_before(&self, unplaced: Option<&u64>) -> bool {
+        let Findings { listing, segments, .. } = &self.findings;
+        let last = segments.iter().rfind(|segment| segment.base.is_some()).map(|segment| &segment.id);
+        let indexed = listing.indexes.keys().rfind(|id| !listing.stores.contains_key(id));
+        self.rebuilt.as_ref().is_some_and(|rebuilt| rebuilt.found_in.is_none())
+            && unplaced.max(indexed) > last
     }
 
     /// Returns the state of the log, if it is known.
@@ -235,7 +245,7 @@ pub fn survey_seen(
     }
     survey.notes = restored.notes.into_iter().collect();
     survey.skipped = restored.skipped.into_iter().collect();
-    survey.open_end |= known.may_be_old;
+    survey.open_end |= known.may_be_old || survey.ends_before(restored.unplaced.last());
     for (id, path) in &arranged.misnamed {
         if let Some(mend) = survey.write_again(*id) {
             mend.misnamed = Some(path.clone());

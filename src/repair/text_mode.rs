@@ -1,7 +1,7 @@
-//! Reads a file that was copied as text, for example by FTP or Git.
+//! Reads a store that a program has treated as text, for example FTP, Git, or an editor.
 //!
-//! Such a copy has a carriage return (CR) before every line feed (LF). [`Original`] shows the file
-//! without these bytes. The checksums of the frames prove whether the result is right.
+//! Such a program changes the line endings or the encoding. [`Original`] shows the file without
+//! this change. The checksums of the frames prove whether the result is right.
 
 use std::io;
 use std::sync::Arc;
@@ -14,17 +14,56 @@ const BLOCK: usize = 16 << 10;
 /// A larger file is not a copy of one store.
 const MOST_BYTES: u64 = 8 << 30;
 
-/// Whether these first bytes of a file look like a store that was copied as text.
-pub(super) fn is_converted(first: &[u8]) -> bool {
-    first.starts_with(b"STONELOG")
-        && first.contains(&b'\n')
-        && first.windows(2).all(|pair| !pair.ends_with(b"\n") || pair == b"\r\n")
+/// This many bytes at the start of a file show which kind of file it is.
+const FIRST_BYTES: usize = 64 << 10;
+
+/// Reads the start of a file. Returns no bytes if they are unreadable.
+pub(super) fn first_bytes(file: &dyn DiskFile) -> Vec<u8> {
+    let mut first = vec![0; FIRST_BYTES];
+    let read = disk::read_up_to(file, &mut first, 0).unwrap_or(0);
+    first.truncate(read);
+    first
+}
+
+/// A change that programs make to text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Conversion {
+    /// Every line feed got a carriage return before it.
+    LineEndings,
+    /// The file was read as Latin-1, and saved as UTF-8.
+    Utf8,
+}
+
+impl Conversion {
+    /// Recognises a converted store by its first bytes.
+    pub(super) fn of(first: &[u8]) -> Option<Conversion> {
+        let is_utf8 = || std::str::from_utf8(first).err().is_none_or(|error| error.error_len().is_none());
+        let is_crlf = || first.windows(2).all(|pair| !pair.ends_with(b"\n") || pair == b"\r\n");
+        if !first.starts_with(b"STONELOG") {
+            None
+        } else if !first.is_ascii() && is_utf8() {
+            Some(Conversion::Utf8)
+        } else {
+            (first.contains(&b'\n') && is_crlf()).then_some(Conversion::LineEndings)
+        }
+    }
+
+    /// Returns the original bytes for all of `bytes` except the last one.
+    pub(super) fn undo(self, bytes: &[u8]) -> Vec<u8> {
+        let original = |pair: &[u8]| match (self, pair) {
+            (Conversion::LineEndings, b"\r\n") | (Conversion::Utf8, [0x80..=0xbf, _]) => None,
+            (Conversion::Utf8, [lead @ (0xc2 | 0xc3), next]) => Some(lead << 6 | next & 0x3f),
+            _ => pair.first().copied(),
+        };
+        bytes.windows(2).filter_map(original).collect()
+    }
 }
 
 /// The content of a file before it was copied as text.
 #[derive(Debug)]
 pub(super) struct Original {
     copy: Arc<dyn DiskFile>,
+    conversion: Conversion,
     /// For each block of the copy, its position in the original.
     starts: Vec<u64>,
     length: u64,
@@ -32,9 +71,9 @@ pub(super) struct Original {
 
 impl Original {
     /// Reads the whole copy once.
-    pub(super) fn open(copy: Arc<dyn DiskFile>) -> io::Result<Arc<dyn DiskFile>> {
+    pub(super) fn open(copy: Arc<dyn DiskFile>, conversion: Conversion) -> io::Result<Arc<dyn DiskFile>> {
         let blocks = copy.length()?.min(MOST_BYTES).div_ceil(BLOCK as u64);
-        let mut original = Original { copy, starts: Vec::new(), length: 0 };
+        let mut original = Original { copy, conversion, starts: Vec::new(), length: 0 };
         for number in 0..blocks {
             original.starts.push(original.length);
             original.length += original.block(number)?.len() as u64;
@@ -43,11 +82,11 @@ impl Original {
     }
 
     fn block(&self, number: u64) -> io::Result<Vec<u8>> {
-        // Read one more byte, because the LF after a CR can be in the next block.
+        // Read one more byte, because a pair of bytes can end in the next block.
         let mut bytes = vec![0; BLOCK + 1];
         let read = disk::read_up_to(self.copy.as_ref(), &mut bytes, number * BLOCK as u64)?;
-        let kept = bytes.windows(2).take(read).filter(|pair| *pair != b"\r\n");
-        Ok(kept.filter_map(|pair| pair.first().copied()).collect())
+        bytes.truncate(read + 1);
+        Ok(self.conversion.undo(&bytes))
     }
 }
 

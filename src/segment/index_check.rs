@@ -70,8 +70,8 @@ impl IndexCheck {
 }
 
 impl Open {
-    /// Reads the piece that contains the record `ordinal`, and returns the record's position from
-    /// this piece.
+    /// Loads the part of the index that covers record `ordinal`. Returns the record's position in
+    /// the store.
     #[cold]
     fn load(&mut self, ordinal: u32) -> std::io::Result<u64> {
         self.start = ordinal - ordinal % PIECE_RECORDS;

@@ -320,3 +320,42 @@ fn later_records_of_a_copy_with_other_records_are_not_taken() {
     }
     assert_eq!(repair(&disk, Basis::Manifest, None).unwrap().offsets, 0..71);
 }
+
+#[test]
+fn a_store_that_was_cut_after_a_header_loses_nothing() {
+    let disk = load("closed");
+    let (at, bytes) = (store_at(&disk, 1), disk.read_file(store(2)).unwrap());
+    let (first, second) = bytes.split_at(at.frames[5].position as usize + 16);
+    disk.remove_file(store(2)).unwrap();
+    disk.write_file(path("xaa"), first).unwrap();
+    disk.write_file(path("xab"), second).unwrap();
+    let plan = whole(&disk, "two pieces");
+    let listed: Vec<u64> = plan.recovered.iter().flat_map(|found| found.offsets.clone()).collect();
+    assert_eq!(listed, at.frames.iter().filter_map(|frame| frame.offset).collect::<Vec<_>>());
+}
+
+/// No head is intact, so the repair must find the uuid in the converted files.
+#[test]
+fn a_log_that_was_saved_as_utf8_is_restored() {
+    let disk = load("closed");
+    for name in disk.file_names("/log") {
+        let text: String = disk.read_file(path(&name)).unwrap().into_iter().map(char::from).collect();
+        disk.write_file(path(&name), text.as_bytes()).unwrap();
+    }
+    whole(&disk, "UTF-8");
+}
+
+#[test]
+fn traces_of_a_later_segment_make_the_end_unknown() {
+    for has_records in [false, true] {
+        let disk = load("closed");
+        if has_records {
+            disk.write_file(path("found"), &disk.read_file(store(3)).unwrap()[1024..]).unwrap();
+            disk.remove_file(path(&names::index(3))).unwrap();
+        }
+        disk.remove_file(store(3)).unwrap();
+        disk.remove_file(path("MANIFEST")).unwrap();
+        let plan = plan(&session(&disk).survey(Basis::Manifest).unwrap(), None).unwrap();
+        assert!(plan.loss.open_from.is_some(), "{plan:#?}");
+    }
+}

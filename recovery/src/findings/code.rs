@@ -169,7 +169,7 @@ codes! {
         "the old files are not part of the log"
         Certain "the files exist",
     Strange "N-STRANGE" "a file does not belong to Stonelog"
-        "the file is ignored"
+        "the log ignores the file. A repair searches it for missing records"
         Certain "Stonelog uses no such name",
 }
 

@@ -63,6 +63,15 @@ pub(crate) fn list(seen: &Seen<'_>) -> Vec<Finding> {
         lister.indexes(state);
         lister.unnamed(state);
         lister.end(state, assessment);
+        // Durable records can be intact, although other bytes stand between them.
+        let unreached = assessment.valid_end..assessment.proven_end;
+        let is_refused = matches!(seen.opening, NextOpening::OnlyServing(_)) && !seen.is_live();
+        if is_refused && !lister.found.iter().any(Finding::is_damage) {
+            lister.found.retain(|finding| finding.code != Code::TailTorn);
+            let finding = Finding::new(Code::TailMoved, Code::TailMoved.meaning(), lister.see_the_plan());
+            let finding = finding.only(Certainty::Certain, "a crash does not move durable records");
+            lister.found.push(finding.about(Some(unreached).filter(|offsets| !offsets.is_empty())));
+        }
         for offsets in state.lost.iter() {
             let what = format!("a repair or a salvage gave up {}", records(&offsets));
             lister.found.push(Finding::new(Code::Lost, what, NOTHING_TO_DO).about(Some(offsets)));
@@ -181,7 +190,7 @@ impl<'a> Lister<'a> {
         let new = |code, next: String| {
             Finding::new(code, &damage.what, next).in_store(id).about(damage.offsets.clone())
         };
-        let named = format!("the MANIFEST lists segment {id:x}, so the store was on disk");
+        let named = format!("the MANIFEST lists segment {id:x}, so its store existed earlier");
         let finding = match damage.kind {
             DamageKind::StoreMissing => new(Code::SegmentMissing, self.find_the_store(id)).proven(named),
             DamageKind::StoreUnreadable => {
@@ -543,7 +552,8 @@ impl<'a> Lister<'a> {
         }
         for stray in self.seen.strays {
             let id = stray.head.id;
-            let is_needed = !listing.stores.contains_key(&id);
+            let is_needed = !listing.stores.contains_key(&id)
+                || self.found.iter().any(|found| found.is_damage() && found.segment == Some(id));
             let what = format!(
                 "this file is the store of segment {id:x}, but has a wrong name or is in a wrong directory"
             );
@@ -561,7 +571,7 @@ impl<'a> Lister<'a> {
             self.seen.strays.iter().any(first)
         };
         for name in listing.strange.iter().filter(|name| !is_stray(name)) {
-            let what = "this file does not belong to Stonelog";
+            let what = "Stonelog does not use a file with this name";
             self.found.push(
                 Finding::new(Code::Strange, what, NOTHING_TO_DO).in_file(output::escaped(name.as_bytes())),
             );

@@ -180,8 +180,8 @@ impl<'a> Task<'a> {
     }
 
     fn planned(&self, disk: &dyn Disk, survey: &Survey) -> Result<Planned, Failure> {
-        // If the end of the log is unknown, the operator must name it. It is the end of the last
-        // range that the operator gives up.
+        // If the end of the log is unknown, the operator must name it. The log then ends where the
+        // highest `--accept-loss` range ends.
         let stated_end = self.accepted.iter().map(|range| range.end).max();
         let plan = repair::plan(survey, stated_end)?;
         self.planned_as(plan, disk, survey)

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use stonelog::disk::Disk;
 use stonelog::internals::recovery::SegmentFindings;
-use stonelog::repair::{self, Basis, How, Places, Plan, Recovered};
+use stonelog::repair::{self, Basis, Places, Plan, Recovered};
 
 use super::text::was;
 use super::{unsearched, words};
@@ -18,7 +18,7 @@ pub(crate) struct Outlook {
     pub(crate) cause: String,
     pub(crate) plan: Plan,
     /// The number of files that the search could not look into.
-    unsearched: u64,
+    pub(crate) unsearched: u64,
 }
 
 impl Outlook {
@@ -33,7 +33,7 @@ impl Outlook {
     ) -> Option<Outlook> {
         let survey = repair::survey_seen(disk, directory, Basis::Manifest, places, seen).ok()?;
         let plan = repair::plan(&survey, None).ok()?;
-        let unsearched = unsearched::list(directory, &survey.skipped).len() as u64;
+        let unsearched = unsearched::list(directory, &plan, &survey).len() as u64;
         Some(Outlook { unsearched, cause: words::happened(&plan, &survey, Basis::Manifest), plan })
     }
 
@@ -43,7 +43,7 @@ impl Outlook {
         let back: u64 = self.plan.recovered.iter().map(|recovered| count(&recovered.offsets)).sum();
         let lost = self.plan.loss.offsets.count();
         match (back, lost) {
-            _ if self.unsearched > 0 && !self.plan.loss.is_nothing() => {
+            _ if self.unsearched > 0 => {
                 format!(
                     "A repair needs your help, because {} could not be searched.",
                     output::count(self.unsearched, "file")
@@ -65,8 +65,7 @@ impl Outlook {
 
     /// The findings for a log that looks intact, although the search has found later records.
     pub(crate) fn later_records(&self, directory: &Path) -> Vec<Finding> {
-        let found =
-            self.plan.recovered.iter().filter(|it| matches!(it.how, How::Found(..) | How::Joined(..)));
+        let found = self.plan.recovered.iter().filter(|it| words::is_elsewhere(it));
         let finding = |it: &Recovered| {
             Finding::new(Code::TailMoved, Code::TailMoved.meaning(), see_the_plan(directory))
                 .in_store(it.id)

@@ -57,14 +57,13 @@ impl Planned {
         let declared = survey.state().is_some_and(|state| !state.damaged.is_empty());
         let has_damage =
             !plan.loss.is_nothing() || survey.was_damaged || declared || !plan.actions.iter().all(by_itself);
+        let has_damage = has_damage || plan.recovered.iter().any(words::is_elsewhere);
         // If the operator asks to rebuild an intact log, the log does not count as damaged.
         let has_damage = has_damage && (basis == Basis::Manifest || !plan.loss.is_nothing());
         let cause = words::happened(&plan, survey, basis);
-        // Without a MANIFEST, records can be missing although the plan lists no loss.
-        let may_lose = !plan.loss.is_nothing() || survey.rebuilt.is_some();
         Planned {
             verb,
-            unsearched: unsearched::list(directory, if may_lose { &survey.skipped } else { &[] }),
+            unsearched: unsearched::list(directory, &plan, survey),
             directory: directory.to_path_buf(),
             basis,
             searched: String::new(),
@@ -101,6 +100,12 @@ impl Planned {
         let back: u64 = self.plan.recovered.iter().map(|it| it.offsets.end - it.offsets.start).sum();
         match () {
             () if self.plan.is_nothing() => "No repair is needed".to_string(),
+            () if !self.unsearched.is_empty() => {
+                format!(
+                    "The plan is incomplete: {} could not be searched",
+                    output::count(self.unsearched.len() as u64, "file")
+                )
+            }
             () if self.plan.loss.open_from.is_some() => {
                 "Repair plan: an unknown number of records will be lost".to_string()
             }

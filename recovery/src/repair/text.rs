@@ -86,7 +86,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
         )
     });
     fields(output, ODD, "left out", left_out, most)?;
-    fields(output, ODD, "not known", plan.unknown.iter().cloned(), most)?;
+    fields(output, ODD, "warning", plan.unknown.iter().cloned(), most)?;
     fields(output, ODD, "skipped", planned.unsearched.iter().map(|file| file.what.clone()), most)?;
     fields(output, ODD, "warning", words::warnings(plan), most)?;
     if !plan.loss.is_nothing() {

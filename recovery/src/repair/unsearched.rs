@@ -8,7 +8,7 @@ use std::path::Path;
 use serde::Serialize;
 use stonelog::disk::{Disk, OsDisk};
 use stonelog::internals::names;
-use stonelog::repair::{Obstacle, Skipped};
+use stonelog::repair::{Obstacle, Plan, Skipped, Survey};
 
 /// A file that may contain missing records.
 #[derive(Debug, Serialize)]
@@ -20,8 +20,13 @@ pub(crate) struct Unsearched {
 }
 
 /// Describes the skipped files, except those that the operator has already unpacked.
-pub(super) fn list(directory: &Path, skipped: &[Skipped]) -> Vec<Unsearched> {
-    skipped.iter().filter_map(|skipped| describe(directory, skipped)).collect()
+pub(super) fn list(directory: &Path, plan: &Plan, survey: &Survey) -> Vec<Unsearched> {
+    // If the end of the log is unknown, records can be missing although the plan lists no loss.
+    let is_open = survey.state().is_none_or(|state| state.closed.is_none());
+    let matters = |skipped: &&Skipped| {
+        !plan.loss.is_nothing() || (is_open && matches!(skipped.obstacle, Obstacle::Packed(_)))
+    };
+    survey.skipped.iter().filter(matters).filter_map(|skipped| describe(directory, skipped)).collect()
 }
 
 fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Unsearched> {

@@ -57,7 +57,7 @@ fn alike(causes: &[Cause]) -> Vec<String> {
             [Cause::Damaged { .. }, _, ..] => clauses.push(format!("{count} are damaged")),
             [Cause::Missing { .. }, _, ..] => clauses.push(format!("{count} are missing")),
             [Cause::Misnamed { .. }, _, ..] => clauses.push(format!("{count} were moved or renamed")),
-            [Cause::TextCopy { .. }, _, ..] => clauses.push(format!("{count} were copied as text")),
+            [Cause::TextCopy { .. }, _, ..] => clauses.push(format!("{count} were saved as text")),
             group => clauses.extend(group.iter().map(clause)),
         }
     }
@@ -97,7 +97,7 @@ fn clause(cause: &Cause) -> String {
             let deed = if path.contains('/') { "moved" } else { "renamed" };
             format!("{} was {deed} to {}", store(id), output::escaped(path.as_bytes()))
         }
-        Cause::TextCopy { id } => format!("{} was copied as text, which changed its line endings", store(id)),
+        Cause::TextCopy { id } => format!("{} was saved as text, which changed its bytes", store(id)),
         Cause::Shifted { id } => format!("bytes were inserted into {}, or removed from it", store(id)),
         Cause::Missing { id } => format!("{} is missing", store(id)),
         Cause::Damaged { id } => format!("{} is damaged", store(id)),
@@ -149,4 +149,9 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
 
 fn shown(path: &Path) -> String {
     output::escaped(path.as_os_str().as_encoded_bytes())
+}
+
+/// Whether the search found these records outside of their own place.
+pub(super) fn is_elsewhere(recovered: &Recovered) -> bool {
+    matches!(recovered.how, How::Found(..) | How::Joined(..))
 }

@@ -337,7 +337,6 @@ fn unknown_without_manifest(manifest: &Manifest, carved: bool) -> Option<String>
         format!("the {manifest} cannot be used: {why}")
     };
     Some(format!(
-        "{begin}. The new log has no named values. Truncated records may appear again. Records that an earlier \
-         repair gave up are listed as missing"
+        "{begin}. The new log has no named values. Truncated records may appear again. If an earlier repair gave up records, this report lists them as missing"
     ))
 }

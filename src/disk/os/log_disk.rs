@@ -53,8 +53,8 @@ pub(super) struct Directory {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Creation {
     pub(super) permissions: Permissions,
-    /// The owner of new files, if this is not the user of this process. This happens if root works
-    /// on the log of a service.
+    /// The owner to set on new files. `None` if the process already runs as that user. This happens
+    /// if root works on the log of a service.
     pub(super) owner: Option<(Uid, Gid)>,
 }
 

@@ -134,8 +134,8 @@ impl Content {
         Some(bytes)
     }
 
-    /// Adds the bytes to the hash, as a reader sees them. Holes, reserved space, and written zeros
-    /// give the same hash.
+    /// Hashes the bytes that a read would return. Holes, reserved space, and written zeros give the
+    /// same hash.
     pub(super) fn digest(&self, digest: &mut Digest) {
         digest.word(self.length);
         for (index, page) in &self.pages {
