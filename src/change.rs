@@ -1,7 +1,7 @@
 //! A change to a log: new values, a truncation, or both.
 
-/// A change to a log. A change sets named values, truncates the log, or does both. After a crash,
-/// the log contains either the whole change or nothing of it.
+/// A change to a log. A change sets named values, truncates the log, or does both. A change is
+/// atomic, even if a crash happens.
 ///
 /// To apply the change, use [`Log::change`](crate::Log::change). To apply the change without
 /// waiting, use [`Log::start`](crate::Log::start).

@@ -71,8 +71,8 @@ impl Consumer {
         Ok(bytes.and_then(|bytes| Position::from_bytes(&bytes).ok()))
     }
 
-    /// The number of durable records that this consumer has not committed yet. A truncation can
-    /// remove committed records. New records with the same offsets count as not committed.
+    /// The number of durable records that this consumer has not committed yet. If a truncation
+    /// removes committed records, new records at their offsets count as not committed.
     ///
     /// # Errors
     /// [`Error::Forked`].
@@ -98,7 +98,7 @@ impl Consumer {
     /// position is durable.
     ///
     /// # Errors
-    /// Returns only errors that are already known. The ticket returns later errors. See
+    /// Returns only errors that the call detects at once. The ticket returns later errors. See
     /// [`Consumer::commit`].
     pub fn start_commit(&self, from: Option<Position>, to: Position) -> Result<Ticket<()>> {
         let group =

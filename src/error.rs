@@ -111,9 +111,8 @@ pub enum Error {
     Truncated {
         /// The reader's position.
         offset: u64,
-        /// The offset at which a new reader can start. Usually, this is the end of the log after
-        /// the truncation. If the log now begins after that end, this is the offset of the first
-        /// record.
+        /// The offset at which a new reader can start. It is the end of the log after the
+        /// truncation, or the log's first offset if that is higher.
         end: u64,
     },
 
@@ -185,7 +184,7 @@ pub enum Error {
     WouldBlock,
 
     /// After an earlier failure, it is unknown what the disk contains. Durable records can still be
-    /// read. To append records, open the log again. This starts a recovery.
+    /// read. To append records, reopen the log, so that recovery runs.
     #[error(
         "the log accepts no more changes, because of an earlier error ({cause}). You can still read durable \
          records. To continue, drop this handle and open the log again"

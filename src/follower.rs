@@ -48,13 +48,13 @@ use crate::sync::thread;
 #[must_use = "a follower reads nothing until it is asked for records"]
 pub struct Follower {
     reader: Reader,
-    /// The follower's place in the list of waiting followers.
+    /// The follower's key in the list of waiting followers.
     place: Option<Place>,
     /// Whether the follower has checked its start offset.
     begun: bool,
-    /// Only async tasks use this field, because they must not wait for the disk.
+    /// Prefetches records for async tasks, which must not wait for the disk.
     fetch: Fetcher,
-    /// Whether the stream has ended. The stream ends after a permanent error. Every later call
+    /// Whether the stream has ended. A permanent error ends the stream, because every later call
     /// would return the same error.
     ended: bool,
 }
@@ -157,8 +157,8 @@ impl Follower {
             Poll::Ready(next) => next,
             Poll::Pending => return Poll::Pending,
         };
-        // If only one record cannot be read, the stream continues. In this case, the reader has
-        // already moved to the next record.
+        // If the error affects only one record, the reader has skipped that record, and the stream
+        // continues.
         self.ended = next.is_err() && self.offset() == before;
         match next {
             Err(Error::Closed) => Poll::Ready(None),
@@ -177,8 +177,8 @@ impl Follower {
         };
         self.place = Some(core.followers.wait(self.offset(), self.place.take(), waiter()));
         let watched = core.watch();
-        // First check whether the log is closed. Then look for a record. In this order, the
-        // follower misses no record, because all records of a closed log are durable.
+        // Check whether the log is closed before looking for a record. All records of a closed log
+        // are durable, so the follower misses none.
         let over = watched.and_then(|()| core.check_over());
         let missed = if mutant::on(Mutant::FollowerLooksOnce) { Ok(None) } else { self.step() };
         match missed.transpose().or(over.err().map(Err)) {

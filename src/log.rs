@@ -38,8 +38,8 @@ use crate::ticket::{self, Ticket};
 /// An open log. Cloning a `Log` is cheap, and all clones use the same log. Several threads can use
 /// a `Log` at the same time.
 ///
-/// When the last clone is dropped, the log is closed. To find out whether closing fails, call
-/// [`Log::close`] first.
+/// When the last clone is dropped, the log is closed. To see errors from closing, call
+/// [`Log::close`] before the drop.
 #[derive(Debug, Clone)]
 pub struct Log {
     handle: Arc<Handle>,
@@ -271,9 +271,8 @@ impl Log {
         Ok(self.core()?.values.consumers())
     }
 
-    /// Use this method to skip many damaged or lost records at once. If the record at `offset` may
-    /// be readable, returns `offset`. Otherwise returns the offset of the next record that may be
-    /// readable. If there is no such record, returns the end of the log.
+    /// Skips damaged and lost records. Returns the first offset at or after `offset` whose record
+    /// may be readable. Returns the end of the log if there is none.
     pub fn readable_from(&self, offset: u64) -> u64 {
         // Load the end before the view, so that the view contains the segment of every visible
         // record.
@@ -286,17 +285,17 @@ impl Log {
     /// the disk is full, the log deletes these files at once.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if `offset` is after the end (see [`Log::reset_to`]). Other errors are
-    /// [`Error::Poisoned`], [`Error::NoSpace`], [`Error::Io`], [`Error::Closed`], and
-    /// [`Error::ReadOnly`].
+    /// [`Error::OutOfRange`] if `offset` is after the end (see [`Log::reset_to`]).
+    /// [`Error::HeldBack`] if a consumer holds the records. Other errors are [`Error::Poisoned`],
+    /// [`Error::NoSpace`], [`Error::Io`], [`Error::Closed`], and [`Error::ReadOnly`].
     pub fn truncate_front(&self, offset: u64) -> Result<()> {
         self.change(Change::truncate_front(offset))
     }
 
     /// Deletes the records that exceed the limits of [`Options::retention`]. Returns the offsets of
-    /// the deleted records. If all records of the last segment are deleted, the space of this
-    /// segment is freed too. The log also deletes old records automatically whenever a segment is
-    /// complete. See [`Retention`](crate::Retention).
+    /// the deleted records. If the last segment becomes empty, the log frees its space too. The log
+    /// also deletes old records automatically whenever a segment is complete. See
+    /// [`Retention`](crate::Retention).
     ///
     /// # Errors
     /// See [`Log::truncate_front`].
@@ -377,8 +376,8 @@ impl Log {
     /// durable. A truncation runs in the background.
     ///
     /// # Errors
-    /// This call returns only errors that are already known. The ticket returns later errors. The
-    /// possible errors of this call are [`Error::UnexpectedValue`], [`Error::TooLarge`],
+    /// This call returns only the errors that it detects at once. The ticket returns later errors.
+    /// The possible errors of this call are [`Error::UnexpectedValue`], [`Error::TooLarge`],
     /// [`Error::Poisoned`], [`Error::Closed`], [`Error::ReadOnly`].
     pub fn start(&self, change: Change) -> Result<Ticket<()>> {
         let core = self.core()?;
@@ -395,9 +394,8 @@ impl Log {
         Ok(Ticket::new(self.handle.core.clone(), group, work, ()))
     }
 
-    /// Returns the durable value of `key`. The value is read from memory. If the log is open
-    /// read-only, this is the value at the last [`Log::refresh`]. If there was no refresh, it is
-    /// the value at the time when the log was opened.
+    /// Returns the durable value of `key`. The value is read from memory. A read-only log loads its
+    /// values when it is opened, and at each [`Log::refresh`].
     ///
     /// # Errors
     /// [`Error::Forked`].
@@ -419,13 +417,13 @@ impl Log {
     /// restore a backup, open the backup as a log.
     ///
     /// If the directory is new, the call copies the whole log. If the directory contains an earlier
-    /// backup of this log, the call adds the new records to it, and removes the truncated records.
-    /// If the call is interrupted, the earlier backup stays usable. To finish the new backup,
-    /// repeat the call.
+    /// backup of this log, the backup is incremental: the call adds new records and removes
+    /// truncated records. If the call is interrupted, the earlier backup stays usable. To finish
+    /// the new backup, repeat the call.
     ///
     /// If both directories are on the same filesystem, the backup contains hard links to the
-    /// complete segments of the log. Hard links need no space. Hard links protect you from deleted
-    /// and truncated records, but not from a broken disk. If the directories are on different
+    /// complete segments of the log. Hard links need no space. Hard links protect against deletion
+    /// and truncation, but not against a broken disk. If the directories are on different
     /// filesystems, the call copies the segments, and checks every record.
     ///
     /// ```
@@ -461,9 +459,8 @@ impl Log {
     /// older state, open a backup with [`Log::open_read_only`]. Then call this method with `end`
     /// and a new directory. The backup always contains the current named values, not older ones.
     ///
-    /// `on_progress` gets two numbers: how many bytes are already in the backup, and the total
-    /// number of bytes. If the log is truncated during the backup, the first number can start at 0
-    /// again.
+    /// `on_progress(done, total)` reports the progress in bytes. If the log is truncated during the
+    /// backup, `done` can restart at 0.
     ///
     /// # Errors
     /// [`Error::OutOfRange`] if the log ends before `end`, or begins after `end`. For other errors,

@@ -104,7 +104,7 @@ impl Metrics {
         self.bytes.set(bytes as f64);
     }
 
-    /// Reports the `records` that retention deleted.
+    /// Reports how many records retention deleted.
     pub(crate) fn expired(&self, records: u64) {
         self.expired_records.increment(records);
     }

@@ -15,7 +15,7 @@ pub const MAX_SEGMENT_BYTES: u64 = 16 << 30;
 /// The largest offset for [`Options::first_offset`] and [`Log::reset_to`](crate::Log::reset_to).
 pub const MAX_OFFSET: u64 = 1 << 62;
 /// The maximum size of a batch in bytes, including frame headers. All records of a batch are in the
-/// same segment. So a segment can be larger than `segment_bytes`, but at most by this size.
+/// same segment. So a segment can exceed `segment_bytes` by at most `MAX_BATCH_BYTES`.
 pub const MAX_BATCH_BYTES: u64 = 512 << 20;
 
 /// Decides when an append returns, and which records a crash can lose.
@@ -23,8 +23,8 @@ pub const MAX_BATCH_BYTES: u64 = 512 << 20;
 pub enum Durability {
     /// `append` returns when its record is on the disk. The record survives any crash.
     Always,
-    /// `append` returns at once. A background thread makes the record durable later. The value is
-    /// the approximate delay. A crash can lose the records that were appended after the last
+    /// `append` returns at once. A background thread makes the record durable later. The `Duration`
+    /// is the approximate delay. A crash can lose the records that were appended after the last
     /// commit.
     Interval(Duration),
     /// `append` returns at once. To make records durable, call `sync`, or wait for a ticket. If the
@@ -132,8 +132,8 @@ impl Options {
         self
     }
 
-    /// Sets whether reads verify checksums. If you switch this off, reads still check the record's
-    /// number. Reads also check whether the record ends within the file.
+    /// Sets whether reads verify checksums. Even without checksums, a read checks the record's
+    /// ordinal, and that the record ends within the file.
     pub fn verify_reads(mut self, verify: bool) -> Options {
         self.verify_reads = verify;
         self
@@ -157,8 +157,8 @@ impl Options {
         self
     }
 
-    /// Sets the offset of the first record in a new log. The default is 0. An existing log cannot
-    /// be opened if it began with another offset.
+    /// Sets the offset of the first record in a new log. The default is 0. Opening an existing log
+    /// fails if the log was created with a different first offset.
     pub fn first_offset(mut self, offset: u64) -> Options {
         self.first_offset = Some(offset);
         self

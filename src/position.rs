@@ -134,8 +134,8 @@ pub enum Misfit {
     CutBack {
         /// The records below this offset did not change.
         end: u64,
-        /// The offset at which to continue. Usually, this is `end`. If the log now begins after
-        /// `end`, this is the offset of the first record.
+        /// The offset at which to continue. It is `end`, or the log's first offset if that is
+        /// higher.
         next: u64,
     },
     /// The log does not know the epoch of the position. Either the position belongs to a copy of

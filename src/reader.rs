@@ -90,7 +90,7 @@ pub struct Reader {
     next: u64,
     /// The last known end of the visible records.
     limit: u64,
-    /// The number of the last truncation that this reader has noticed.
+    /// The sequence number of the last truncation that this reader noticed.
     truncations: u64,
     /// The log's epoch when this reader last checked for truncations.
     epoch: u64,
@@ -100,9 +100,9 @@ pub struct Reader {
 
 impl Reader {
     pub(crate) fn new(core: CoreRef, from: u64) -> Reader {
-        // Load the epoch first, so that the epoch is never newer than the other values. If the
-        // epoch is too old, `Log::resume` may reject a valid position. If the epoch were too new,
-        // `Log::resume` could accept a wrong position.
+        // Load `epoch` before `truncations`, so that `epoch` is never too new. With an epoch that
+        // is too new, `Log::resume` could accept a wrong position. With an old epoch, it can only
+        // reject a valid position.
         let epoch = core.view.load().history.current().id;
         let truncations = core.truncations.epoch();
         Reader { next: from, limit: 0, truncations, epoch, walk: None, current: None, core }
@@ -302,8 +302,8 @@ impl Iterator for Records {
         }
         let before = self.reader.next;
         let next = self.reader.next_record(self.end).transpose();
-        // If only one record cannot be read, continue with the next record. If the reader stayed at
-        // the same record, end the iteration.
+        // After an error, continue if the reader has skipped the bad record. Otherwise, end the
+        // iteration.
         self.failed = matches!(next, Some(Err(_))) && self.reader.next == before;
         next
     }

@@ -72,8 +72,8 @@ impl Retention {
         self
     }
 
-    /// Sets the maximum age of a record. [`Log::offset_at`](crate::Log::offset_at) explains how
-    /// exact the times of records are.
+    /// Sets the maximum age of a record. [`Log::offset_at`](crate::Log::offset_at) explains the
+    /// precision of timestamps.
     #[must_use]
     pub fn max_age(mut self, age: Duration) -> Retention {
         self.usual.age = Some(age);
@@ -87,16 +87,16 @@ impl Retention {
         self
     }
 
-    /// Like [`max_bytes`](Retention::max_bytes), but also deletes records that a consumer holds.
-    /// Set this limit or [`max_held_age`](Retention::max_held_age). Otherwise, the records that a
-    /// stopped consumer holds can fill the disk. See [`Consumer::hold`](crate::Consumer::hold).
+    /// A consumer can hold expired records only within the newest `bytes` bytes of the log. Set
+    /// this limit or [`max_held_age`](Retention::max_held_age). Otherwise, a stopped consumer can
+    /// hold records until the disk is full. See [`Consumer::hold`](crate::Consumer::hold).
     #[must_use]
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
         self.held.bytes = Some(bytes);
         self
     }
 
-    /// Like [`max_age`](Retention::max_age), but also deletes records that a consumer holds.
+    /// A consumer can hold expired records only until they reach this age.
     #[must_use]
     pub fn max_held_age(mut self, age: Duration) -> Retention {
         self.held.age = Some(age);
@@ -128,7 +128,7 @@ pub struct Held {
     /// The total size of the segments that contain these records, in bytes. Other consumers may
     /// hold records in the same segments.
     pub bytes: u64,
-    /// The number of these records that exceed the limits of [`Retention`]. The log keeps these
-    /// records only because a consumer holds them.
+    /// The number of held records that exceed the limits of [`Retention`]. Without a hold, the log
+    /// would delete them.
     pub expired: u64,
 }

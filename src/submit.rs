@@ -23,8 +23,8 @@ use crate::ticket::{Ticket, poll_group};
 /// See [`Log::submit`](crate::Log::submit).
 ///
 /// To wait, use `.await` on any runtime, or call [`Submit::wait`], which blocks. Both ways return
-/// the [`Ticket`]. If the log had room at once, it has already accepted the records. In this case,
-/// you do not have to wait.
+/// the [`Ticket`]. You need not wait if the log had room during the call, because it has already
+/// accepted the records.
 #[derive(Debug)]
 #[must_use = "without waiting, records for which there was no room are not accepted"]
 pub struct Submit {
@@ -156,8 +156,8 @@ fn accepted(core: &CoreRef, offsets: Range<u64>, group: Arc<Group>) -> Ticket {
     Ticket::new(core.clone(), group, Work::Commit, offsets)
 }
 
-/// Asks a background thread to make room. If several tasks wait for room, the thread makes room
-/// only once for all these tasks. After that, each of these tasks tries again.
+/// Asks a background thread to make room. All waiting tasks share one background job. When the job
+/// ends, each task tries again.
 fn make_room(core: &CoreRef, obstacle: Obstacle) -> Arc<Group> {
     let mut under_way = core.room.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(room) = under_way.as_ref().filter(|room| room.outcome().is_none()) {

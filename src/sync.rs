@@ -10,24 +10,23 @@
 //! takes a lock, and before a thread parks. If you change the engine, remember these facts about
 //! shuttle:
 //!
-//! - At a scheduling point, a thread must not hold a lock of the standard library. Otherwise, all
-//!   threads could wait for ever. `SimDisk` has a lock of the standard library, but releases this
-//!   lock before each call returns.
+//! - At a scheduling point, a thread must not hold a lock of the standard library. Otherwise, the
+//!   test could deadlock. `SimDisk` has a lock of the standard library, but releases this lock
+//!   before each call returns.
 //! - [`OnceLock`] and [`ArcSwap`] contain no scheduling point. So the wrappers in this module add a
 //!   scheduling point before each use. Some caches use the standard library's `OnceLock` without a
 //!   wrapper, because it does not matter which thread fills these caches.
-//! - Counters and index entries use the atomics of the standard library. This is safe for index
-//!   entries: before a thread reads an entry, it reads another atomic, which shuttle controls.
-//! - Time is not simulated. When the engine checks a deadline, the deadline is always over. But a
-//!   thread that waits with a time-out does not wake up when the time-out ends.
+//! - Counters and index entries use the atomics of the standard library. Index entries are still
+//!   safe: a thread always reads a shuttle atomic before it reads an index entry.
+//! - Time is not simulated. Every deadline that the engine checks has already passed. But a
+//!   time-out never wakes a waiting thread.
 //! - All atomic operations are sequentially consistent. So shuttle cannot find errors that occur
 //!   only with a weaker memory ordering.
 //!
-//! `shuttle` is a cfg flag and not a cargo feature. If one crate switches on a cargo feature, the
-//! feature is on for the whole build.
+//! `shuttle` is a cfg flag, because any crate could switch on a cargo feature for the whole build.
 
 /// Whether this build runs under shuttle. Under shuttle, buffers and segments are so small that a
-/// few records fill them. This reduces the number of possible thread orders.
+/// few records fill them. So shuttle has fewer thread schedules to explore.
 pub(crate) const EXPLORED: bool = cfg!(shuttle);
 
 #[cfg(not(shuttle))]

@@ -28,7 +28,7 @@ pub struct Ticket<T = Range<u64>> {
     pub(crate) work: Work,
     /// The value that the caller gets after waiting.
     pub(crate) value: T,
-    /// Whether the ticket was polled before, so that its waker is registered.
+    /// Whether an earlier poll has registered a waker.
     pub(crate) polled: bool,
 }
 

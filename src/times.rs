@@ -33,12 +33,12 @@ impl Log {
     /// # }
     /// ```
     ///
-    /// All records of one commit have the same time: the time when they were written to the file.
+    /// Records that are written together share one timestamp: the time of the write to the file.
     /// With [`Durability::Always`](crate::Durability::Always), the records are written during the
     /// append. In the other modes, the records can be written much later.
     ///
-    /// A record never has an earlier time than the record before it. If the clock goes back, new
-    /// records get the time of the last record until the clock has passed this time.
+    /// Timestamps never decrease. If the clock goes back, new records reuse the last timestamp
+    /// until the clock catches up.
     ///
     /// # Errors
     /// [`Error::Io`](crate::Error::Io), [`Error::Damaged`](crate::Error::Damaged).
@@ -68,7 +68,7 @@ impl Log {
 
     /// Returns the time when the record at `offset` was written. See [`Log::offset_at`]. Returns
     /// `None` if the time is unknown. The time is unknown while the record is still in memory. The
-    /// time is also unknown if `log-repair salvage` found the record without its time.
+    /// time is also unknown if `log-repair salvage` found the record without its timestamp.
     ///
     /// # Errors
     /// [`Error::OutOfRange`](crate::Error::OutOfRange), [`Error::Io`](crate::Error::Io).

@@ -85,8 +85,8 @@ impl Config {
     }
 
     /// Lets this node replace the member with the same id. Use this option if the member has lost
-    /// its disk, and only for the first start of the new node. If the directory contains data, the
-    /// option has no effect.
+    /// its disk. Set it only for the first start of the new node. If the directory contains data,
+    /// the option has no effect.
     pub fn replace_member(mut self) -> Config {
         self.replace = true;
         self
@@ -119,9 +119,8 @@ impl Config {
         self
     }
 
-    /// If a follower receives no message from the leader for this time (250 ms by default), it can
-    /// start an election. If a leader fails, the election of a new leader can take about three
-    /// times as long as this timeout.
+    /// How long a follower waits for a message from the leader before it can start an election (250
+    /// ms by default). A failover can take about three times this timeout.
     pub fn election_timeout(mut self, timeout: Duration) -> Config {
         self.election = timeout;
         self
@@ -149,8 +148,8 @@ impl Config {
         self
     }
 
-    /// Deletes old records of each log by itself. By default, a log keeps all records. The limits of
-    /// the leader count, so all nodes should have the same.
+    /// Deletes old records of each log automatically. By default, a log keeps all records. Only the
+    /// leader's limits apply, so set the same limits on all nodes.
     pub fn retention(mut self, retention: Retention) -> Config {
         self.retention = retention;
         self

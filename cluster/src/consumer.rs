@@ -8,8 +8,8 @@ use crate::log::ReplicatedLog;
 
 /// A named position in a log. See [`ReplicatedLog::consumer`].
 ///
-/// [`Config::retention`](crate::Config::retention) keeps the records from this position on, up to a
-/// limit.
+/// [`Config::retention`](crate::Config::retention) keeps the records at or after this position, up
+/// to a limit.
 #[derive(Debug, Clone)]
 pub struct Consumer {
     log: ReplicatedLog,
@@ -25,8 +25,7 @@ impl ReplicatedLog {
 }
 
 impl Consumer {
-    /// The last committed position. It does not matter which node committed it. `None` before the
-    /// first commit.
+    /// The last position that any node has committed. `None` before the first commit.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answers.

@@ -156,9 +156,9 @@ impl Unresolved {
     /// appends the records twice.
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`] if the outcome is still unknown. The cluster remembers appends
-    /// only for a limited time. After this time, every retry returns this error. In this case, you
-    /// must look for the records in the log.
+    /// [`Error::OutcomeUnknown`] if the outcome is still unknown. The cluster remembers the appends
+    /// of the last 4,096 producers. For an older producer, every retry returns this error. In this
+    /// case, you must look for the records in the log.
     pub async fn retry(&self) -> Result<Range<u64>> {
         self.0.retry().await
     }

@@ -57,8 +57,8 @@ impl ReplicatedLog {
 }
 
 impl Follower {
-    /// Waits for the next record, and returns it. If the future is dropped, the next call returns
-    /// the same record.
+    /// Waits for the next record, and returns it. This method is cancel-safe: dropping the future
+    /// skips no record.
     ///
     /// # Errors
     /// [`Error::OutOfRange`] if the record was deleted. To continue after this error,

@@ -1,7 +1,7 @@
 //! Runs blocking disk operations from async code.
 //!
-//! With a real disk, the operations run in tokio's threads for blocking work. With a simulated
-//! disk, they run in the current task. So two simulated runs with the same seed are identical.
+//! With a real disk, the operations run in tokio's blocking thread pool. With a simulated disk,
+//! they run in the current task. So two simulated runs with the same seed are identical.
 
 use std::io;
 

@@ -1,8 +1,8 @@
 //! The API of a replicated log.
 //!
-//! Each handle of a log has a *producer*, which gives every append a number. If an append is
-//! repeated, it keeps its number. The leader recognises the number, and appends the records only
-//! once. Invariant: an error other than `OutcomeUnknown` means that nothing was appended.
+//! Each handle of a log has a *producer*, which gives every append a sequence number. A retry keeps
+//! the same number. The leader recognises the number, and appends the records only once. Invariant:
+//! an error other than `OutcomeUnknown` means that nothing was appended.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -99,21 +99,22 @@ struct Shared {
     window: Arc<Semaphore>,
     session: Mutex<Session>,
     registering: tokio::sync::Mutex<()>,
-    /// The first offset and the next offset of the newest state that this handle has seen. A read
-    /// through this handle waits until this node has reached this state.
+    /// The newest offset range that this handle has seen. Reads wait until the local node has
+    /// caught up with that range.
     seen: Mutex<Range<u64>>,
 }
 
-/// A producer and the numbers of its writes.
+/// A producer and the sequence numbers of its writes.
 #[derive(Debug, Default)]
 struct Session {
     producer: Option<u64>,
     next: u64,
-    /// The numbers of the writes that have no answer yet.
+    /// The sequence numbers of the unanswered writes.
     open: BTreeSet<u64>,
 }
 
-/// A write with its number. Even if a write is proposed several times, it is appended only once.
+/// A write with its sequence number. Even if a write is proposed several times, it is appended only
+/// once.
 #[derive(Debug, Clone)]
 struct Write {
     producer: u64,
@@ -256,8 +257,8 @@ impl ReplicatedLog {
         }
     }
 
-    /// Gives a new write the next number of the producer. Returns `None` if the handle now uses
-    /// another producer.
+    /// Assigns the producer's next sequence number to a new write. Returns `None` if the handle now
+    /// uses another producer.
     fn number(&self, producer: u64, records: &[Bytes], options: &AppendOptions) -> Option<Write> {
         let mut session = lock(&self.shared.session);
         if session.producer != Some(producer) {
@@ -335,8 +336,8 @@ impl ReplicatedLog {
         let seen = lock(&self.shared.seen).clone();
         let reached = |now: &Progress| now.first_offset >= seen.start && now.next_offset >= seen.end;
         let (group, now) = self.shared.node.reach(self.name(), self.deadline(), reached).await?;
-        // Remember these offsets for later reads. After the log restarts, this node may need some
-        // time to reach these offsets again. In this case, the next read waits.
+        // Remember these offsets for later reads. After a restart of the log, reads wait until this
+        // node has reached these offsets again.
         self.saw(now.offsets());
         Ok((group, now))
     }
@@ -352,7 +353,7 @@ impl ReplicatedLog {
         self.shared.node.group(self.name(), self.deadline()).await
     }
 
-    /// The offset after the last record that this node knows to be committed.
+    /// The offset after the last committed record, according to this node.
     ///
     /// # Errors
     /// The same errors as [`ReplicatedLog::offsets`].
@@ -414,8 +415,8 @@ impl ReplicatedLog {
         read(group, now, offset).await
     }
 
-    /// Like [`ReplicatedLog::read`], but first waits until this node has every record that any node
-    /// acknowledged before this call.
+    /// Like [`ReplicatedLog::read`], but linearizable. The read waits for all records that the
+    /// cluster acknowledged before this call.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answers. Otherwise, the same errors as
@@ -479,8 +480,8 @@ enum Refused {
     Error(Error),
 }
 
-/// Marks the number of a write as unanswered. The mark is removed when the write has an answer, or
-/// when its caller stops waiting.
+/// Marks a write's sequence number as unanswered. The mark is removed when the write has an answer,
+/// or when its caller stops waiting.
 struct Open<'a> {
     shared: &'a Shared,
     producer: u64,
@@ -488,8 +489,8 @@ struct Open<'a> {
 }
 
 impl Open<'_> {
-    /// Stops using the producer of this write. This write may never get an answer. Later writes of
-    /// the same producer would then have to wait, so they get a new producer.
+    /// Makes later writes use a new producer. This write may never get an answer, and would then
+    /// block the old producer.
     fn abandon(self) {
         let mut session = lock(&self.shared.session);
         if session.producer == Some(self.producer) {

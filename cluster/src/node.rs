@@ -25,9 +25,9 @@ use crate::status::Status;
 
 /// A node of a cluster, in this process.
 ///
-/// Call [`Node::shutdown`] before the process ends. `shutdown` first transfers the leadership to
-/// other nodes. If you drop a node without `shutdown`, it stops at once, and the other nodes must
-/// elect new leaders.
+/// Call [`Node::shutdown`] before the process ends. `shutdown` transfers the leadership to other
+/// nodes before this node stops. If you drop a node without `shutdown`, it stops at once, and the
+/// other nodes must elect new leaders.
 #[derive(Debug)]
 pub struct Node {
     pub(crate) host: Arc<Host>,
@@ -99,8 +99,7 @@ impl Node {
         &self.host.address
     }
 
-    /// The state of this node, of its logs, and of their members. It is possible that this node
-    /// does not know the newest changes yet.
+    /// The state of this node, of its logs, and of their members. The result may be stale.
     pub fn status(&self) -> Status {
         crate::status::status(&self.host)
     }
@@ -112,7 +111,7 @@ impl Node {
     /// its vote to complete the removal.
     ///
     /// # Errors
-    /// [`Error::Refused`] if this is the last member. [`Error::TimedOut`] if the removal is not
+    /// [`Error::Refused`] if `id` is the last member. [`Error::TimedOut`] if the removal is not
     /// complete in time. In this case, call this function again.
     pub async fn remove_member(&self, id: u64) -> Result<()> {
         self.host.remove_member(id, Instant::now() + self.host.timeout()).await
@@ -157,7 +156,7 @@ impl Drop for Node {
     }
 }
 
-/// Creates the directories, locks the data directory, and adds one to the number of starts.
+/// Creates the directories, locks the data directory, and increments the start counter.
 fn prepare(config: &Config) -> io::Result<(Box<dyn DiskLock>, Identity, Space)> {
     let disk = &config.disk;
     create(&**disk, &config.directory)?;

@@ -35,9 +35,9 @@ pub use crate::backup::backup;
 pub struct DumpedRecord {
     /// The record.
     pub record: Record,
-    /// Whether the record is certainly committed, according to the files in this directory. After a
-    /// crash, this is unknown for the records of the last entry. These records may be committed,
-    /// but only the other nodes know that.
+    /// Whether the files in this directory prove that the record is committed. After a crash, there
+    /// is no proof for the records of the last entry. These records may be committed, but only the
+    /// other nodes know that.
     pub committed: bool,
 }
 
@@ -47,14 +47,13 @@ pub struct DumpedRecord {
 pub struct Position {
     /// The log's name.
     pub log: String,
-    /// The term of the log's last entry. If several nodes remain, continue with the node that has
-    /// the highest term, even if it has fewer entries.
+    /// The term of the log's last entry. If several nodes survive, choose the node with the highest
+    /// term, even if it has fewer entries.
     pub term: u64,
-    /// The number of the log's last entry. If several nodes have the same term, continue with the
-    /// node that has the highest number.
+    /// The number of the log's last entry. If several nodes have the same term, choose the node
+    /// with the highest number.
     pub entry: u64,
-    /// All records below this offset are certainly committed, according to the files in this
-    /// directory.
+    /// The files in this directory prove that all records below this offset are committed.
     pub committed_offset: u64,
     /// The offset after the log's last record.
     pub next_offset: u64,
@@ -160,9 +159,8 @@ fn open(disk: &Arc<dyn Disk>, directory: &Path, log: &str) -> std::io::Result<St
     Store::open(files, Io::of(&**disk))
 }
 
-/// Finds the end of each log in the data directory of a stopped node. If several nodes remain, call
-/// this function for each node, and compare the results. They show which node has the newest
-/// records.
+/// Finds the end of each log in the data directory of a stopped node. To find the node with the
+/// newest records, compare the results of all surviving nodes.
 ///
 /// # Errors
 /// [`Error::Io`] if a log cannot be opened, for example because the node is running.

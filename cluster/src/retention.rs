@@ -43,28 +43,28 @@ impl Retention {
         Retention::default()
     }
 
-    /// The most space that a log may use on the leader's disk. Only complete segments are deleted.
-    /// So [`Config::segment_bytes`] should be much smaller than this limit.
+    /// The maximum size of a log on the leader's disk. Only complete segments are deleted. So
+    /// [`Config::segment_bytes`] should be much smaller than this limit.
     pub fn max_bytes(mut self, bytes: u64) -> Retention {
         self.usual.bytes = Some(bytes);
         self
     }
 
-    /// The greatest age of a record. The age counts from the time when the leader wrote the record
+    /// The maximum age of a record. The age counts from the time when the leader wrote the record
     /// to its own disk.
     pub fn max_age(mut self, age: Duration) -> Retention {
         self.usual.age = Some(age);
         self
     }
 
-    /// The greatest number of records.
+    /// The maximum number of records.
     pub fn max_records(mut self, records: u64) -> Retention {
         self.usual.records = Some(records);
         self
     }
 
-    /// Like [`max_bytes`](Retention::max_bytes), for records that a consumer holds. Without this
-    /// limit and [`max_held_age`](Retention::max_held_age), a consumer that has stopped can fill the
+    /// Like [`max_bytes`](Retention::max_bytes), for records that a consumer holds. Set this limit
+    /// or [`max_held_age`](Retention::max_held_age). Otherwise, a stopped consumer can fill the
     /// disks.
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
         self.held.bytes = Some(bytes);

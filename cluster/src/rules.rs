@@ -15,13 +15,12 @@ pub(crate) enum Rule {
     /// A leader that restarts begins a new term, because followers may have entries that the leader
     /// has lost.
     NewTermAfterStart,
-    /// A leader appends only after it has applied an entry of its own term. Before that, it is
-    /// possible that the leader does not know all earlier writes.
+    /// A leader appends only after it has applied an entry of its own term. Until then, the leader
+    /// may not know all earlier writes.
     SettledLeader,
-    /// A write has the same number in all attempts.
+    /// A write keeps its sequence number across retries.
     SameNumber,
-    /// A snapshot covers only entries that are no longer needed, because their records were
-    /// truncated.
+    /// A snapshot covers only entries whose records were truncated.
     SnapshotBeforeKept,
 }
 

@@ -84,7 +84,7 @@ impl Tasks {
         }
     }
 
-    /// Makes the node's disk slower. Each sync can take longer than normal, by at most `time`.
+    /// Adds a delay of up to `time` to each sync on the node's disk.
     #[cfg(test)]
     pub(crate) fn slow_disk(&self, time: Duration) {
         self.slow_disk.store(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);

@@ -1,10 +1,9 @@
 //! `check`: reads every byte of a log and reports all damage.
 //!
-//! This command reads the log twice. First it reads every byte, and finds the damage. Then it reads
-//! only what is necessary to open the log, and predicts what will happen when the log is opened.
-//! The second reading also shows whether the log has changed since the first reading. If the log
-//! has changed, the command reports only damage that both readings found. Damage that only one
-//! reading found was an unfinished write.
+//! This command reads the log twice. The first pass reads every byte and finds the damage. The
+//! second pass reads only the data needed to open the log, and predicts whether the log will open.
+//! If the log changed between the passes, an unfinished write can look like damage. In that case,
+//! the command repeats the check, and reports only damage that two consecutive checks found.
 
 use std::io;
 use std::ops::Range;
@@ -28,7 +27,7 @@ use crate::read_only::ReadOnlyDisk;
 use crate::repair::{self, Outlook, RecoveredDocument};
 use crate::{Exit, Failure};
 
-/// If a log keeps changing, `check` reads it again at most this many times.
+/// The maximum number of checks of a log that keeps changing.
 const MOST_LOOKS: usize = 8;
 
 /// Reads every byte of a log and reports all damage. Start here after a crash.
@@ -49,7 +48,7 @@ pub(crate) struct Arguments {
 const CERTAINTY: &str = "
 Each finding says how certain it is:
   certain   there is no other explanation
-  likely    there is another explanation, which the finding gives
+  likely    the finding names one other possible explanation
   possible  run the check again before you do anything
 
 ";
@@ -110,8 +109,8 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
             break report;
         }
         if looks == MOST_LOOKS {
-            // The log changed during every reading. So keep only damage that the previous reading
-            // found too. Damage that only the last reading found was an unfinished write.
+            // The log changed during every check, so new damage can be an unfinished write. Keep
+            // only the damage that the previous check also found.
             report.list.retain(|finding| !finding.is_damage() || before.iter().any(|old| old.is(finding)));
             report.lost = findings::unreadable(&report.list);
             report.opening = NextOpening::Unknown;
@@ -121,7 +120,7 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
     };
     let bytes_read = disk.bytes_read();
     let is_damaged = report.worst() == Some(Severity::Damage);
-    // After a crash, nothing states where the log ends. Later records may be in another place.
+    // After a crash, the end of the log is unknown. The search may find more records.
     let may_go_on = report.has(Code::Unclean) && (report.list.len() > 1 || !places.is_empty());
     if (is_damaged || may_go_on) && !report.is_advisory() {
         progress.search();
@@ -161,8 +160,7 @@ fn look_once(directory: &Path, disk: &ReadOnlyDisk, holder: Option<Holder>) -> R
     }
     if is_no_log(&findings) && strays.is_empty() {
         return Err(Failure::Said(format!(
-            "{0} contains no log. Choose the directory that contains MANIFEST. If it contains a disk image or \
-             stores with other names, run: log-repair salvage {0} --carve --out DEST",
+            "{0} contains no log. Choose the directory that contains MANIFEST. To search for records in a disk image or in renamed stores, run: log-repair salvage {0} --carve --out DEST",
             names::shell(directory)
         )));
     }
@@ -183,8 +181,8 @@ fn look_once(directory: &Path, disk: &ReadOnlyDisk, holder: Option<Holder>) -> R
     Ok(Report { opening, holder, changed, list, lost, records, bytes_read: 0, orphans, outlook, findings })
 }
 
-/// The directory contains no MANIFEST and no store files. This function searches its subdirectories
-/// and its other files for parts of a log. If it finds any, it returns an error with advice.
+/// Returns an error with advice if a subdirectory or a file contains parts of a log. Call this
+/// function only for a directory without a MANIFEST and without stores.
 fn elsewhere(disk: &dyn Disk, findings: &Findings) -> Result<(), Failure> {
     let directory = &findings.directory;
     let shown = names::shell(directory);
@@ -206,9 +204,8 @@ fn elsewhere(disk: &dyn Disk, findings: &Findings) -> Result<(), Failure> {
     }
 }
 
-/// The state of a log during one reading. If two readings have different states, the log has
-/// changed. If the log was closed, the second reading skips the store files, and the state contains
-/// only the MANIFEST.
+/// The state of a log during one pass. If two passes see different states, the log has changed. The
+/// second pass skips the stores of a closed log, so `Closed` describes only the MANIFEST.
 #[derive(PartialEq, Eq)]
 enum State {
     NoManifest(usize),
@@ -224,8 +221,8 @@ fn state_of(findings: &Findings) -> State {
         }
         Reading::Whole { generation, length, .. } => {
             let ends = findings.assessment.as_ref().map(|a| (a.valid_end, a.proven_end));
-            // If a program writes a MANIFEST entry after the MANIFEST was read, this entry seems to
-            // be missing.
+            // A program may add a store after this pass has read the MANIFEST. The MANIFEST entry
+            // for the new store then seems to be missing.
             let unnamed = findings.unnamed.iter().filter(|store| store.has_frames).map(|store| store.id);
             State::Open(*generation, *length, ends, stores, unnamed.collect())
         }
@@ -418,8 +415,7 @@ impl Report {
     pub(crate) fn next_opening(&self) -> String {
         let damaged = self.worst() == Some(Severity::Damage);
         if damaged && matches!(self.opening, NextOpening::Opens(_)) {
-            return "A program can still open this log without an error, because opening the log does not read \
-                    these bytes."
+            return "Opening the log does not read the damaged bytes, so a program can still open it without an error."
                 .to_string();
         }
         if damaged && matches!(self.opening, NextOpening::Begins) {

@@ -64,7 +64,7 @@ Exit codes, as in fsck(8):
 
 const HELP: &str = "\
 Only `repair` and `undo` change a log, and only with --apply. `backup`, `restore`, `salvage` and `demo` write into \
-another directory. All other commands change nothing. They also work on a read-only disk, and while a program \
+another directory. All other commands change nothing. The read-only commands work even on a read-only disk, or while a program \
 uses the log.
 
 Start with `check`, then `plan`. To practise, make a damaged log with `demo`.";
@@ -90,8 +90,8 @@ enum Colour {
     Never,
 }
 
-// The help text of each command is the doc comment of its arguments. A doc comment here would
-// replace this help text.
+// Do not add doc comments to these variants. They would replace the help text, which clap takes
+// from each arguments struct.
 #[derive(Debug, Subcommand)]
 enum Verb {
     Check(check::Arguments),
@@ -184,14 +184,14 @@ struct Directory {
 /// The option that names more places to search.
 #[derive(Debug, Default, clap::Args)]
 struct Search {
-    /// Also looks for missing records in this place: a directory with its subdirectories, a file,
-    /// or a disk image. The command changes nothing there. You can repeat this option.
+    /// An extra directory tree, file or disk image to search for missing records. The command only
+    /// reads PLACE. You can repeat this option.
     #[arg(long, value_name = "PLACE")]
     search: Vec<PathBuf>,
 }
 
 impl Search {
-    /// These options as text, for the next command that the operator runs.
+    /// The `--search` options as text, for use in a suggested command.
     fn options(&self) -> String {
         self.search.iter().map(|place| format!(" --search {}", names::shell(place))).collect()
     }
@@ -248,18 +248,17 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, streams: Streams) -> u
     match outcome {
         Ok(exit) => exit.code(),
         Err(failure) => {
-            // Print the results from before the error.
+            // Flush the results that the command produced before it failed.
             let _ = output.flush();
             let (code, message) = match failure {
                 Failure::Damaged(message) | Failure::Left(message) => (Exit::Damage.code(), message),
                 Failure::Usage(message) => (USAGE, message),
                 Failure::Said(message) => (OPERATIONAL, message),
-                // The program that reads the output has closed the pipe, for example `head`. This
-                // is not an error.
+                // A reader such as `head` has closed the pipe. A closed pipe is not an error.
                 Failure::Output(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return 0,
                 Failure::Output(error) => (
                     OPERATIONAL,
-                    format!("writing the result failed: {error}. Write the result to another place"),
+                    format!("writing the result failed: {error}. Redirect the output to another file"),
                 ),
             };
             output.complain(&message);

@@ -1,9 +1,8 @@
 //! Finds out whether a program has the log open for writing, without taking the lock.
 //!
-//! This module reads the kernel's list of file locks. It would be simpler to take the lock, but
-//! then another program could fail to open the log at this moment. Reading the list works only on
-//! Linux, and does not find programs in other containers. So `check` also reads the log twice and
-//! compares the results.
+//! This module reads the kernel's list of file locks. Taking the lock would be simpler, but could
+//! prevent another program from opening the log. Reading the list works only on Linux, and does not
+//! find programs in other containers. So `check` also reads the log twice and compares the results.
 
 use std::path::Path;
 
@@ -36,11 +35,10 @@ pub(crate) fn holder(directory: &Path) -> Option<Holder> {
     find(&String::from_utf8_lossy(&locks), inode(&path), said)
 }
 
-/// Finds the process that holds the lock in the kernel's list. The entry must match both the inode
-/// of the lock file and the process id in that file. The inode alone is not enough, because on some
-/// filesystems (btrfs, overlays) the device number in the list differs from the device number that
-/// `stat` returns. The process id alone is not enough, because a process may hold the locks of
-/// other logs too.
+/// Finds the lock holder in `/proc/locks`. A line must match both the inode of the lock file and
+/// the process id in that file. An inode is unique only on one device, and a process may lock
+/// several logs. On btrfs and overlays, `/proc/locks` and `stat` report different device numbers,
+/// so this function ignores the device.
 fn find(locks: &str, inode: Option<u64>, said: Option<u32>) -> Option<Holder> {
     // 1: FLOCK  ADVISORY  WRITE 16225 fe:00:10010655 0 EOF
     locks.lines().find_map(|line| {

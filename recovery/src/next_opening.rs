@@ -73,8 +73,7 @@ impl NextOpening {
                     .to_string()
             }
             NextOpening::ReadsOnly => {
-                "a program can open this log only with Options::on_damage(DamagePolicy::Serve). The program can \
-                 then read records, but not append, because the next offset is unknown"
+                "a program can open this log only with Options::on_damage(DamagePolicy::Serve). The next offset is unknown, so the program can read but cannot append"
                     .to_string()
             }
             NextOpening::Refuses(_) => "no program can open this log until the log is repaired".to_string(),
@@ -83,7 +82,7 @@ impl NextOpening {
     }
 }
 
-/// Describes what recovery will do. The caller writes the beginning of the sentence.
+/// Describes what recovery will do. The text begins in lower case.
 fn steps(recovery: &Recovery) -> String {
     let next = format!("next record gets offset {}", recovery.next_offset);
     let mut steps = Vec::new();
@@ -93,7 +92,7 @@ fn steps(recovery: &Recovery) -> String {
     for cut in &recovery.cut {
         let bytes = output::bytes(cut.positions.end.saturating_sub(cut.positions.start));
         steps.push(match cut.quarantined {
-            true => format!("moves {}, which contains {bytes} of unfinished data, to quarantine/", cut.file),
+            true => format!("moves {} to quarantine/ (the file has {bytes} of unfinished data)", cut.file),
             false => format!("ignores {bytes} of unfinished data in {}", cut.file),
         });
     }

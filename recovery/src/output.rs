@@ -1,8 +1,8 @@
 //! Prints all output of this tool. Handles streams, colours, line breaks, and the format of values.
 //!
-//! Only this module writes to stdout and stderr. Two rules make the output safe. A write error
-//! always reaches the caller, so that a closed pipe ends the command. The module escapes bytes from
-//! a log before it prints them as text.
+//! Only this module writes to stdout and stderr. A write error on stdout always reaches the caller,
+//! so a closed pipe ends the command. For safety, the module escapes bytes from a log before it
+//! prints them as text.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
@@ -80,8 +80,8 @@ impl fmt::Debug for Streams {
     }
 }
 
-/// A shared stream. The colour filter writes to this stream. Raw output skips the filter, and goes
-/// directly to the stream.
+/// The stream that text output and raw output share. Only text output passes through the colour
+/// filter.
 #[derive(Clone)]
 struct Sink(Arc<Mutex<Box<dyn Write + Send>>>);
 
@@ -114,7 +114,7 @@ impl Output {
         Output {
             sink,
             writer: io::BufWriter::with_capacity(64 << 10, stdout),
-            // The option --color changes only results, not messages.
+            // `--color` affects only stdout, not stderr.
             complaints: AutoStream::new(streams.stderr, streams.choices.1),
             terminal: streams.terminal,
             quiet,
@@ -142,7 +142,7 @@ impl Output {
         writeln!(self.writer, "{line}")
     }
 
-    /// Prints a label, and then a text on the same line. A long text takes several lines.
+    /// Prints a label, and then a text on the same line. Wraps long text.
     pub(crate) fn field(&mut self, style: Style, label: &str, text: &str) -> io::Result<()> {
         let width = self.text_columns().saturating_sub(LABEL_COLUMNS);
         let mut label = styled(style, label) + &" ".repeat(LABEL_COLUMNS.saturating_sub(label.len()));
@@ -153,7 +153,7 @@ impl Output {
         Ok(())
     }
 
-    /// Prints a list item that begins with `bullet`. A long text takes several lines.
+    /// Prints a list item that begins with `bullet`. Wraps long text.
     pub(crate) fn item(&mut self, style: Style, bullet: &str, text: &str) -> io::Result<()> {
         let indent = bullet.chars().count();
         let lines = wrapped(text, self.text_columns().saturating_sub(indent));
@@ -171,8 +171,8 @@ impl Output {
         wrapped(text, self.text_columns()).into_iter().try_for_each(|line| self.line(styled(style, line)))
     }
 
-    /// Prints a command that an operator can copy. A long command takes several lines. A backslash
-    /// at the end of a line tells the shell that the command continues.
+    /// Prints a command that an operator can copy. Wraps a long command, with a backslash before
+    /// each line break.
     pub(crate) fn command(&mut self, command: &str) -> io::Result<()> {
         command_lines(command).into_iter().try_for_each(|line| self.line(line))
     }
@@ -196,7 +196,7 @@ impl Output {
         self.line(json(&serde_json::to_string(value).map_err(io::Error::from)?))
     }
 
-    /// Returns stdout without the colour filter, for bytes that are not text.
+    /// Returns stdout without the colour filter, for binary data.
     pub(crate) fn raw(&mut self) -> io::Result<Raw> {
         self.writer.flush()?;
         Ok(Raw(io::BufWriter::with_capacity(64 << 10, self.sink.clone())))
@@ -223,7 +223,7 @@ impl Output {
     }
 }
 
-/// Writes bytes that are not text to stdout.
+/// Writes binary data to stdout.
 pub(crate) struct Raw(io::BufWriter<Sink>);
 
 impl Write for Raw {
@@ -242,7 +242,7 @@ const NAME: &str = "log-repair";
 const TEXT_COLUMNS: usize = 100;
 /// The width of a label in characters.
 const LABEL_COLUMNS: usize = 11;
-/// If a message ends with a command, this word comes before the command.
+/// The prefix of a suggested command at the end of a message.
 const RUN: &str = "run: ";
 
 /// Splits `text` into lines of at most `width` characters. A word that is longer than `width` is
@@ -271,8 +271,7 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// If a line of an error message is too long, splits it into several lines. The line may contain
-/// colour codes.
+/// Wraps a long line of an error message. The line may contain colour codes.
 fn broken(line: &str) -> String {
     let (mut text, mut column, mut in_code) = (String::new(), 0, false);
     for word in line.split_inclusive(' ') {
@@ -547,8 +546,7 @@ mod tests {
         assert_eq!(time(1_709_251_199_999), "2024-02-29T23:59:59.999Z");
         assert_eq!(time(4_107_542_400_000), "2100-03-01T00:00:00.000Z");
         assert_eq!(time(1_735_689_599_000), "2024-12-31T23:59:59.000Z");
-        // A damaged file can contain any time, so even the largest number must be converted to
-        // text.
+        // A damaged file can contain any timestamp, so even `u64::MAX` must work.
         assert!(time(u64::MAX).starts_with("584556019-"));
     }
 

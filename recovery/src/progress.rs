@@ -81,7 +81,7 @@ impl Progress {
         Arc::new(CountedDisk { inner: Arc::new(OsDisk), on_read: self.on_read() })
     }
 
-    /// Adds all bytes in `place` to the expected total.
+    /// Adds the size of the file or directory `place` to the bar's total.
     pub(crate) fn expect(&self, place: &Path) {
         if !self.bar.is_hidden() {
             self.bar.inc_length(total(place));
@@ -148,10 +148,10 @@ fn total(path: &Path) -> u64 {
     bytes
 }
 
-/// The operating system's disk, which reports each read.
+/// Wraps the operating system's disk, and reports each read to the progress bar.
 ///
-/// `enter` and `like` must call the same functions of the real disk. Otherwise, a repair by root
-/// would follow links inside the log, and the new files would belong to root.
+/// `enter` and `like` must delegate to `inner`. Otherwise, a repair by root would follow links
+/// inside the log, and the new files would belong to root.
 struct CountedDisk {
     inner: Arc<dyn Disk>,
     on_read: OnRead,

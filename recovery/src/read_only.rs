@@ -1,4 +1,4 @@
-//! A read-only disk, and a type with which the scanner reads store files.
+//! A read-only disk, and `StoreSource`, which reads a store for the scanner.
 //!
 //! [`ReadOnlyDisk`] passes reads on to the operating system and refuses everything else: creating,
 //! writing, renaming, removing, locking and mapping. So a command that only reads cannot change a
@@ -20,7 +20,7 @@ use stonelog::internals::recovery::StoreFindings;
 use stonelog::internals::scan::Source;
 use stonelog::internals::{names, store};
 
-/// A function that is called after each read, with the number of bytes.
+/// A callback that receives the size of each read, in bytes.
 pub(crate) type OnRead = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// The operating system's disk, for reading only.
@@ -221,7 +221,7 @@ impl StoreSource {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// The raw bytes of the head and base sectors. If the file is shorter, some bytes are missing.
+    /// The raw bytes of the head and base sectors. If the file ends early, the result is shorter.
     pub(crate) fn sectors(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; usize::try_from(store::FIRST_FRAME).unwrap_or(1024)];
         let got = disk::read_up_to(self.file.as_ref(), &mut bytes, 0)?;

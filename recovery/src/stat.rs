@@ -1,8 +1,8 @@
 //! `stat`: a summary of a log.
 //!
 //! This command reads only what is necessary to open the log, so it is fast even for a large log.
-//! Complete segments are not read, because their sizes are in the MANIFEST. The payload size is an
-//! upper limit, because only the frames contain the exact sizes.
+//! Complete segments are not read, because their sizes are in the MANIFEST. Only the frames contain
+//! the exact payload sizes, so `stat` shows an upper bound.
 
 use std::io;
 use std::path::Path;
@@ -107,7 +107,7 @@ fn whole<'a>(findings: &'a Findings, shown: &str) -> Result<(&'a State, &'a Asse
             "the MANIFEST of {shown} is damaged. To see all damage, run: log-repair check {shown}"
         ))),
         _ => Err(Failure::Said(format!(
-            "{shown} contains no MANIFEST. If there was a log, run: log-repair check {shown}"
+            "{shown} contains no MANIFEST. If you expected a log here, run: log-repair check {shown}"
         ))),
     }
 }
@@ -197,12 +197,12 @@ impl Written {
     }
 }
 
-/// Finds the last recovery or truncation of the log. This is possible only if the recovery or
-/// truncation left a segment with copied records, or a file in quarantine/.
+/// Finds the last recovery or truncation that left a trace: a segment with copied records, or a
+/// file in quarantine/.
 fn last_recovery(disk: &ReadOnlyDisk, findings: &Findings, state: &State) -> Option<LastRecovery> {
     let copies = findings.segments.iter().filter_map(|segment| {
-        // The store of a sealed segment was not read yet. The head of the store shows whether a
-        // recovery copied it.
+        // The store of a sealed segment was not read yet. Its head shows whether a recovery created
+        // the store.
         let head = match segment.store.head() {
             Some(head) => Some(*head),
             None if segment.state.born.is_some() => {
@@ -230,8 +230,7 @@ fn last_recovery(disk: &ReadOnlyDisk, findings: &Findings, state: &State) -> Opt
     copies.chain(moved).max_by_key(|recovery| recovery.millis)
 }
 
-/// For each file in quarantine/, there is a note with the reason. This is the maximum size of a
-/// note.
+/// The maximum size of a `.json` note. A note says why a file is in quarantine/.
 const MOST_NOTE_BYTES: usize = 4096;
 
 #[derive(serde::Deserialize)]
@@ -292,7 +291,7 @@ fn show(json: &Json, output: &mut Output) -> io::Result<()> {
         let holds =
             if consumer.holds { format!(". The log keeps these records ({held})") } else { String::new() };
         let lag = output::count(consumer.lag, "record");
-        output.field(plain, "consumer", &format!("{name} {at}, {lag} left{holds}"))?;
+        output.field(plain, "consumer", &format!("{name} {at}, {lag} to read{holds}"))?;
     }
     for name in &json.quarantine {
         output.field(plain, "quarantine", &output::escaped(name.as_bytes()))?;
@@ -303,7 +302,7 @@ fn show(json: &Json, output: &mut Output) -> io::Result<()> {
     show_segments(&json.segments, output)
 }
 
-/// Describes which records were durable, and how this is known.
+/// Describes which records were durable, and gives the proof.
 fn durable(json: &Json) -> String {
     let proven = format!("all records below offset {}: {}", json.proven_end, json.proof);
     match json.valid_end.saturating_sub(json.proven_end) {
@@ -316,7 +315,7 @@ fn durable(json: &Json) -> String {
 fn show_sizes(json: &Json, output: &mut Output) -> io::Result<()> {
     let (plain, bytes, written) = (Style::new(), &json.bytes, &json.written);
     let sizes = format!(
-        "payload at most {}, stores {} (of which {} are reserved), indexes {}, MANIFEST {}",
+        "payload at most {}, stores {} (including {} of reserved space), indexes {}, MANIFEST {}",
         output::bytes(bytes.payload_at_most),
         output::bytes(bytes.stores),
         output::bytes(bytes.reserved),
@@ -435,7 +434,7 @@ struct Bytes {
     overhead_permille: u64,
 }
 
-/// When records were written, if the MANIFEST contains the times.
+/// The timestamps of the records, if the MANIFEST contains them.
 #[derive(Serialize)]
 struct Written {
     first_millis: Option<u64>,

@@ -92,7 +92,8 @@ impl<'a, L: Fn() -> Result<Snapshot>> Looks<'a, L> {
     /// bytes of a failed write.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if the new snapshot contains the same store. The store is then damaged.
+    /// [`Error::Damaged`] if the segment's state is the same in both snapshots. In that case, only
+    /// damage explains why the store differs.
     pub(crate) fn again(&mut self, id: u64, what: &str) -> Result<()> {
         let before = std::mem::replace(&mut self.snapshot, (self.look)()?);
         self.left = self.left.saturating_sub(1);

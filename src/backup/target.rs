@@ -3,10 +3,10 @@
 //! The first backup in a directory creates a file that marks the backup as unfinished. The first
 //! backup writes the MANIFEST after all other files.
 //!
-//! A later backup first changes the old MANIFEST: it marks the ids of the new files as used. So if
-//! somebody opens the old backup, Stonelog ignores the new files. After that, the backup adds the
-//! new files. When all new files are complete, a new MANIFEST replaces the old MANIFEST. At the
-//! end, the backup removes the files that are not in the new MANIFEST.
+//! A later backup begins by marking the new segment ids as used in the old MANIFEST. Next, it adds
+//! the new files. If somebody opens the old backup, Stonelog ignores the files with these ids. When
+//! all new files are complete, a new MANIFEST replaces the old MANIFEST. At the end, the backup
+//! removes the files that are not in the new MANIFEST.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -202,15 +202,16 @@ fn unfit(earlier: &State, log: &State) -> Option<String> {
     Some(why.to_string())
 }
 
-/// Returns the reason why a directory with an unfinished backup cannot contain a backup of the log.
-/// Returns `None` if the directory is suitable.
+/// Checks whether the unfinished backup in `directory` belongs to another log. If so, returns the
+/// reason to refuse the directory.
 fn other_backup(disk: &dyn Disk, directory: &Path, log: &State) -> Result<Option<String>> {
     let path = directory.join(names::UNFINISHED_BACKUP);
     let mut uuid = [0; 16];
     let length = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read))
         .and_then(|file| disk::read_up_to(file.as_ref(), &mut uuid, 0))
         .map_err(|error| Error::io("reading", &path, None, error))?;
-    // If a crash happened while this file was written, the directory contains no other files yet.
+    // A crash can leave the marker file incomplete. In that case, the backup has written no other
+    // files yet.
     let is_other = length == uuid.len() && uuid != [0; 16] && uuid != log.uuid;
     Ok(is_other.then(|| "it contains an unfinished backup of another log".to_string()))
 }

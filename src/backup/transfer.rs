@@ -1,8 +1,8 @@
 //! Adds one segment to a backup. If possible, the backup gets a hard link, and otherwise a copy.
 //!
-//! Invariants: a store file gets its final name in the backup only after its bytes are durable. A
-//! copied file is read and checked first. A file of the earlier backup is replaced only by a file
-//! that begins with the same bytes.
+//! Invariants: a store file gets its final name in the backup only after its bytes are durable. The
+//! backup reads and checks a copied file before renaming it. A file of the earlier backup is
+//! replaced only by a file that begins with the same bytes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::mutant::{self, Mutant};
 use crate::segment::store::FIRST_FRAME;
 use crate::segment::{self, Place, SealedEnd};
 
-/// Files are copied in pieces of this size.
+/// Files are copied in chunks of this size.
 const PIECE_BYTES: usize = 1 << 20;
-/// The number of bytes that are compared at the end of two store files. The start of the files is
-/// compared too.
+/// `has_store` compares this many bytes at the end of two store files. It compares their first
+/// bytes too.
 const SAMPLE_BYTES: u64 = 4 << 10;
 
 /// The reason why a backup stopped.
@@ -249,8 +249,8 @@ impl Transfer<'_> {
                 };
             }
         }
-        // Check that the linked file is the same file as the open file. The system makes a hard
-        // link from a path. If a file was renamed, the path may belong to another file.
+        // Check that the linked file is the same file as the open file. A hard link is made by
+        // path, and after a rename the path may point to another file.
         let identity = |linked: Arc<dyn DiskFile>| linked.identity();
         let linked =
             disk::retry_interrupted(|| disk.open(&file.temporary, OpenMode::Read).and_then(identity));
@@ -275,7 +275,7 @@ impl Transfer<'_> {
 fn copy_bytes(disk: &dyn disk::Disk, file: &File<'_>, mut on_bytes: impl FnMut(u64)) -> Result<()> {
     let failed = |error| Error::io_or_no_space("writing", &file.temporary, file.length, error);
     let copy = disk::retry_interrupted(|| disk.open(&file.temporary, OpenMode::CreateNew)).map_err(failed)?;
-    // Reserve the space first, so that the backup notices a full disk at once.
+    // Preallocate the file, so that the backup notices a full disk at once.
     disk::retry_interrupted(|| copy.reserve(file.length)).map_err(failed)?;
     let mut buffer = vec![0; PIECE_BYTES];
     let mut position = 0;

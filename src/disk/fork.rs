@@ -2,8 +2,8 @@
 //!
 //! A forked child has copies of its parent's logs, but it does not have the parent's threads. If
 //! one of the parent's threads holds a lock during the fork, the lock is never released in the
-//! child. So the child must not use these logs. [`Origin`] detects whether a log belongs to the
-//! parent.
+//! child. So the child must not use the parent's logs. [`Origin`] detects whether a log belongs to
+//! the parent.
 //!
 //! The child also has copies of the parent's locked files. The copies would keep the files locked
 //! after the parent has ended. So a fork handler closes the copies in the child. See [`Unshared`].
@@ -39,7 +39,7 @@ impl Origin {
         Origin(GENERATION.load(Ordering::Relaxed))
     }
 
-    /// Whether this process created this value. Returns `false` in a forked child.
+    /// Whether the current process created this `Origin`. Returns `false` in a forked child.
     #[inline]
     pub(crate) fn is_here(self) -> bool {
         GENERATION.load(Ordering::Relaxed) == self.0
@@ -82,7 +82,7 @@ mod unix {
     /// An open file that is closed automatically in a forked child.
     #[derive(Debug)]
     pub(in crate::disk) struct Unshared<T> {
-        // The entry must be dropped before the file. After the file is closed, another file may get
+        // `_entry` must be dropped before `file`. After the file is closed, another file may get
         // the same file descriptor.
         _entry: Entry,
         file: T,
@@ -104,8 +104,8 @@ mod unix {
                 let is_quiet = ENDED.load(Ordering::SeqCst) == begun;
                 let file = open()?;
                 let unshared = Unshared { _entry: Entry::new(file.as_raw_fd())?, file };
-                // If a fork began or ended while the file was opened, the child may have an
-                // unregistered copy of the file. So open the file again.
+                // If a fork began or ended during `open`, the child may have an unregistered copy
+                // of the file. So open the file again.
                 if is_quiet && BEGUN.load(Ordering::SeqCst) == begun {
                     return Ok(unshared);
                 }

@@ -1,12 +1,12 @@
 //! Closes files that are not in use, and opens them again when they are needed.
 //!
 //! A process may have only a limited number of open files, often 1,024. A log can have thousands of
-//! files. [`Closing`] wraps a disk. The files of this disk share a [`Pool`]. If too many files are
-//! open, the pool closes the files that were not used recently.
+//! files. [`Closing`] wraps a disk. The files of a `Closing` disk share a [`Pool`]. If too many
+//! files are open, the pool closes the files that were not used recently.
 //!
-//! Invariants: a file with unsynced changes stays open. If the file were opened again, a sync could
-//! return success although data is lost. A file also stays open while a caller holds it. When the
-//! pool opens a file again, it checks that this is still the same file.
+//! Invariants: a file with unsynced changes stays open. A sync through a new handle could return
+//! success although data is lost. A file also stays open while a caller holds it. When the pool
+//! reopens a file, it checks that the file's identity has not changed.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,8 +22,8 @@ use super::{
 #[derive(Debug)]
 pub struct Pool {
     limit: AtomicUsize,
-    /// Files in the order in which they were opened or last checked. Some of these files may no
-    /// longer be in use.
+    /// The files, ordered by their last open or idle check. Some of these files may no longer be in
+    /// use.
     open: Mutex<VecDeque<Weak<ClosingFile>>>,
 }
 
@@ -52,8 +52,8 @@ impl Pool {
         }
     }
 
-    /// Closes files until only `limit` are open. Returns whether it closed any file. A file that
-    /// was used since the last check stays open until the next check.
+    /// Closes files until only `limit` are open. Returns whether it closed any file. A recently
+    /// used file gets a second chance: it moves to the back of the queue.
     fn close_down_to(&self, limit: usize) -> bool {
         let mut closed = Vec::new();
         let mut looked_at = Vec::new();
@@ -189,7 +189,7 @@ struct ClosingFile {
     disk: Arc<dyn Disk>,
     pool: Arc<Pool>,
     path: Mutex<PathBuf>,
-    /// This mode is used when the file is opened again.
+    /// The mode for reopening the file.
     mode: OpenMode,
     identity: FileIdentity,
     /// Each call on the file takes the read lock. Closing the file takes the write lock. So a file
@@ -242,8 +242,8 @@ impl ClosingFile {
         if opened.identity()? == Some(self.identity) {
             Ok(opened)
         } else {
-            // The original file was deleted or renamed, and another file has its name now. That
-            // file must not be used.
+            // The original file was deleted or renamed, and another file has its name now. Do not
+            // use the new file.
             Err(io::Error::new(io::ErrorKind::NotFound, "another file has taken the name of this one"))
         }
     }
@@ -253,15 +253,13 @@ impl ClosingFile {
     fn change<T>(&self, operation: impl FnOnce(&dyn DiskFile) -> io::Result<T>) -> io::Result<T> {
         self.with(|file| {
             let outcome = operation(file);
-            // Count the change only after it was made, because a sync that began during the change
-            // may not include the change.
+            // A concurrent sync may miss the change. So count the change only after it is complete.
             self.changes.fetch_add(1, Ordering::Release);
             outcome
         })
     }
 
-    /// Closes the file if it was not used since the last check, no caller holds it, and nothing
-    /// needs a sync.
+    /// Closes the file if it is idle: unused since the last call, not held, and fully synced.
     fn close_if_idle(&self) -> Option<Arc<dyn DiskFile>> {
         if self.used.swap(false, Ordering::Relaxed) {
             return None;

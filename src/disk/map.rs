@@ -4,9 +4,9 @@
 //! published end. The published end never decreases. A map exists at least as long as the slices of
 //! its bytes.
 //!
-//! This module never creates a slice over the whole file, because this process writes after the
-//! published end. In Rust, a slice over bytes that change is undefined behaviour, even if nobody
-//! reads them.
+//! The log still writes to the bytes beyond the published end. So this module never creates a slice
+//! over the whole file. In Rust, a slice over bytes that change is undefined behaviour, even if
+//! nobody reads them.
 //!
 //! Another process can break these invariants. If another process shortens a mapped file, reading
 //! the missing pages raises `SIGBUS`. A failing disk also causes `SIGBUS`. So a process uses maps
@@ -81,21 +81,19 @@ impl Map {
         raw::map_bytes(&self.raw, start..end)
     }
 
-    /// Tells the kernel that the map will be read from start to end, so that the kernel reads far
-    /// ahead.
+    /// Tells the kernel to expect sequential access, which increases read-ahead.
     pub fn advise_sequential(&self) {
         #[cfg(unix)]
         let _ = self.raw.advise(memmap2::Advice::Sequential);
     }
 
-    /// Tells the kernel that the map will be read at random places, so that the kernel does not
-    /// read ahead.
+    /// Tells the kernel to expect random access, which turns off read-ahead.
     pub fn advise_random(&self) {
         #[cfg(unix)]
         let _ = self.raw.advise(memmap2::Advice::Random);
     }
 
-    /// Tells the kernel that this range will be read soon, so that the kernel starts to load it.
+    /// Asks the kernel to prefetch `range`.
     pub fn advise_will_need(&self, range: Range<u64>) {
         #[cfg(unix)]
         {

@@ -1,9 +1,8 @@
 //! Limits the number of memory maps in the process.
 //!
-//! Linux allows a process about 65,000 maps, and the memory allocator needs some of them. If the
-//! process has more maps than the limit of this module, the open logs ([`Owner`]) close files that
-//! they do not need. If the process has twice as many maps as the limit, this module creates no new
-//! maps.
+//! Linux allows a process about 65,000 maps, and the memory allocator needs some of them. Above
+//! this module's limit, the open logs ([`Owner`]) close files that they do not need. At twice the
+//! limit, this module creates no new maps.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -93,7 +92,7 @@ fn give_back(wanted: usize) {
     let owners: Vec<Arc<dyn Owner>> = match OWNERS.get(Arc::default).try_lock() {
         Ok(owners) => owners.iter().filter_map(Weak::upgrade).collect(),
         Err(TryLockError::Poisoned(owners)) => owners.into_inner().iter().filter_map(Weak::upgrade).collect(),
-        // Another thread is already closing maps.
+        // Another thread holds the list. A later call tries again.
         Err(TryLockError::WouldBlock) => return,
     };
     // The first round closes the files that were not read since the last call. The first round also

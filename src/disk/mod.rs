@@ -117,16 +117,16 @@ pub trait Disk: Send + Sync + fmt::Debug {
         Ok(None)
     }
 
-    /// Returns the same disk with another mode for new files. The mode of new directories is
-    /// derived from `mode`. Returns `None` if files have no mode on this disk.
+    /// Returns the same disk, but new files get the permissions `mode`. The mode of new directories
+    /// is derived from `mode`. Returns `None` if files have no mode on this disk.
     fn with_file_mode(&self, mode: u32) -> Option<Arc<dyn Disk>> {
         let _ = mode;
         None
     }
 
-    /// Returns the same disk, but new files get the owner and the mode of the file at `path`. If
-    /// the program requested a mode earlier, new files get that mode. Returns `None` if files have
-    /// no owner on this disk.
+    /// Returns the same disk, but new files get the owner and the mode of the file at `path`. A
+    /// mode that the program set explicitly has priority. Returns `None` if files have no owner on
+    /// this disk.
     fn like(&self, path: &Path) -> io::Result<Option<Arc<dyn Disk>>> {
         let _ = path;
         Ok(None)
@@ -200,8 +200,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// The time in milliseconds since the Unix epoch.
     fn now_millis(&self) -> u64;
 
-    /// The time in nanoseconds since the Unix epoch. The log uses this clock for the times of
-    /// records. The clock may go back.
+    /// The time in nanoseconds since the Unix epoch. The log uses this clock for record timestamps.
+    /// The clock may go back.
     fn now_nanos(&self) -> u64 {
         self.now_millis().saturating_mul(1_000_000)
     }
@@ -231,10 +231,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         self.read_at(buffer, position)
     }
 
-    /// Finds the first byte at or after `position` that may contain data. All bytes between
-    /// `position` and this byte are zeros. Returns the position of this byte, or the file's length
-    /// if there is no such byte. Readers use this method to skip the holes of a file. An
-    /// implementation may always return `position`.
+    /// Returns the first position at or after `position` that may contain data. All skipped bytes
+    /// are zeros. Returns the file's length if no data follows. Readers use this method to skip the
+    /// holes of a file. An implementation may always return `position`.
     fn next_data(&self, position: u64) -> io::Result<u64> {
         Ok(position)
     }
@@ -319,8 +318,8 @@ impl Drop for Hold {
     }
 }
 
-/// Whether a call failed before it changed anything, because file handles, memory, or permissions
-/// were missing. The same call can succeed later.
+/// Whether a call failed for lack of file handles, memory, or permissions. The failed call changed
+/// nothing. The same call can succeed later.
 pub(crate) fn is_refusal(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::OutOfMemory | io::ErrorKind::PermissionDenied)
         || is_out_of_handles(error)
@@ -394,8 +393,7 @@ pub fn write_all_at(file: &dyn DiskFile, bytes: &[u8], position: u64) -> io::Res
     Ok(())
 }
 
-/// Opens a log directory. If `disk` cannot create a new disk for this directory, returns `disk`
-/// itself.
+/// Opens a log directory. If `Disk::enter` returns `None`, returns `disk` itself.
 ///
 /// # Errors
 /// The errors of the disk, except `EINTR`.
@@ -424,8 +422,8 @@ pub(crate) fn check_named(disk: &dyn Disk, file: &dyn DiskFile, path: &Path) -> 
     if !file.is_deleted().unwrap_or(false) {
         return Ok(());
     }
-    // Some FUSE filesystems do not know how many names a file has. So open the file by its name,
-    // and compare the two identities.
+    // Some FUSE filesystems do not know a file's link count. So open the file by its name, and
+    // compare the two identities.
     let named = retry_interrupted(|| disk.open(path, OpenMode::Read)).and_then(|named| named.identity());
     if named.is_ok_and(|named| file.identity().is_ok_and(|identity| identity == named)) {
         return Ok(());

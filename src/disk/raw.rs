@@ -25,9 +25,9 @@ pub(super) fn map_bytes(map: &MmapRaw, range: Range<usize>) -> Option<&[u8]> {
     Some(unsafe { std::slice::from_raw_parts(map.as_ptr().add(range.start), range.len()) })
 }
 
-/// Registers three functions, which the C library calls for every `fork` of this process. The
-/// function `before` is called first, and then the process is forked. After the fork, the C library
-/// calls `in_parent` in the parent process, and `in_child` in the child process.
+/// Registers three functions, which the C library calls for every `fork` of this process. `before`
+/// runs just before the fork. After the fork, the C library calls `in_parent` in the parent
+/// process, and `in_child` in the child process.
 ///
 /// The parent may have several threads, so `in_child` may only use atomics and [`make_harmless`].
 #[cfg(unix)]
@@ -43,9 +43,10 @@ pub(super) fn on_fork(
     }
 }
 
-/// Closes a file handle, but keeps its number in use. After this call, the number refers to the
-/// root directory. Nothing can be read, written, or locked through this number. If the number were
-/// free, another file could get this number. The old owner would later close that file by mistake.
+/// Closes a file, but keeps its descriptor `number` in use. After this call, the descriptor refers
+/// to the root directory. Nothing can be read, written, or locked through it. A free descriptor
+/// could be reused for another file. The descriptor's old owner would later close that file by
+/// mistake.
 ///
 /// Call this only in a forked child. The function is async-signal-safe. The handle's owner must not
 /// use the handle again.

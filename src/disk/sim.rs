@@ -95,8 +95,8 @@ pub struct SimDisk {
 struct State {
     medium: Medium,
     faults: Faults,
-    /// The random numbers for the disk's own decisions. The tested code gets its random numbers
-    /// from `random`, so a fault never changes them.
+    /// The random numbers for the disk's own decisions. The tested code uses the separate generator
+    /// `random`, so a fault never changes that code's random numbers.
     chance: Chance,
     random: Chance,
     millis: u64,
@@ -222,14 +222,14 @@ impl SimDisk {
     /// Plans a crash at the n-th call that can change the disk. 1 is the next such call. See
     /// [`Operation::is_mutation`]. The crashing call and all later calls fail with "simulated
     /// crash". To start the machine again, call [`process_crash`](Self::process_crash) or
-    /// [`power_loss`](Self::power_loss). To cancel a planned crash, call one of these two
-    /// functions, or call this function with 0.
+    /// [`power_loss`](Self::power_loss). Both functions also cancel a planned crash, and so does
+    /// `crash_at_mutation(0)`.
     pub fn crash_at_mutation(&self, nth: u64) {
         self.state().crash_in = (nth > 0).then_some(nth);
     }
 
-    /// Sets whether a crash during a write can leave a part of the write. The seed then decides how
-    /// many bytes are written before the crash. The default is `false`.
+    /// Sets whether a crash can leave a partial write. The seed then decides how many bytes are
+    /// written before the crash. The default is `false`.
     pub fn crash_mid_write(&self, partly: bool) {
         self.state().crash_mid_write = partly;
     }
@@ -268,8 +268,8 @@ impl SimDisk {
         self.state().medium.digest(true)
     }
 
-    /// A hash of the pending changes, in their order. If two disks have the same digests and the
-    /// same hash, a power loss has the same effect on both.
+    /// A hash of the pending changes, in their order. A power loss has the same effect on two disks
+    /// if their `digest`, `durable_digest`, and `pending_digest` match.
     #[must_use]
     pub fn pending_digest(&self) -> u64 {
         self.state().medium.pending_digest()

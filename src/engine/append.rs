@@ -33,8 +33,8 @@ pub(crate) enum Accepted<G> {
 pub(crate) enum Obstacle {
     /// The log is being truncated or closed.
     Paused,
-    /// The batch has this many bytes, and does not fit into the buffers. The encoded bytes must be
-    /// written first.
+    /// The batch does not fit until the buffers are written to the file. The value is the batch
+    /// size in bytes.
     Unwritten(u64),
     NoSpaceReserved(Space),
     /// This many spare segments must be prepared.
@@ -68,8 +68,8 @@ impl Core {
     /// Waits until the log has room for a batch. Then gives each record its offset, and encodes the
     /// records.
     ///
-    /// If the caller will wait for the group, `take` clones the group. Other callers avoid this,
-    /// because cloning the group takes as long as locking the tail.
+    /// If the caller will wait for the group, `take` clones the group. Other callers skip the
+    /// clone, because it costs as much time as locking the tail.
     pub(crate) fn accept<G>(
         &self,
         batch: &[Hashed<'_>],
@@ -142,8 +142,7 @@ impl Core {
             Obstacle::Paused => self.manifest().map(drop),
             Obstacle::Unwritten(bytes) => self.relieve(bytes),
             Obstacle::NoSpaceReserved(space) => match space.store.reserve(space.end, space.most) {
-                // Commit now. After that, a recovery needs less space, because it copies fewer
-                // records.
+                // Commit now, so that a recovery copies fewer records and needs less space.
                 Err(error) if error.is_no_space() && space.or_commit => self.commit_now(),
                 reserved => self.or_remove_files(reserved),
             },

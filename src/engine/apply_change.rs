@@ -1,11 +1,10 @@
 //! Changes named values. The same change can also truncate the log.
 //!
 //! Concurrent callers share one write to the manifest, and one sync. The first caller becomes the
-//! leader, and writes the changes of all callers. Invariant: a value is written only after all
-//! records that were appended before it are durable.
+//! leader, and writes the changes of all callers. Invariant: the log writes a value only after all
+//! earlier records are durable.
 //!
-//! Lock order: a thread first takes the lock for writing values, then the lock of the manifest, and
-//! then all other locks.
+//! Lock order: `values.stage`, `manifest`, all other locks.
 
 use std::sync::Arc;
 
@@ -41,7 +40,8 @@ impl Core {
         self.check_poison()
     }
 
-    /// Truncates the log. The same batch of manifest edits also contains all queued values.
+    /// Truncates the log. Writes the truncation and all queued values in one batch of manifest
+    /// edits.
     fn truncate(&self, truncation: Truncation, change: &Change) -> Result<()> {
         let writing = self.write_values();
         let allowed = self.changing().and_then(|manifest| {
@@ -102,9 +102,9 @@ impl Core {
     /// durable.
     pub(crate) fn records_to_sync(&self) -> Result<Option<Arc<Group>>> {
         let tail = lock(&self.tail);
-        // Check whether the log is poisoned while the tail is locked. Without the lock, another
-        // thread could poison the log just after the check. The caller would then wait for ever,
-        // because its new group would never get a result.
+        // Hold the tail's lock during `check_poison`. Without the lock, another thread could poison
+        // the log just after the check. The caller would then wait for ever, because its new group
+        // would never get a result.
         self.check_poison()?;
         Ok((tail.next_offset() != self.durable_end()).then(|| tail.group().clone()))
     }
@@ -163,8 +163,8 @@ impl Core {
     }
 }
 
-/// The right to write values. Only one thread at a time can have this right. If this thread panics,
-/// the log is poisoned, because the manifest's content is unknown.
+/// A guard that gives one thread the exclusive right to write values. If this thread panics, the
+/// log is poisoned, because the manifest's content is unknown.
 pub(crate) struct Writing<'a> {
     core: &'a Core,
     stage: Option<MutexGuard<'a, ()>>,

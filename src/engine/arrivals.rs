@@ -3,8 +3,8 @@
 //!
 //! When a commit ends, the threads that waited for it wake up. Usually, these threads append new
 //! records at once. If the next commit started immediately, it would contain the records of only
-//! about half of these threads. So the first threads wait briefly for the other threads. When the
-//! last expected thread has appended its record, this thread leads the commit.
+//! about half of these threads. So the first threads wait briefly for the other threads. The last
+//! expected thread appends its record and leads the commit.
 //!
 //! Invariants: this module decides only when a commit starts, not which records the commit
 //! contains. A thread waits for other threads at most 1 ms, and at most twice as long as the last
@@ -28,8 +28,7 @@ use crate::sync::time::Instant;
 
 /// The longest time that a thread waits for other threads.
 const LONGEST: Duration = Duration::from_millis(1);
-/// If the expected threads do not append again, some of the next commits start without waiting.
-/// This is the largest number of such commits.
+/// The maximum backoff: how many commits skip the wait after the expected threads failed to arrive.
 const MOST_SKIPPED: u32 = 64;
 /// A commit waits for at most this many threads. Waking more threads takes about as long as a sync.
 /// So it is faster to sync while the other threads wake up.
@@ -43,17 +42,17 @@ struct Plan {
     /// The next commit starts when the total number of arrived threads reaches this value. 0 means
     /// that the commit starts at once.
     expected: u64,
-    /// If the expected threads do not append again, this many commits start without waiting. The
-    /// number doubles each time the threads do not append again, and halves each time they do.
+    /// The backoff: how many commits skip the wait after the expected threads failed to arrive. A
+    /// failed wait doubles the backoff, and a successful wait halves it.
     penalty: u32,
-    /// The number of later commits that must still start without waiting.
+    /// The number of commits that remain in the current backoff.
     skipped: u32,
 }
 
 impl Plan {
     /// Returns the plan for the next commit. `taken` is the number of threads that had arrived when
     /// the last commit took its records. `arrived` is the current number of arrived threads. The
-    /// threads of the last commit are not woken yet. All these threads are expected to append
+    /// threads of the last commit are still asleep, and the plan expects all of them to append
     /// again.
     fn next(self, taken: u64, arrived: u64) -> Plan {
         let came = taken.saturating_sub(self.taken);
@@ -189,8 +188,7 @@ mod tests {
         }
     }
 
-    /// Four threads were expected to append before a commit, but `came` threads appended. Returns
-    /// the next plan.
+    /// Returns the plan after a commit that expected four threads and got `came` threads.
     fn four_expected(mut plan: Plan, came: u64) -> Plan {
         (plan.taken, plan.expected) = (100, 104);
         plan.next(100 + came, 104)

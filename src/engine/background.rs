@@ -75,16 +75,16 @@ pub(crate) fn run(core: &Arc<Core>, job: impl FnOnce() -> Result<()> + Send + 's
     let users = core.tasks.users.clone();
     jobs(core).run_beside(move || {
         let _using = users.enter();
-        // Move `running` into the closure, so that it is dropped before `_using`. The core is then
-        // released first.
+        // Move `running` into a local variable, so that it releases the core before `_using` is
+        // dropped.
         let running = running;
         running.settle(&job());
     });
     group
 }
 
-/// Returns the task that provides the threads for jobs. A read-only log has no background tasks.
-/// Such a log gets its threads when it runs its first job.
+/// Returns the task that provides the threads for jobs. A read-only log has no background tasks, so
+/// it gets the threads lazily, for its first job.
 fn jobs(core: &Core) -> &Task {
     core.tasks.jobs.get_or_init(|| {
         let has_threads = core.manifest.is_some() || core.background == Background::Inline;

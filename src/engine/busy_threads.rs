@@ -10,13 +10,12 @@ use std::time::Duration;
 use crate::sync::EXPLORED;
 use crate::sync::thread::{self, ThreadId};
 
-/// The maximum time to wait for the background threads. A limit is necessary, because a background
-/// thread may run a caller's waker. That waker may wait for the thread that drops the log, and both
-/// threads would wait for ever.
+/// The maximum time to wait for the background threads. The limit prevents a deadlock: a background
+/// thread may run a caller's waker, and the waker may wait for the thread that drops the log.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// See the module's documentation. This is always the standard library's lock, even in tests that
-/// control the order of threads. Threads hold this lock only briefly.
+/// See the module's documentation. `state` uses the standard library's lock, even under shuttle.
+/// Threads hold this lock only briefly.
 #[derive(Default)]
 pub(crate) struct Users {
     state: Mutex<State>,
@@ -29,7 +28,7 @@ struct State {
     ended: bool,
 }
 
-/// Exists while a background thread uses a log.
+/// A guard that a background thread holds while it uses a log.
 pub(crate) struct Use(Arc<Users>);
 
 impl Users {

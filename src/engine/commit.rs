@@ -55,8 +55,8 @@ impl Core {
     }
 
     /// Waits until the result of `group` is set. This thread first waits briefly for the other
-    /// threads in `arrivals`. Then it calls `try_lead`, which does the work unless another thread
-    /// is already doing the work.
+    /// threads in `arrivals`. Then it calls `try_lead`, which makes it the leader unless there
+    /// already is one.
     #[inline]
     pub(crate) fn wait_or_lead(
         &self,
@@ -178,8 +178,7 @@ impl Core {
     }
 
     /// Frees the reserved space that a sealed store does not use. Does nothing if this space is
-    /// small. Syncs the new length, because the file could otherwise have its old length again
-    /// after a crash.
+    /// small. Syncs the new file length, so that it survives a crash.
     pub(crate) fn trim(&self, store: &Store, end: u64) {
         const WORTH: u64 = 512;
         if store.reserved().saturating_sub(end) <= end / WORTH {
@@ -201,8 +200,7 @@ impl Core {
             }
             leader.done();
         }
-        // A thread may have started to wait during this work. Wake that thread, because it must
-        // lead the next commit.
+        // If a thread started to wait meanwhile, wake it to lead the next commit.
         self.hand_over();
     }
 
@@ -240,9 +238,8 @@ impl Core {
         Ok(taken.end)
     }
 
-    /// Handles a failed write. If all callers of these records are still waiting, overwrites the
-    /// records with zeros. The next records then get the same offsets. In all other cases, poisons
-    /// the log.
+    /// Handles a failed write. If all affected appends are still waiting, overwrites their records
+    /// with zeros. The next records reuse the offsets. In all other cases, poisons the log.
     fn write_failed(
         &self,
         stage: &mut WriteStage,
@@ -290,8 +287,8 @@ impl Core {
         if !stage.dirty.is_empty() || self.durable_end() != end {
             return;
         }
-        // If the next commit follows at once, no mark is needed, because its frames prove that
-        // these records are durable.
+        // Skip the mark if another commit follows at once. The frames of that commit prove that the
+        // records below `end` are durable.
         if self.options.durability == Durability::Always && lock(&self.tail).has_pending() {
             return;
         }
@@ -340,8 +337,8 @@ impl Core {
         if self.write_only(wanted)? > MOST_UNSYNCED_BYTES { self.commit_now() } else { Ok(()) }
     }
 
-    /// Writes encoded records without a sync. First waits until no other thread writes. Then calls
-    /// `wanted`. If `wanted` returns `false`, writes nothing. Returns the number of unsynced bytes.
+    /// Writes encoded records without a sync. Calls `wanted` after locking `write_stage`, and
+    /// writes nothing if `wanted` returns `false`. Returns the number of unsynced bytes.
     pub(crate) fn write_only(&self, wanted: impl FnOnce(&Tail) -> bool) -> Result<u64> {
         let mut wakes = self.wakes();
         let leader = Leader::new(self, None);
@@ -366,8 +363,7 @@ impl Core {
         Ok(behind)
     }
 
-    /// Whether a commit is needed. A commit is needed if some records are not durable, or if
-    /// callers wait for the next commit.
+    /// Whether some records are not durable, or callers wait for the next commit.
     pub(crate) fn has_uncommitted(&self) -> bool {
         {
             let tail = lock(&self.tail);
@@ -378,8 +374,7 @@ impl Core {
         !lock(&self.write_stage).dirty.is_empty()
     }
 
-    /// Requests a commit of submitted records, because there may be no thread that waits for these
-    /// records.
+    /// Requests a background commit, because submitted records may have no waiting thread.
     pub(crate) fn demand_commit_of_submitted(&self) {
         if self.options.durability == Durability::Always {
             self.tasks.commit.demand();
@@ -427,7 +422,7 @@ impl Core {
             stage.dirty.clear();
             stage.unsynced_bytes = 0;
             stage.mark_place = None;
-            // The last record of the log may have changed, so its time must be looked up again.
+            // The last record may have changed, so clear its cached timestamp.
             stage.last_nanos = None;
             wakes.settle(stage.written_groups.drain(..), &Ok(()));
         }
@@ -440,8 +435,7 @@ impl Core {
             // The change failed, and did not sync the written records. So sync them now.
             let _ = self.commit_now();
         }
-        // A thread may have started to wait during this work. Wake that thread, because it must
-        // lead the next commit.
+        // If a thread started to wait meanwhile, wake it to lead the next commit.
         self.hand_over();
         outcome
     }
@@ -460,16 +454,16 @@ impl Core {
     }
 }
 
-/// Exists while a thread commits or writes records. If this thread panics, it first poisons the
-/// log, and only then releases `sync_stage`. If it released this lock first, the next leader could
-/// acknowledge the records without a sync.
+/// A guard that a thread holds while it commits or writes records. On a panic, the guard poisons
+/// the log before it releases `sync_stage`. Otherwise, the next leader could acknowledge the
+/// records without a sync.
 struct Leader<'a> {
     core: &'a Core,
     /// `None` for a thread that only writes.
     sync: Option<MutexGuard<'a, ()>>,
-    /// Whether the thread finished, with or without an error. If this is still `false` when the
-    /// value is dropped, the thread has panicked. The function `thread::panicking` cannot replace
-    /// this field, because a `drop` can also commit during another panic.
+    /// Whether the thread finished, with or without an error. If `done` is `false` when the guard
+    /// is dropped, the thread has panicked. `thread::panicking` is not enough, because a destructor
+    /// can commit during an unrelated panic.
     done: bool,
 }
 
@@ -495,8 +489,7 @@ impl Drop for Leader<'_> {
             self.core.poison(&mut stage, error, &mut wakes);
         }
         self.sync = None;
-        // A thread may have started to wait during this work. Wake that thread, because it must
-        // lead the next commit.
+        // If a thread started to wait meanwhile, wake it to lead the next commit.
         self.core.hand_over();
     }
 }

@@ -55,7 +55,7 @@ pub(crate) struct Tasks {
     pub(crate) write: Arc<Task>,
     /// The threads that currently run these tasks.
     pub(crate) users: Arc<Users>,
-    /// Runs jobs for async tasks. This task is created when the first job needs it.
+    /// Runs blocking jobs for async callers. Created lazily.
     pub(crate) jobs: OnceLock<Arc<Task>>,
 }
 
@@ -104,7 +104,7 @@ pub(crate) struct Core {
 ///
 /// A forked child has copies of these references, but must not use them. A thread of the parent may
 /// hold a lock of the log during the fork. In the child, this lock is never released. So callers
-/// must first call [`CoreRef::check`]. The child never frees the core.
+/// must call [`CoreRef::check`] before they use the core. The child never frees the core.
 #[derive(Debug, Clone)]
 pub(crate) struct CoreRef {
     core: Arc<Core>,
@@ -158,7 +158,7 @@ impl fmt::Debug for Core {
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Ignore whether the mutex is poisoned. If a thread panicked while it held this lock, the log
-    // itself is poisoned. The callers check that.
+    // itself is poisoned. The callers check whether the log is poisoned.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -247,9 +247,8 @@ impl Core {
         self.durable_end.load(Ordering::Acquire)
     }
 
-    /// Whether the record is certainly in the page cache. This is true if this process wrote the
-    /// record recently. Such a record can be read through a memory map without waiting for the
-    /// disk.
+    /// Whether the record is certainly in the page cache. Returns `true` if this process wrote the
+    /// record recently. Reading a cached record through a memory map does not wait for the disk.
     pub(crate) fn has_in_memory(&self, offset: u64) -> bool {
         offset >= self.opened_end
             && self.view.load().segment_of(offset).is_some_and(|segment| segment.is_mapped_and_unsealed())
@@ -292,8 +291,7 @@ impl Core {
             let mut stage = lock(&self.write_stage);
             self.poison(&mut stage, error, &mut wakes)
         };
-        // A thread may have started to wait during this work. Wake that thread, because it must
-        // lead the next commit.
+        // If a thread started to wait meanwhile, wake it to lead the next commit.
         self.hand_over();
         error
     }
@@ -330,8 +328,8 @@ impl Core {
     /// Waits until no thread changes the log's files. Call this after the log was closed. After
     /// this function returns, another process may open the log.
     ///
-    /// This function waits only for the locks, not for the background tasks. A background task may
-    /// run the waker of a caller, and that waker may wait until this function returns.
+    /// This function waits only for the locks, not for the background tasks. Waiting for a task
+    /// could deadlock: the task may run a caller's waker that waits for this function.
     pub(crate) fn end_work(&self) {
         drop(self.lock_manifest());
         drop(lock(&self.sync_stage));

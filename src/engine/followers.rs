@@ -15,8 +15,8 @@ const NOBODY: u64 = u64::MAX;
 
 /// The waiting followers of one open log.
 pub(crate) struct Followers {
-    /// The lowest offset that a follower waits for. A commit reads only this field if no follower
-    /// waits.
+    /// The lowest offset that a follower waits for. If no follower waits, a commit reads this field
+    /// and does not lock `list`.
     lowest: AtomicU64,
     list: Mutex<List>,
     /// The last background read for async followers.
@@ -33,15 +33,15 @@ pub(crate) struct Fetch {
     pub(crate) group: Arc<Group>,
 }
 
-/// The waiting followers. Each key contains the offset that a follower waits for. Each key also
-/// contains a number, because several followers can wait for the same offset.
+/// The waiting followers. The key is (awaited offset, sequence number), because several followers
+/// can wait for the same offset.
 #[derive(Default)]
 struct List {
     next_number: u64,
     waiters: BTreeMap<Place, Waiter>,
 }
 
-/// A follower's place in the list.
+/// A follower's key in `List::waiters`.
 pub(crate) type Place = (u64, u64);
 
 impl Default for Followers {
@@ -56,8 +56,8 @@ impl Followers {
     }
 
     /// Adds a follower that waits for the record at `offset`. After this call, the follower must
-    /// check for the record again. `before` is the old place of the follower. This place is removed
-    /// from the list.
+    /// check for the record again. The call removes `before`, the follower's old key, from the
+    /// list.
     pub(crate) fn wait(&self, offset: u64, before: Option<Place>, waiter: Waiter) -> Place {
         let mut list = self.list();
         if let Some(before) = before {

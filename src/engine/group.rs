@@ -75,7 +75,7 @@ impl std::fmt::Debug for Group {
     }
 }
 
-/// Exists while a thread waits for a group. When this value is dropped, the thread wakes the next
+/// A guard that a thread holds while it waits for a group. Dropping the guard wakes the next
 /// threads.
 pub(crate) struct Waiting<'a>(pub(crate) &'a Group);
 
@@ -111,7 +111,7 @@ impl Group {
     }
 
     /// Sets the result, unless the group already has a result. Returns the waiters that the caller
-    /// must wake: all tasks, and the first threads.
+    /// must wake: all tasks, and up to `WAKES_EACH` threads.
     pub(crate) fn settle(&self, outcome: Result<()>) -> Vec<Waiter> {
         let mut state = self.state();
         let settled = if state.outcome.get_or_insert(outcome).is_ok() { DURABLE } else { FAILED };
@@ -121,7 +121,7 @@ impl Group {
         // Wake threads before tasks, because a task runs a caller's waker, which may be slow.
         let mut first = self.next_threads(&mut state);
         first.extend::<Vec<_>>(tasks);
-        // Set the result last. A thread that sees the result then also sees all earlier changes.
+        // Store `settled` last, so that a thread that sees the result sees all earlier changes too.
         self.settled.store(settled, Ordering::Release);
         first
     }

@@ -2,8 +2,7 @@
 //!
 //! Invariants: the log adds a new file to the manifest only after the file and its name are
 //! durable. Before the log deletes a file, it removes the file from the manifest, and makes this
-//! edit durable. If an operation on the manifest fails, and has already changed something, the log
-//! is poisoned.
+//! edit durable. A manifest operation that fails after a partial change poisons the log.
 
 use std::sync::Arc;
 
@@ -55,8 +54,8 @@ impl Core {
     /// Appends edits to the manifest. If it is unknown whether they were written, poisons the log.
     pub(crate) fn edit(&self, manifest: &mut ManifestFile, edits: Vec<Edit>) -> Result<()> {
         let appended = self.append_edits(manifest, edits);
-        // Check the reserved space after a rejected change too, because the manifest may have used
-        // this space.
+        // Even a rejected change may have used the manifest's reserved space, so always check that
+        // space.
         self.keep_ballast(manifest);
         lock(&self.tail).has_ballast = manifest.has_ballast();
         appended.map_err(|failure| self.failed(failure))?;
@@ -73,8 +72,8 @@ impl Core {
     }
 
     /// Prepares the next segments, so that no append has to wait for a new segment. Seals full
-    /// segments, creates new ones, and reserves space. All edits are written in one batch. If an
-    /// append waits for spare segments, `needed` is the number of these segments.
+    /// segments, creates new ones, and reserves space. All edits are written in one batch. `needed`
+    /// is the number of spare segments that a waiting append needs.
     ///
     /// # Errors
     /// [`Error::NoSpace`] if fewer segments than `needed` could be prepared.
@@ -130,8 +129,8 @@ impl Core {
         let (wanted, reserve, mut base) = {
             let tail = lock(&self.tail);
             let (wanted, reserve) = tail.wants_spares(needed);
-            // Usually a segment begins where the segment before it ends. After a reset, there is no
-            // segment before the new segment, so the edit must contain the first offset.
+            // Usually, a segment begins where the previous segment ends. After a reset, there is no
+            // previous segment, so the edit must contain the first offset.
             let base = (tail.active.is_none() && tail.spares.is_empty()).then_some(tail.next_offset());
             (wanted, reserve, base)
         };
@@ -205,8 +204,7 @@ impl Core {
     }
 
     /// Writes the index of each full segment whose records are durable. Also adds a Seal edit for
-    /// each of these segments. `urgent` means that an append waits. In this case, at least one
-    /// segment must be sealed.
+    /// each of these segments. `urgent` means that an append waits for a new segment.
     fn plan_seals(&self, urgent: bool, edits: &mut Vec<Edit>) -> Result<Vec<(Rolled, Seal)>> {
         let rolled: Vec<Rolled> = lock(&self.tail).rolled.iter().cloned().collect();
         if urgent
@@ -247,7 +245,8 @@ impl Core {
     }
 
     /// Writes a segment's index. Ignores most errors, because the index can be rebuilt from the
-    /// store. Returns only the error of a failed sync, because other files may have lost data too.
+    /// store. Returns an error only if a sync fails, because other files may then have lost data
+    /// too.
     pub(crate) fn write_index_of(&self, segment: &Segment, seal: Seal, durable: bool) -> Result<(), Failure> {
         let count = u32::try_from(seal.next_offset.saturating_sub(segment.base)).unwrap_or(u32::MAX);
         match segment.write_index(count, seal.length, durable) {
@@ -288,7 +287,7 @@ impl Core {
         };
         let writing = self.write_values();
         let mut manifest = self.holders.guard(lock(manifest));
-        // First reject new appends. If closing fails, the log still rejects new appends.
+        // Reject new appends from now on, even if closing fails.
         lock(&self.tail).gate = Gate::Closed;
         let mut values = self.values.take();
         if mutant::on(Mutant::LazyForgotten) {
@@ -343,13 +342,13 @@ impl Core {
     }
 }
 
-/// Returns the times when the first and the last record of a full segment were written.
+/// Returns the first and the last timestamp of a full segment.
 pub(crate) fn times_of(rolled: &Rolled) -> (u64, u64) {
     let count = rolled.end.saturating_sub(rolled.segment.base);
     rolled.segment.time_range(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// Returns the Seal edit for a full segment, with the times of its first and last record.
+/// Returns the Seal edit for a full segment, with its first and last timestamp.
 pub(crate) fn seal_of(rolled: &Rolled, (first_millis, last_millis): (u64, u64)) -> Seal {
     Seal { next_offset: rolled.end, length: rolled.length, first_millis, last_millis }
 }

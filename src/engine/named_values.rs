@@ -94,9 +94,9 @@ impl Values {
         *lock(&self.durable) = shared(values);
     }
 
-    /// Queues a change if the current values match the values that the change expects. Otherwise,
-    /// returns an error. `open` checks whether the log accepts changes. The returned group gets its
-    /// result when the change is durable or has failed.
+    /// Queues a change if the current values match `change.expected`. Otherwise, returns an error.
+    /// `open` checks whether the log accepts changes. The returned group gets its result when the
+    /// change is durable or has failed.
     pub(crate) fn push(&self, change: &Change, open: impl FnOnce() -> Result<()>) -> Result<Arc<Group>> {
         for (key, value) in &change.values {
             check_meta_size(key, value.as_deref())?;

@@ -1,9 +1,8 @@
 //! Opens a log. After a crash, this module also recovers the log.
 //!
-//! The module `recovery` decides how to recover a log. The first step opens the log's directory.
-//! All later steps access the files through this open directory. Invariants: the log accepts and
-//! returns records only after the new MANIFEST is durable. Opening a log read-only takes no lock
-//! and writes nothing.
+//! The module `recovery` decides how to recover a log. This module opens the log's directory once,
+//! and accesses all files through that handle. Invariants: the log accepts and returns records only
+//! after the new MANIFEST is durable. Opening a log read-only takes no lock and writes nothing.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -29,8 +28,7 @@ use crate::segment::store::{FIRST_FRAME, Store};
 use crate::segment::{self, Place, SealedEnd, Segment};
 use crate::sync::thread;
 
-/// If another process changes the directory while Stonelog reads the files, Stonelog reads them
-/// again. This is the maximum number of attempts.
+/// The maximum number of attempts to read the files while another process changes the directory.
 const MOST_ATTEMPTS: usize = 64;
 
 /// An opened log, before its background tasks start.
@@ -238,8 +236,8 @@ fn recover(
     Ok((core, plan.recovery))
 }
 
-/// If this log is a backup of another log, starts a new epoch in this log. The epoch begins at the
-/// first offset at which this log and the original log can differ.
+/// Starts a new epoch if the log is a backup. The epoch begins at the first offset where the backup
+/// can differ from the original.
 fn begin_epoch_of_copy(options: &Options, plan: &mut Plan) {
     if let Some(end) = plan.state.copied.take()
         && !mutant::on(Mutant::BackupEpochKept)
@@ -276,8 +274,7 @@ fn sealed_view(place: &Arc<Place>, state: &State) -> View {
 }
 
 /// Inspects a log while another process may write to it. Repeats the inspection if the files have
-/// changed in the meantime. Also repeats the inspection after it has found damage for the first
-/// time.
+/// changed in the meantime. If the inspection finds damage, repeats it to confirm the damage.
 fn settled_findings(disk: &dyn Disk, directory: &Path) -> Result<Findings> {
     let mut before: Option<(u64, u64, u64)> = None;
     for _ in 0..MOST_ATTEMPTS {

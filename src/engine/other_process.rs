@@ -4,10 +4,10 @@
 //! MANIFEST does not contain the first offset of a prepared segment. The records of a prepared
 //! segment are valid only if this segment begins where the previous segment ends.
 //!
-//! If no other commit follows at once, the writer writes a mark after the last record. So a reader
-//! needs only one read to detect new records: it reads at the position of the next record. After a
-//! crash, it may be unknown whether some records were durable. The writer then copies these records
-//! into a new store, and replaces the MANIFEST.
+//! After a commit, the writer writes a mark after the last record, unless another commit follows at
+//! once. So a reader needs only one read to detect new records: it reads at the position of the
+//! next record. After a crash, it may be unknown whether some records were durable. The writer then
+//! copies these records into a new store, and replaces the MANIFEST.
 
 use std::sync::Arc;
 
@@ -87,8 +87,8 @@ impl Files {
             };
             let base = match segment.base {
                 Some(base) => Some(base),
-                // If the segment begins at another offset, the log was truncated. The next MANIFEST
-                // will then contain the right offset.
+                // If the segment does not begin where the previous segment ends, the log was
+                // truncated. The next MANIFEST will contain the right offset.
                 None => other_process::base_of(&store)?
                     .filter(|base| *base == read_end(&self.growing, &self.state)),
             };

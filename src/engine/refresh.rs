@@ -15,8 +15,8 @@ use crate::mutant::{self, Mutant};
 use crate::sync::atomic::Ordering;
 use crate::sync::thread;
 
-/// If another process deletes a file during a refresh, all files are read again. This is the
-/// maximum number of attempts.
+/// The maximum number of attempts for one refresh. A refresh starts again if another process
+/// deletes a file meanwhile.
 const MOST_ATTEMPTS: usize = 64;
 
 impl Core {

@@ -1,10 +1,9 @@
 //! Files that wait to be deleted or closed.
 //!
 //! The filesystem needs about ten milliseconds to free 64 MiB. So a background task deletes the
-//! files, and no caller waits. Invariants: before a file is added here, the log removes it from the
-//! manifest and makes this edit durable. If a crash happens before the file is deleted, the file is
-//! deleted when the log is opened again. If the disk is full, a call deletes all waiting files
-//! before it returns an error.
+//! files, and no caller waits. Invariants: a file is queued only after a durable edit has removed
+//! it from the manifest. After a crash, the next open deletes the remaining files. If the disk is
+//! full, a call deletes all waiting files before it returns an error.
 
 use std::sync::Arc;
 
@@ -32,8 +31,8 @@ impl Removal {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).ids.extend(ids);
     }
 
-    /// Adds open files that were already deleted from the directory. There must be no other open
-    /// handle for these files. Then closing the handles frees the space.
+    /// Adds open files that were already deleted from the directory. `files` must contain the last
+    /// open handles, so that closing them frees the space.
     pub(crate) fn add_unlinked(&self, files: Vec<Arc<dyn DiskFile>>) {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).unlinked.extend(files);
     }
@@ -65,8 +64,7 @@ impl Removal {
     }
 
     /// Waits until no other thread deletes files. Then closes the deleted files, because they use
-    /// space until they are closed. Files that are not deleted yet are deleted when the log is
-    /// opened again.
+    /// space until they are closed. The next open of the log deletes the remaining files.
     pub(crate) fn end(&self) {
         let _removing = self.removing.lock().unwrap_or_else(PoisonError::into_inner);
         let waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));

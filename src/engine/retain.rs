@@ -60,8 +60,8 @@ impl Core {
         Ok(by_records.max(by_age).max(by_bytes).min(end))
     }
 
-    /// If the log has more than `most` bytes, its first segments must be deleted. Returns the
-    /// offset of the first remaining record.
+    /// Returns the first offset that remains if the oldest segments are deleted to fit the log into
+    /// `most` bytes.
     fn first_within(&self, most: u64) -> u64 {
         let view = self.view.load();
         let mut bytes: u64 = view.segments.iter().map(|segment| segment.bytes()).sum();
@@ -77,8 +77,7 @@ impl Core {
     }
 
     /// Returns the end of the records that may be deleted. This is `expired`, or a lower offset if
-    /// a consumer holds records. A consumer can hold only records that are within the limits for
-    /// held records.
+    /// a consumer holds records. A hold does not protect records that exceed `Retention::held`.
     fn held_back(&self, expired: u64) -> Result<u64> {
         let Some((position, consumer)) = self.holds().into_iter().min() else { return Ok(expired) };
         if position >= expired || mutant::on(Mutant::RetainPastHold) {

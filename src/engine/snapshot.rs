@@ -34,7 +34,7 @@ struct Tail {
     base: u64,
     end: u64,
     length: u64,
-    /// The times when the first record and the last record were written.
+    /// The timestamps of the first and the last record.
     millis: (u64, u64),
 }
 
@@ -54,8 +54,8 @@ impl Core {
         let mut manifest = self.changing()?;
         self.seal_rolled(&mut manifest)?;
         let state = manifest.state().clone();
-        // First read the state, and then the end of the log. The snapshot then includes all records
-        // on which the named values depend.
+        // Read `state` before the durable end, so that the snapshot includes all records that the
+        // named values depend on.
         let end = self.durable_end();
         let view = self.view.load_full();
         let mut tails = Vec::new();
@@ -77,10 +77,9 @@ impl Core {
     }
 
     /// Takes a snapshot while another process may write the log. The files may not prove yet that
-    /// the last records are durable. The snapshot contains these records too, because the other
-    /// process may already have acknowledged them. A named value may also depend on them. If the
-    /// last batch is incomplete, the snapshot does not contain this batch. A recovery after a crash
-    /// would keep the same records.
+    /// the last records are durable. The snapshot includes them anyway, because the writer may have
+    /// acknowledged them, or a named value may depend on them. Like a recovery, the snapshot omits
+    /// an incomplete last batch.
     fn snapshot_beside_writer(&self, live: &Live) -> Result<Snapshot> {
         self.refresh()?;
         let files = live.files.lock().unwrap_or_else(PoisonError::into_inner);
@@ -95,9 +94,9 @@ impl Core {
         Ok(Snapshot::new(files.state.clone(), tails, written_end.max(durable_end), durable_end))
     }
 
-    /// Syncs the MANIFEST, because another process may have written to it without a sync. Without
-    /// this sync, a power failure could remove the Seal of a segment, and the next recovery would
-    /// then shorten the file of this segment.
+    /// Syncs the MANIFEST, because another process may have written to it without a sync.
+    /// Otherwise, a power failure could remove a segment's Seal. The next recovery would then
+    /// shorten the segment's store.
     fn settle_manifest(&self) -> Result<()> {
         let (disk, directory) = (self.place.disk.as_ref(), &self.place.directory);
         let path = directory.join(manifest::FILE_NAME);
@@ -201,8 +200,8 @@ impl Snapshot {
     }
 }
 
-/// Returns the position in a store at which the record with this offset begins. Writes no index
-/// file, because another process may be writing the log.
+/// Returns the byte position of the record at `offset` in its store. Writes no index file, because
+/// another process may be writing the log.
 fn position_of(place: &Place, id: u64, base: u64, sealed: SealedEnd, offset: u64) -> Result<u64> {
     let (disk, directory) = (place.disk.clone(), place.directory.clone());
     let place = Place { disk, directory, uuid: place.uuid, writable: false, use_maps: false };

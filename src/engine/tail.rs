@@ -33,19 +33,19 @@ use buffers::{make_capacity, touch_ahead};
 pub(crate) use chunk::Chunk;
 use chunk::FrameAt;
 
-/// If no commit writes the encoded bytes, a write begins when there are at least this many bytes.
+/// When this many encoded bytes are buffered, the log writes them without waiting for a commit.
 const WRITE_EVERY_BYTES: u64 = if EXPLORED { 128 } else { 1 << 20 };
 /// The limit for encoded bytes that are not written yet. A batch that is larger than this limit is
-/// accepted only if no other encoded bytes are waiting. A write that is in progress may use the
-/// same amount of memory again.
+/// accepted only if no other encoded bytes are waiting. The limit excludes a running write, so the
+/// total memory can be twice as large.
 pub(crate) const MOST_PENDING_BYTES: u64 = if EXPLORED { 256 } else { 3 << 19 };
 /// If this many full segments wait to be sealed, the log does not start a new segment yet. So a log
 /// has at most eight unsealed segments.
 pub(crate) const MOST_ROLLED: usize = 4;
 /// The number of spare segments for a log that will soon need a new segment.
 const MOST_SPARES: usize = 3;
-/// The number of spare segments for all other logs. Without a spare segment, the log accepts no
-/// records.
+/// The number of spare segments for a log that will not need a new segment soon. Without a spare
+/// segment, the log accepts no records.
 const FIRST_SPARES: usize = 1;
 /// The space that is reserved in each spare segment if the log will soon need a new segment.
 const SPARE_RESERVE: u64 = 16 << 20;
@@ -101,7 +101,7 @@ pub(crate) struct Taken {
     pub(crate) chunks: Vec<Chunk>,
     /// The group of these records, or `None` if more records can join the group.
     pub(crate) group: Option<Arc<Group>>,
-    /// These values keep the stores open until everything is written.
+    /// Guards that keep the stores open until all chunks are written.
     pub(crate) holds: Vec<Hold>,
     /// The offset after the last record.
     pub(crate) end: u64,
@@ -109,8 +109,7 @@ pub(crate) struct Taken {
     pub(crate) accepted: (u64, u64),
 }
 
-/// Whether the log has room for a batch. If there is no room, the value tells what must happen
-/// first.
+/// Whether the log has room for a batch. If not, the variant tells how to make room.
 pub(crate) enum Room {
     /// The batch fits.
     Ready,
@@ -118,8 +117,8 @@ pub(crate) enum Room {
     ReserveAhead,
     /// This many spare segments must exist, and full segments must be sealed.
     NeedsSpares(usize),
-    /// The batch has this many bytes, and does not fit into the buffers. The encoded bytes must be
-    /// written first.
+    /// The batch does not fit until the buffers are written to the file. The value is the batch
+    /// size in bytes.
     NeedsRelief(u64),
     /// More space must be reserved in a store first.
     NeedsSpace(Space),
@@ -145,8 +144,7 @@ pub(crate) struct Tail {
     pub(crate) spares: VecDeque<Arc<Store>>,
     pub(crate) rolled: VecDeque<Rolled>,
     chunks: Vec<Chunk>,
-    /// These values keep the stores of encoded records open, so that writing needs no new file
-    /// handle.
+    /// Guards that keep the stores of `chunks` open, so that writing needs no new file handle.
     holds: Vec<Hold>,
     /// Whether `holds` contains the active store.
     is_held: bool,
@@ -252,8 +250,7 @@ impl Tail {
         )
     }
 
-    /// Whether there are enough spare segments, and whether one more full segment may wait to be
-    /// sealed.
+    /// Whether there are enough spare segments, and `rolled` has room for another segment.
     pub(crate) fn has_spares(&self, needed: usize) -> bool {
         self.spares.len() >= needed && self.rolled.len() < MOST_ROLLED && self.has_ballast
     }
@@ -268,7 +265,7 @@ impl Tail {
     }
 
     /// Checks whether the log has room for a batch. The batch has `bytes` bytes and `records`
-    /// records. If the active segment is full, activates the next segment. `on_roll` makes this
+    /// records. If the active segment is full, activates the next segment. `on_roll` makes the new
     /// segment visible to readers.
     ///
     /// # Errors
@@ -314,8 +311,8 @@ impl Tail {
             }
         }
         self.grows |= self.active.is_some();
-        // Only a new segment needs this check, because the number of records in a segment is
-        // limited too.
+        // Check for offset overflow only when a segment starts, because a segment has fewer than
+        // `u32::MAX` records.
         if self.next_offset > LARGEST_END - u64::from(u32::MAX) {
             return Err(Error::InvalidOption {
                 option: "offset",
@@ -425,8 +422,8 @@ impl Tail {
             // `make_room` has checked the length and the ordinal.
             let length = u32::try_from(payload.len()).unwrap_or(frame::MAX_PAYLOAD_BYTES);
             let ordinal = u32::try_from(offset - active.segment.base).unwrap_or(u32::MAX);
-            // The frames of the largest records have no room for a time. Such a record gets the
-            // same time as the record before it.
+            // If a record is too large to leave room for a timestamp, it shares the timestamp of
+            // the previous record.
             let timed = (chunk.last.is_none() || ordinal.is_multiple_of(frame::TIMED_EVERY))
                 && length <= frame::MAX_PAYLOAD_BYTES - frame::TIME_BYTES;
             let header = Header {
@@ -459,9 +456,9 @@ impl Tail {
         first..self.next_offset
     }
 
-    /// Removes and returns all encoded records. Also takes the buffers in `emptied`, to use them
-    /// again. If `close_group` is `true`, later records belong to a new group. A commit needs this.
-    /// Call this function only once for each write, because appends wait while the tail is locked.
+    /// Removes and returns all encoded records. Recycles the buffers in `emptied`. A commit sets
+    /// `close_group`, so that later records join a new group. Call this function only once for each
+    /// write, because appends wait while the tail is locked.
     pub(crate) fn take(&mut self, close_group: bool, emptied: &mut Buffers) -> Taken {
         emptied.0.drain(..).for_each(|buffer| self.recycled.keep(buffer));
         self.pending_bytes = 0;
@@ -493,8 +490,7 @@ impl Tail {
         std::mem::take(&mut self.group)
     }
 
-    /// Call this function after `failed` could not be written. Removes the records of `failed` and
-    /// all later records.
+    /// After a failed write, removes the records of the chunk `failed` and all later records.
     pub(crate) fn rewind(&mut self, failed: &Chunk) -> Arc<Group> {
         let first_frame = failed.position.max(FIRST_FRAME);
         if let Some(active) = &mut self.active {
@@ -509,7 +505,7 @@ impl Tail {
         if failed.position == store::BASE_POSITION
             && let Some(active) = &self.active
         {
-            // The base sector must be written again together with the next frames. This call cannot
+            // The base sector must be written again together with the next frames. `hold` cannot
             // fail, because the store is still open.
             self.holds.extend(active.store.hold().ok());
             let base = Base { offset: active.segment.base, epoch: self.epoch };
@@ -526,8 +522,8 @@ impl Tail {
         group
     }
 
-    /// Ends the active segment if this segment has records, and the log ends at `end`. The next
-    /// record then starts a new segment. Returns `true` if the segment was ended.
+    /// Moves the active segment to `rolled` if it has records and the next offset is `end`. The
+    /// next record then starts a new segment. Returns whether the segment was moved.
     pub(crate) fn retire(&mut self, end: u64) -> bool {
         if self.next_offset != end || !self.chunks.is_empty() {
             return false;
@@ -556,16 +552,16 @@ impl Tail {
     }
 }
 
-/// The maximum number of bytes that a batch needs for times. The first record of each write has a
-/// time. In addition, one of every [`frame::TIMED_EVERY`] records has a time.
+/// The maximum number of bytes that a batch needs for timestamps. The first record of each write
+/// has a timestamp, and so does one in every [`frame::TIMED_EVERY`] records.
 #[inline]
 const fn most_time_bytes(records: usize) -> u64 {
     (records as u64 / frame::TIMED_EVERY as u64 + 2) * frame::TIME_BYTES as u64
 }
 
 /// Whether the frames of a batch are large. The thread that encodes large frames also writes them
-/// to the file. Another thread would need more time, because the bytes are in the processor cache
-/// of the first thread.
+/// to the file. Another thread would be slower, because the bytes are in the CPU cache of the
+/// encoding thread.
 #[inline]
 pub(crate) fn are_large(bytes: u64, records: usize) -> bool {
     const LARGE_FRAME: u64 = 1 << 10;

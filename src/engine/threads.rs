@@ -32,8 +32,7 @@ const MOST_WORKERS: usize = if EXPLORED { 3 } else { 16 };
 /// A worker is stuck if it has worked on one task for longer than this time. If other tasks wait, a
 /// new worker replaces the stuck worker.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// The maximum number of stuck workers. If there are already this many, the tasks in the queue wait
-/// until a worker finishes its task.
+/// The maximum number of stuck workers. At this limit, queued tasks wait until a worker is free.
 const MOST_STUCK: usize = if EXPLORED { 1 } else { 512 };
 /// A worker ends after it was idle for this long.
 const IDLE: Duration = Duration::from_secs(5);
@@ -76,7 +75,7 @@ impl Task {
         }
     }
 
-    /// Runs the task after `delay`, unless it has an earlier deadline.
+    /// Runs the task after `delay`, unless it already has a deadline.
     #[inline]
     pub(crate) fn demand_within(self: &Arc<Self>, delay: Duration) {
         if self.state.load(Ordering::Acquire) & TIMED == 0
@@ -133,7 +132,7 @@ impl Task {
 }
 
 /// The threads that all logs of the process share. The threads end after the last log of the
-/// process is closed.
+/// process is dropped.
 pub(crate) struct Pool {
     shared: Arc<Shared>,
 }
@@ -187,12 +186,12 @@ pub(crate) fn of_process() -> io::Result<Arc<Pool>> {
         if found.as_ref().map(Arc::as_ptr) == current.as_ref().map(Arc::as_ptr) {
             return Ok(pool);
         }
-        // Another thread created a pool first. The new pool of this thread is not needed, and ends.
+        // Another thread won the race to create the thread pool, so drop `pool`.
     }
 }
 
-/// In tests that control the order of threads, each log has its own pool. A shared pool would
-/// influence the next run of a test.
+/// Under shuttle, each log has its own thread pool. A shared pool would influence the next run of a
+/// test.
 #[cfg(shuttle)]
 pub(crate) fn of_process() -> io::Result<Arc<Pool>> {
     Pool::start()
@@ -200,19 +199,18 @@ pub(crate) fn of_process() -> io::Result<Arc<Pool>> {
 
 #[derive(Default)]
 struct Shared {
-    /// This is always the standard library's lock, even in tests that control the order of threads.
-    /// In these tests, other threads can run before each use of this lock.
+    /// A standard library mutex, even under shuttle. Shuttle can switch threads before each use of
+    /// the mutex.
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     queue: VecDeque<Arc<Task>>,
-    /// The tasks with a deadline, sorted by time. The number distinguishes tasks with the same
-    /// deadline. After a log was closed, its tasks may no longer exist.
+    /// The tasks with a deadline, sorted by time. The `u64` in the key distinguishes tasks with the
+    /// same deadline. After a log was closed, its tasks may no longer exist.
     deadlines: BTreeMap<(Instant, u64), Weak<Task>>,
-    /// Idle workers. The pool first wakes the worker that became idle last, so that the other
-    /// workers can end.
+    /// Idle workers. The pool wakes them in LIFO order, so that unneeded workers time out and exit.
     idle: Vec<Thread>,
     /// The number of workers that were woken or started, but have not checked the queue yet.
     called: usize,
@@ -235,8 +233,8 @@ impl State {
         self.last_number
     }
 
-    /// Returns the supervisor's thread if the caller must wake it. This is necessary if the
-    /// supervisor would otherwise sleep until after `deadline`.
+    /// Returns the supervisor's thread if it would sleep past `deadline`. The caller must wake that
+    /// thread.
     fn supervisor_by(&self, deadline: Instant) -> Option<Thread> {
         // Under shuttle, always wake the supervisor, because a thread does not wake up after a
         // time-out.
@@ -249,8 +247,8 @@ impl State {
         self.queue.len().saturating_sub(self.called)
     }
 
-    /// If other tasks wait, looks for workers that have worked on one task for too long, and marks
-    /// them as stuck. A stuck worker becomes a normal worker again when it finishes its task.
+    /// If tasks wait in the queue, marks workers as stuck after they have spent `PATIENCE` on one
+    /// task. A stuck worker becomes a normal worker again when it finishes its task.
     fn replace_stuck(&mut self, now: Instant) {
         while self.unserved() > 0
             && self.workers >= MOST_WORKERS
@@ -382,7 +380,8 @@ impl Shared {
             let next_look = state.next_look;
             drop(state);
             for task in due.iter().filter_map(Weak::upgrade) {
-                // Clear this flag first, so that a later request can set a new deadline.
+                // Clear `TIMED` before calling `demand`, so that a later request can set a new
+                // deadline.
                 task.state.fetch_and(!TIMED, Ordering::AcqRel);
                 task.demand();
             }

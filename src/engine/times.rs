@@ -1,9 +1,8 @@
-//! Gives each record the time when it was written, and finds records by this time.
+//! Gives each record a timestamp, and finds records by timestamp.
 //!
-//! All records of one write have the same time. The frame of the first record contains this time.
-//! Invariant: a record never has an earlier time than the record before it, so a binary search can
-//! find the offset for a time. If the clock goes back, new records get the time of the last record
-//! until the clock has passed this time.
+//! All records of one write share one timestamp, which is in the first frame. Invariant: timestamps
+//! never decrease, so a binary search can find the offset for a time. If the clock goes back, new
+//! records reuse the last timestamp until the clock catches up.
 //!
 //! Times are in nanoseconds since the Unix epoch. There is one exception: the times in a
 //! [`Seal`](crate::manifest::Seal) are in milliseconds.
@@ -21,10 +20,10 @@ use crate::sync::atomic::Ordering;
 const SMALL_STEP_NANOS: u64 = 1_000_000_000;
 
 impl Core {
-    /// Returns the time for the records of the current write.
+    /// Returns the timestamp for the current write.
     pub(crate) fn time_of_write(&self, stage: &mut WriteStage) -> u64 {
         let now = self.options.disk.now_nanos();
-        // Only the first write after opening the log must look up the time of the last record.
+        // Only the first write after opening the log must look up the last timestamp.
         let last = stage.last_nanos.unwrap_or_else(|| self.last_time());
         if now.saturating_add(SMALL_STEP_NANOS) < last && !std::mem::replace(&mut stage.is_behind, true) {
             let seconds = (last - now) / 1_000_000_000;
@@ -85,8 +84,8 @@ impl Core {
                 if segment.last_written().is_some_and(|(_, until)| until <= nanos) {
                     continue;
                 }
-                // The segment may be full but not sealed yet. In this case, use the first offset of
-                // the next segment.
+                // A full segment that is not sealed yet ends at the first offset of the next
+                // segment.
                 let segment_end = segment.sealed.map_or(next_base, |sealed| sealed.next_offset.min(end));
                 let count = u32::try_from(segment_end.saturating_sub(segment.base)).unwrap_or(u32::MAX);
                 let found = segment.first_written_at(nanos, count, self.options.verify_reads)?;

@@ -1,12 +1,12 @@
 //! Truncates a log at the front or at the back, or resets it.
 //!
-//! Invariants: a truncation takes effect when its manifest edits are durable. Files are deleted
-//! only after that. Before the log writes these edits, it syncs the remaining records. Removed
-//! records are hidden from readers before they are deleted. `truncate_back` starts a new epoch.
+//! Invariants: a truncation takes effect when its manifest edits are durable. The log syncs the
+//! remaining records before it writes the edits, and deletes files only after the edits are
+//! durable. Removed records are hidden from readers before they are deleted. `truncate_back` starts
+//! a new epoch.
 //!
-//! `truncate_back` usually shortens one segment, and seals it. This creates no new file. After
-//! several truncations, `truncate_back` copies the small segments at the end of the log into one
-//! new store.
+//! `truncate_back` usually shortens and seals one segment, without creating a file. After several
+//! truncations, `truncate_back` copies the small segments at the end of the log into one new store.
 
 use std::sync::Arc;
 
@@ -30,8 +30,8 @@ use crate::sync::atomic::Ordering;
 
 /// `truncate_back` joins the small segments at the end of the log if there are at least this many.
 const MANY_SMALL: usize = 4;
-/// The last segments count as small if their total size is at most this many bytes. In addition,
-/// their total size must be at most a quarter of `segment_bytes`.
+/// The last segments are small if their total size exceeds neither this limit nor a quarter of
+/// `segment_bytes`.
 const MOST_JOINED_BYTES: u64 = 8 << 20;
 
 /// The last segments of the log after `truncate_back`.
@@ -67,8 +67,8 @@ impl Core {
         }
     }
 
-    /// For each consumer that holds records, returns the offset of the first such record, and the
-    /// consumer's name. A consumer that has not committed yet holds all records.
+    /// Returns (first held offset, name) for each consumer that holds records. A consumer that has
+    /// not committed yet holds all records.
     pub(crate) fn holds(&self) -> Vec<(u64, String)> {
         let view = self.view.load();
         let holding = self.values.consumers().into_iter().filter(|consumer| consumer.holds);
@@ -86,8 +86,8 @@ impl Core {
         if offset <= self.view.load().front {
             return self.edit(manifest, edits);
         }
-        // First make the removed records durable. Otherwise, after a crash, the log could begin
-        // after its own end.
+        // Make the records durable before removing them. Otherwise, after a crash, the log's first
+        // offset could be above its end offset.
         if offset > self.durable_end() {
             self.commit_now()?;
             if offset > self.durable_end() {
@@ -100,8 +100,8 @@ impl Core {
         self.drop_front(manifest, offset, edits)
     }
 
-    /// Removes the records below `offset`. These records must be durable. If a segment has no other
-    /// records, also removes this segment.
+    /// Removes the records below `offset`. These records must be durable. Removes the segments that
+    /// become empty.
     pub(crate) fn drop_front(
         &self,
         manifest: &mut Guard<'_>,
@@ -209,9 +209,8 @@ impl Core {
         let joined = segments.split_off(segments.len() - small);
         let is_joined = |store: &Store| joined.iter().any(|kept| kept.segment.id == store.id());
         self.sync_kept(stage, |store| !is_cut(store.id()) && !is_joined(store))?;
-        // If the manifest is full, a new manifest must be written. Writing a new manifest needs as
-        // many syncs as joining segments. To avoid doing both in one call, do not join the segments
-        // before the next truncation.
+        // A full manifest must be rewritten, which needs as many syncs as joining segments. To
+        // avoid both costs in one call, leave the join to the next truncation.
         let has_room = manifest.has_room_for(&edits, dropped.len() + segments.len() + small);
         let joins = small >= MANY_SMALL && has_room;
         let copy = if joins { self.join(manifest, &view, &joined, epoch) } else { None };
@@ -316,8 +315,8 @@ impl Core {
         Ok(Rolled { segment: segment.clone(), end, length })
     }
 
-    /// Copies small segments into a new store, and syncs the store. Returns `None` if this is not
-    /// possible. In this case, the small segments do not change.
+    /// Copies small segments into a new store, and syncs the store. On failure, returns `None` and
+    /// leaves the small segments unchanged.
     fn join(&self, manifest: &Guard<'_>, view: &View, kept: &[Rolled], epoch: Epoch) -> Option<Active> {
         let (first, last) = (kept.first()?, kept.last()?);
         // Do not copy truncated records.

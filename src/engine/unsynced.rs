@@ -21,13 +21,11 @@ pub(crate) struct WriteStage {
     pub(crate) unsynced_bytes: u64,
     /// The number of bytes that the running sync makes durable.
     pub(crate) syncing_bytes: u64,
-    /// The place of the next frame: the store, the position, and the ordinal. The log can write a
-    /// mark at this place.
+    /// The store, position, and ordinal of the next frame. The log can write a mark there.
     pub(crate) mark_place: Option<(Arc<Store>, u64, u32)>,
     /// Empty buffers that the tail can use again.
     pub(crate) emptied: Buffers,
-    /// The time when the last records were written. `None` if this time must be read from the
-    /// files.
+    /// The timestamp of the last write, or `None` if it must be read from the files.
     pub(crate) last_nanos: Option<u64>,
     /// Whether the log has already warned that the clock went back.
     pub(crate) is_behind: bool,
@@ -38,12 +36,12 @@ pub(crate) struct WriteStage {
 
 impl WriteStage {
     /// Writes zeros after the last record, where the next records will be written. These zeros make
-    /// later syncs faster. See [`Store::zero_ahead`]. If the last group is large, or the store is
-    /// small, zeros do not help. In these cases, this function writes nothing.
+    /// later syncs faster. See [`Store::zero_ahead`]. Does nothing if the last group is large or
+    /// the store is small, because zeros would not help.
     pub(crate) fn zero_ahead(&self) {
         const LARGEST_GROUP: u64 = 128 << 10;
         const SMALLEST_STORE: u64 = 32 << 10;
-        // More zeros are not faster, and they delay the commit that writes them.
+        // A larger value does not speed up syncs, and delays the commit that writes the zeros.
         const AHEAD: u64 = 256 << 10;
         let Some((store, end, _)) = &self.mark_place else { return };
         if (1..=LARGEST_GROUP).contains(&self.unsynced_bytes)

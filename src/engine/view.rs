@@ -37,7 +37,7 @@ impl View {
         }
     }
 
-    /// Returns the offset of the first record that the owner of a saved position has not read yet.
+    /// Returns the offset of the first unread record for a saved position.
     pub(crate) fn unseen_from(&self, place: &Place, position: Option<Position>) -> u64 {
         if mutant::on(Mutant::ReplacedCommitted) {
             return position.map_or(self.front, |position| position.offset().max(self.front));
@@ -66,8 +66,8 @@ impl View {
         .into()
     }
 
-    /// If the record at `offset` may be readable, returns `offset`. Otherwise returns the offset of
-    /// the next record that may be readable. If there is no such record, returns `end`.
+    /// Returns the first offset at or after `offset` whose record may be readable. Returns `end` if
+    /// there is none.
     pub(crate) fn readable_from(&self, offset: u64, end: u64) -> u64 {
         let mut offset = offset.max(self.front);
         while offset < end {
@@ -133,17 +133,17 @@ impl View {
 #[derive(Debug, Default)]
 pub(crate) struct Truncations {
     epoch: AtomicU64,
-    /// Each entry contains the number of a truncation and the new end of the log. The entries are
-    /// sorted by this end. A new truncation replaces all earlier truncations with the same or a
-    /// higher end.
+    /// One pair for each truncation: (sequence number, new end offset). The pairs are sorted by end
+    /// offset. A new truncation replaces all earlier truncations with the same or a higher end.
     ends: Mutex<Vec<(u64, u64)>>,
 }
 
-/// If there are more truncations than this, the two with the lowest ends are merged.
+/// The maximum length of `ends`. Above this limit, the two truncations with the lowest end offsets
+/// are merged.
 const MOST_REMEMBERED: usize = 64;
 
 impl Truncations {
-    /// The number of the last truncation.
+    /// The sequence number of the last truncation.
     #[inline]
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
@@ -156,9 +156,9 @@ impl Truncations {
         ends.retain(|(_, before)| *before < end);
         ends.push((epoch, end));
         if ends.len() > MOST_REMEMBERED {
-            // Merging keeps the newer number and the lower end. So no reader misses a truncation.
-            // But a reader may get an error about a truncation that did not remove any of its
-            // records.
+            // Merging keeps the newer sequence number and the lower end offset. So no reader misses
+            // a truncation. But a reader may get an error about a truncation that did not remove
+            // any of its records.
             let lowest = ends.remove(0);
             if let Some(next) = ends.first_mut() {
                 next.1 = lowest.1;
@@ -167,8 +167,7 @@ impl Truncations {
         self.epoch.store(epoch, Ordering::Release);
     }
 
-    /// Considers only truncations after the truncation with the number `epoch`. Returns the lowest
-    /// new end of the log.
+    /// Returns the lowest end offset of all truncations with a sequence number above `epoch`.
     pub(crate) fn lowest_since(&self, epoch: u64) -> Option<u64> {
         let ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
         ends.iter().find(|(at, _)| *at > epoch).map(|(_, end)| *end)

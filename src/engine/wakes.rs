@@ -1,4 +1,4 @@
-//! Wakes threads and tasks, but only while no lock is held.
+//! Wakes the threads and tasks that wait for a result.
 //!
 //! The waker of a task runs a caller's code. This code may call methods of the log, or drop the
 //! last handle of the log. Invariant: a thread runs a waker only while it holds no lock of the log.
@@ -77,15 +77,14 @@ impl DerefMut for ManifestGuard<'_> {
     }
 }
 
-/// The threads that hold the manifest's lock, or the lock for writing values. Such a thread may
-/// commit, but must not run any wakers. So this type also keeps the tasks that the thread must wake
-/// after it has released the lock.
+/// The threads that hold the lock `manifest` or `values.stage`. A holder may commit, but must not
+/// run wakers. So `Holders` defers the wakers until the holder has released the lock.
 #[derive(Default)]
 pub(crate) struct Holders(std::sync::Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// A thread is in this list once for each of these locks that it holds.
+    /// A thread appears once for each lock that it holds: `manifest`, `values.stage`, or both.
     threads: Vec<ThreadId>,
     late: Vec<(ThreadId, Waiter)>,
 }
@@ -96,7 +95,7 @@ impl Holders {
         ManifestGuard { manifest, _holding: self.hold() }
     }
 
-    /// Remembers that this thread holds one of these locks, until the returned value is dropped.
+    /// Registers this thread as a lock holder until the returned guard is dropped.
     pub(crate) fn hold(&self) -> Holding<'_> {
         self.lock().threads.push(thread::current().id());
         Holding(self)

@@ -24,11 +24,11 @@ pub(crate) const HEADER_LENGTH: usize = 16;
 pub const ALIGNMENT: u64 = 8;
 /// The maximum length of a frame's payload: 2^28 - 1 bytes.
 pub const MAX_PAYLOAD_BYTES: u32 = (1 << 28) - 1;
-/// The length in bytes of the time at the end of a payload.
+/// The length in bytes of the timestamp at the end of a payload.
 pub const TIME_BYTES: u32 = 8;
-/// If a record's ordinal is a multiple of this number, its frame contains the time when the record
-/// was written. A search by time uses these times. Only the largest records have no space for a
-/// time.
+/// If a record's ordinal is a multiple of this number, its frame contains a timestamp. A search by
+/// time uses these timestamps. The largest records are an exception: they have no space for a
+/// timestamp.
 pub const TIMED_EVERY: u32 = 256;
 
 const LENGTH_BITS: u32 = 28;
@@ -56,7 +56,7 @@ impl Kind {
         }
     }
 
-    /// Returns the kind, and whether the payload ends with a time.
+    /// Returns the kind, and whether the payload ends with a timestamp.
     const fn of_code(code: u32) -> Option<(Kind, bool)> {
         match code {
             1 => Some((Kind::Record, false)),
@@ -157,9 +157,9 @@ impl Seed {
     }
 
     fn number(self, uuid: &[u8; 16], domain: &[u8]) -> Option<u64> {
-        // Undo the checksum steps for the known bytes: the domain, and the upper half of the
-        // number. The upper half is zero. After that, only the 4 bytes of the lower half are
-        // unknown.
+        // Undo the checksum steps for the known bytes: `domain`, and the upper half of the segment
+        // id or generation. The upper half is zero. After that, only the 4 bytes of the lower half
+        // are unknown.
         let mut register = !self.0;
         for byte in domain.iter().rev() {
             register = unshifted(register, 8) ^ u32::from(*byte);
@@ -189,10 +189,9 @@ fn last_word(before: u32, after: u32) -> u32 {
 pub struct Header {
     /// The kind of frame.
     pub kind: Kind,
-    /// Whether the payload ends with the time when the record was written. The time takes
-    /// [`TIME_BYTES`] bytes.
+    /// Whether the payload ends with a timestamp of [`TIME_BYTES`] bytes.
     pub timed: bool,
-    /// The payload's length in bytes. The length includes the time, but not the padding.
+    /// The payload's length in bytes. The length includes the timestamp, but not the padding.
     pub length: u32,
     /// The number of the record in its file. A frame without a record has the number of the next
     /// record.
@@ -213,7 +212,7 @@ impl Header {
         position..position.saturating_add(self.frame_bytes())
     }
 
-    /// The length of the record in bytes. The time at the end of the payload is not counted.
+    /// The length of the record in bytes, without the timestamp.
     #[inline]
     pub const fn record_length(&self) -> u32 {
         if self.timed { self.length.saturating_sub(TIME_BYTES) } else { self.length }
@@ -311,7 +310,7 @@ pub(crate) fn push_frame(
     }
 }
 
-/// Appends a frame whose time is not known yet. [`set_time`] adds the time later.
+/// Appends a frame whose timestamp is not known yet. [`set_time`] adds the timestamp later.
 pub(crate) fn push_untimed(buffer: &mut Vec<u8>, record: &[u8]) {
     const ZEROS: [u8; HEADER_LENGTH] = [0; HEADER_LENGTH];
     buffer.extend_from_slice(&ZEROS);
@@ -320,8 +319,8 @@ pub(crate) fn push_untimed(buffer: &mut Vec<u8>, record: &[u8]) {
     buffer.extend_from_slice(ZEROS.get(..rest).unwrap_or(&ZEROS));
 }
 
-/// Writes the time and the header into a frame. `record` is the checksum of the record without the
-/// time. Returns the checksum of the whole payload.
+/// Writes the timestamp and the header into a frame. `record` is the checksum of the record without
+/// the timestamp. Returns the checksum of the whole payload.
 pub(crate) fn set_time(
     frame: &mut [u8],
     header: &Header,
@@ -343,8 +342,7 @@ pub(crate) fn set_time(
     payload
 }
 
-/// Splits a payload into the record and the time when it was written, in nanoseconds since the Unix
-/// epoch.
+/// Splits a payload into the record and its timestamp, in nanoseconds since the Unix epoch.
 pub fn split_time<'a>(header: &Header, payload: &'a [u8]) -> (&'a [u8], Option<u64>) {
     match payload.split_last_chunk::<{ TIME_BYTES as usize }>() {
         Some((record, time)) if header.timed => (record, Some(u64::from_le_bytes(*time))),

@@ -91,8 +91,7 @@ pub fn shell(path: &Path) -> String {
     }
 }
 
-/// `log-repair` can start a new line before these texts. So a path in its output must not contain
-/// these texts.
+/// `log-repair` can break a line before these strings. So a printed path must not contain them.
 const CUTS: [&str; 2] = ["run: ", " --"];
 
 /// Whether a terminal would hide the character, or would change the order of the text around it.

@@ -7,8 +7,9 @@
 //! made.
 //!
 //! To distinguish a crash from damage, the scanner must search for frames after a gap. A crash
-//! alone can damage only records that were never acknowledged. If a later frame states that the
-//! records in the gap were durable, the cause is not a crash: acknowledged records are damaged.
+//! alone can damage only records that were never acknowledged. A later frame may state that the
+//! records in the gap were durable. In that case, acknowledged records are damaged, so the cause is
+//! not a crash.
 //!
 //! The scanner has two ways to check a payload. Usually, the scanner hashes the payload. But an
 //! attacker can write a header at every eighth byte. Each header can contain a length that reaches
@@ -102,7 +103,7 @@ pub struct Frame {
     pub position: u64,
     /// The header of the frame.
     pub header: Header,
-    /// If there is a gap before this frame, this is the defect at the start of the gap.
+    /// The defect at the start of the gap before this frame. `None` if there is no gap.
     pub gap: Option<Defect>,
 }
 
@@ -128,7 +129,8 @@ impl Run {
     }
 }
 
-/// The highest offset for which a frame of the file proves that all earlier records were durable.
+/// A frame can prove that all records below an offset were durable. The watermark is the highest
+/// proven offset in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermark {
     /// The proven offset minus the first offset of the file. The number is negative if the proven
@@ -177,7 +179,7 @@ pub enum Defect {
     LengthBeyondEnd,
     /// The checksum does not match the bytes.
     Checksum,
-    /// The frame is intact, but contains another record than expected.
+    /// The frame is intact, but has the wrong ordinal.
     WrongOrdinal,
     /// The disk cannot read the bytes.
     Unreadable,
@@ -230,8 +232,8 @@ pub fn frame_at(
 }
 
 /// Reads frames, beginning at `position`, and stops at the first position without a valid frame.
-/// The first frame must contain the record `ordinal`. This function is for a file to which a
-/// program still appends. Returns the highest watermark of these frames.
+/// The first frame must contain the record `ordinal`. Use this function for a file that is still
+/// growing. Returns the highest watermark in the frames that it read.
 pub(crate) fn follow(
     source: &(impl Source + ?Sized),
     extent: &Extent,
@@ -410,8 +412,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
     /// be at `gap`, but is missing or damaged.
     fn search(&mut self, gap: u64, ordinal: u32) -> Option<(u64, Header)> {
         // First try the position at which the broken frame should end. Accept a frame at this
-        // position only if exactly one record is missing. In this case, there is no intact frame
-        // between the two positions.
+        // position only if exactly one record is missing. Then the jump cannot skip an intact
+        // frame.
         if let Some(next) = ordinal.checked_add(1)
             && let Ok(broken) = self.window.header(gap)
         {
@@ -426,8 +428,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
             }
         }
         let mut position = gap.checked_add(frame::ALIGNMENT)?;
-        // Check every position before `zeros_from`, even if the header does not end before it. The
-        // last field of a header can be 0.
+        // The last field of a header can be 0, so a header can extend beyond `zeros_from`. Check
+        // every position below `zeros_from`.
         while position < self.zeros_from && position.checked_add(HEADER_BYTES)? <= self.extent.end {
             let bytes = self.window.bytes_from(position)?;
             // Skip zeros. A frame never begins with 8 zero bytes, because the kind 0 is invalid.
@@ -451,8 +453,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         None
     }
 
-    /// Whether a frame with this header is possible at `position`. Before this frame, there is a
-    /// gap. The gap begins at the position `gap`, and its first missing record is `ordinal`.
+    /// Whether a frame with this header is possible at `position`. The frame follows a gap that
+    /// begins at position `gap`. The first missing record is `ordinal`.
     fn can_stand(&self, position: u64, header: &Header, gap: u64, ordinal: u32) -> bool {
         let most_lost = position.saturating_sub(gap) / HEADER_BYTES;
         header.ordinal.checked_sub(ordinal).is_some_and(|lost| u64::from(lost) <= most_lost)
@@ -482,8 +484,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         }
     }
 
-    /// Verifies a frame's checksum with prefix checksums. This takes the same time for a frame of
-    /// any length.
+    /// Verifies a frame's checksum with prefix checksums. The cost does not depend on the frame's
+    /// length.
     fn verify_by_prefixes(&mut self, position: u64, header: &Header) -> Result<(), Defect> {
         let start = position.saturating_add(HEADER_BYTES);
         let end = start.saturating_add(u64::from(header.length));
@@ -502,8 +504,7 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         }
     }
 
-    /// Searches for bytes other than zero, beginning at `from`. Returns the range from the first to
-    /// the last such byte.
+    /// Returns the range from the first to the last non-zero byte. The search starts at `from`.
     fn nonzero(&mut self, from: u64) -> Option<Range<u64>> {
         let mut found: Option<Range<u64>> = None;
         let mut position = from;
@@ -518,7 +519,7 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
                 let start = found.as_ref().map_or(position + first as u64, |range| range.start);
                 found = Some(start..position + last as u64 + 1);
             }
-            // If a piece contains only zeros, the next piece probably contains zeros too.
+            // If one read returns only zeros, the next read probably returns zeros too.
             self.window.expects_zeros = zeros;
             position += length;
             if zeros {

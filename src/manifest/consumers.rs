@@ -1,17 +1,16 @@
-//! Reads the consumers of a log. The MANIFEST contains each consumer as one or two named values.
+//! Reads the consumers of a log. Each consumer has one or two named values in the MANIFEST.
 //!
-//! The first value contains the position of the consumer. The second value exists while the log
-//! must keep the records that the consumer has not committed. The values are separate, so that two
-//! workers can change them at the same time.
+//! `consumer/NAME` contains the consumer's position. `hold/NAME` exists while the log must keep the
+//! consumer's uncommitted records. The values are separate, so that two workers can change them at
+//! the same time.
 
 use std::collections::BTreeMap;
 
 use crate::position::Position;
 
-/// The name of a value that contains a position begins with this prefix.
+/// The key prefix for a consumer's position.
 const POSITION: &str = "consumer/";
-/// If the log must keep records for a consumer, there is a value whose name begins with this
-/// prefix.
+/// The key prefix for a hold. A hold makes the log keep a consumer's uncommitted records.
 const HOLD: &str = "hold/";
 /// The maximum length of a consumer's name. The prefix and the name together must not be longer
 /// than 255 bytes.
@@ -31,12 +30,12 @@ pub struct ConsumerInfo {
     pub holds: bool,
 }
 
-/// Returns the name of the value that contains a consumer's position.
+/// Returns the key of a consumer's position.
 pub(crate) fn position_key(name: &str) -> String {
     format!("{POSITION}{name}")
 }
 
-/// Returns the name of the value that exists while the log must keep records for a consumer.
+/// Returns the key of a consumer's hold.
 pub(crate) fn hold_key(name: &str) -> String {
     format!("{HOLD}{name}")
 }

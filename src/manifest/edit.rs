@@ -19,8 +19,7 @@ pub const MAX_META_BYTES: usize = 4 << 20;
 /// The maximum length of the value of an [`Edit::Meta`], in bytes.
 pub const MAX_META_VALUE_BYTES: usize = 64 << 10;
 
-/// Describes the records that were copied into a new segment before the manifest contained this
-/// segment.
+/// The records that were copied into a new segment before the manifest listed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Born {
     /// The offset after the last copied record.
@@ -54,12 +53,12 @@ pub struct Close {
     pub next_offset: u64,
 }
 
-/// One entry of the manifest. Each entry changes the state of the log. The change takes effect when
-/// the edit is durable.
+/// One change of the log's state, stored in the manifest. The change takes effect when the edit is
+/// durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Edit {
-    /// The first edit of every manifest. This edit contains the facts about the log that never
-    /// change, and the highest segment id.
+    /// The first edit of every manifest. It contains the log's immutable properties, and the
+    /// highest segment id.
     Init {
         /// The log's uuid.
         uuid: [u8; 16],
@@ -92,7 +91,7 @@ pub enum Edit {
     Drop {
         /// The id of the segment.
         id: u64,
-        /// Whether the segment's store is moved to `quarantine/`. This is necessary if the store
+        /// Whether the segment's store is moved to `quarantine/`. A store must move there if it
         /// contains bytes that recovery removed from the log.
         quarantine: bool,
     },

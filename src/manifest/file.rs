@@ -25,8 +25,8 @@ use crate::mutant::{self, Mutant};
 
 /// The file name of the manifest.
 pub const FILE_NAME: &str = "MANIFEST";
-/// The file name of a new manifest before it replaces the old manifest. At all other times, the
-/// file with this name only reserves disk space for the next manifest.
+/// The file name of a new manifest before it replaces the old manifest. While no new manifest is
+/// being written, this file only reserves disk space for the next one.
 pub const NEXT_NAME: &str = "MANIFEST.next";
 /// The format version that this build writes and reads.
 pub(crate) const FORMAT_VERSION: u32 = 1;
@@ -128,7 +128,7 @@ pub struct Remains {
 ///
 /// # Errors
 /// Returns an error if the file cannot be opened, or if its length cannot be read. If the file is
-/// missing or too long, the result contains no edits.
+/// missing, the result contains no edits.
 pub fn remains(disk: &dyn Disk, directory: &Path) -> Result<Remains> {
     remains_of(disk, directory, FILE_NAME)
 }
@@ -335,8 +335,8 @@ impl Encoded {
 /// Encodes a new MANIFEST for this state.
 ///
 /// # Errors
-/// Returns an error if Stonelog would not be able to read the new MANIFEST. This happens if the
-/// state was computed from damaged files, and contradicts itself.
+/// Returns an error if Stonelog would not be able to read the new MANIFEST. The cause is an
+/// inconsistent state, computed from damaged files.
 pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result<Encoded> {
     let edits = state.edits();
     check_readable(directory, &edits).map_err(Failure::into_error)?;
@@ -360,14 +360,13 @@ pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result
 pub(crate) enum Failure {
     /// The manifest did not change.
     Refused(Error),
-    /// It is unknown whether the disk contains the change. So all later calls must fail with
-    /// `Error::Poisoned`.
+    /// The change may or may not be durable. So all later calls must fail with `Error::Poisoned`.
     Unknown(Error),
 }
 
 impl Failure {
-    /// Creates the value for an error that happened before the manifest changed. If the error is a
-    /// failed sync, all later calls fail even in this case, because other files may have lost data.
+    /// Wraps an error that happened before the manifest changed. A failed sync still poisons the
+    /// log, because other files may have lost data.
     pub(crate) fn before_any_change(error: Error) -> Failure {
         if error.is_failed_sync() { Failure::Unknown(error) } else { Failure::Refused(error) }
     }
@@ -504,7 +503,7 @@ impl ManifestFile {
         let bytes = encode_batch(&edits, self.ordinal, self.seed);
         let count = u32::try_from(edits.len()).unwrap_or(u32::MAX);
         let has_room = self.position + bytes.len() as u64 <= self.reserved;
-        // Usually, the edits are checked first: they are applied to a copy of the state. But this
+        // Usually, `append` checks the edits on a copy of the state before it writes them. Copying
         // is too slow for named values, which change often. While the log is open, changes of named
         // values are always valid, so they need no check.
         let values_only = edits.iter().all(|edit| matches!(edit, Edit::Meta { .. }));
@@ -536,8 +535,8 @@ impl ManifestFile {
 
     /// Appends the encoded `edits`, and syncs them.
     fn write(&mut self, bytes: &[u8], edits: u32) -> Result<(), Failure> {
-        // Open the file first. If the process has no free file handle, this call then fails before
-        // it has changed anything.
+        // Open the file before the write. If no file handle is free, the call fails without
+        // changing anything.
         let _hold = self.hold()?;
         disk::write_all_at(self.file.as_ref(), bytes, self.position).map_err(|error| {
             Failure::Unknown(Error::io("writing", &self.path, Some(self.position), error))
@@ -558,7 +557,7 @@ impl ManifestFile {
         let generation = self.generation.saturating_add(1);
         let fresh = ManifestFile::create(self.disk.clone(), &self.directory, state, generation);
         *self = fresh.inspect_err(|_| {
-            // The new manifest uses the reserved space, even if writing the manifest fails.
+            // Even a failed attempt to write a new manifest uses up the ballast.
             self.ballast = 0;
             self.restock();
         })?;
@@ -612,8 +611,8 @@ impl ManifestFile {
     }
 }
 
-/// Returns an error if an id or an offset in the edits is too large. Stonelog could not read such
-/// edits again.
+/// Returns an error if an id or an offset in the edits is too large. Stonelog would not be able to
+/// decode the edit later.
 fn check_readable(directory: &Path, edits: &[Edit]) -> Result<(), Failure> {
     let unreadable = edits.iter().find_map(|edit| Edit::decode(&edit.encode()).err());
     unreadable.map_or(Ok(()), |defect| {

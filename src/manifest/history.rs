@@ -1,8 +1,8 @@
 //! The epochs of a log, which show whether a saved position is still valid.
 //!
-//! A new epoch begins when records are removed from the end of the log, because new records then
-//! get the same offsets. Invariant: an invalid position never becomes valid again, even if the log
-//! has forgotten old epochs.
+//! Removing records from the end of the log starts a new epoch, because new records reuse their
+//! offsets. Invariant: an invalid position never becomes valid again, even if the log has forgotten
+//! old epochs.
 
 use crate::position::{Misfit, Position};
 
@@ -60,8 +60,8 @@ impl History {
         self.holds_to(id).is_some() || self.later.len() >= MOST_EPOCHS
     }
 
-    /// Returns an offset. All records of the epoch `id` before this offset are still valid. Returns
-    /// `u64::MAX` for the current epoch, and `None` for an unknown epoch.
+    /// Returns the offset below which the records of epoch `id` are still valid. Returns `u64::MAX`
+    /// for the current epoch, and `None` for an unknown epoch.
     pub fn holds_to(&self, id: u64) -> Option<u64> {
         let after = match self.later.iter().rposition(|epoch| epoch.id == id) {
             Some(place) => self.later.get(place + 1..)?,
@@ -71,7 +71,7 @@ impl History {
         Some(after.iter().map(|epoch| epoch.start).min().unwrap_or(u64::MAX))
     }
 
-    /// Checks that a saved position is valid for the log with this `uuid`, which begins at `front`.
+    /// Checks that a saved position is valid for the log `uuid`. `front` is the log's first offset.
     ///
     /// # Errors
     /// If the position is not valid, returns the reason. The reason can contain the offset at which

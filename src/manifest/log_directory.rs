@@ -1,6 +1,6 @@
 //! Creates and opens the directory of a log.
 //!
-//! Invariant: when [`durable_directory`] has returned, the directory still exists after a crash.
+//! Invariant: after [`durable_directory`] returns, the directory survives a crash.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -32,9 +32,9 @@ pub(crate) fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Entered> {
 
 /// Creates the log directory and its missing parents, and makes their names durable.
 ///
-/// To do this, the function syncs every parent directory up to the root. The function also syncs
-/// directories that already existed, because the program that created them may not have synced
-/// them. If the directory already contains a log, the function syncs nothing.
+/// The function syncs every parent directory up to the root. It syncs existing parents too, because
+/// their creator may not have synced them. If the directory already contains a log, the function
+/// syncs nothing.
 pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()> {
     if exists(disk, &directory.join(manifest::FILE_NAME))? {
         return Ok(());
@@ -50,7 +50,7 @@ pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()>
     }
     for ancestor in above {
         match disk::sync_dir(disk, ancestor) {
-            // Ignore a directory that this process may not read. Another user created this
+            // Skip a directory if this process has no read permission. Another user created this
             // directory, and this process cannot sync it.
             Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
             synced => synced.map_err(|error| Error::failed_sync(ancestor, error))?,
@@ -100,8 +100,7 @@ impl Reached {
     /// forgets all of them, and later syncs their parents again.
     const MOST: usize = 1024;
 
-    /// This function never waits for the lock. In a child process after a fork, the lock may never
-    /// be released.
+    /// Uses `try_lock`, because waiting could deadlock in a child process after a fork.
     fn knows(&self, directory: Identity) -> bool {
         self.0.try_lock().is_ok_and(|reached| reached.contains(&directory))
     }

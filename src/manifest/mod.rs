@@ -2,7 +2,8 @@
 //! Each edit is one change.
 //!
 //! [`edit`] encodes one edit, [`state`] applies edits, and [`file`] reads and writes the MANIFEST.
-//! Invariant: a change takes effect when its edit is durable. Files are deleted only after that.
+//! Invariant: a change takes effect when its edit is durable. Stonelog deletes files only after the
+//! edit is durable.
 
 pub(crate) mod consumers;
 pub mod edit;

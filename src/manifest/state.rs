@@ -193,8 +193,8 @@ impl State {
             Edit::Create { id, base, born } => self.create(id, base, born)?,
             Edit::Seal { id, seal } => self.seal(id, seal)?,
             Edit::Drop { id, quarantine } => {
-                // The segment may already be removed, because a recovery writes some Drop edits
-                // again. This is necessary for segments whose files were not moved yet.
+                // Recovery repeats a Drop edit until the store has moved to `quarantine/`. So the
+                // segment may already be removed.
                 match self.segments.remove(&id) {
                     Some(gone) => self.forget_ranges(&gone),
                     None if quarantine && id <= self.last_id => {}
@@ -248,8 +248,8 @@ impl State {
         }
     }
 
-    /// Removes the offsets of a removed segment from the damaged and lost ranges, because new
-    /// records may get the same offsets.
+    /// Clears the damaged and lost ranges of a dropped segment, because new records may reuse its
+    /// offsets.
     fn forget_ranges(&mut self, gone: &SegmentState) {
         let Some(base) = gone.base else { return };
         let end = gone.seal.map_or(u64::MAX, |seal| seal.next_offset);

@@ -1,8 +1,7 @@
 //! The object that describes a backup: the list of its stores, and the log's MANIFEST.
 //!
 //! All functions in this module are pure. Invariant: the list contains exactly one store for each
-//! sealed segment of the MANIFEST. The store has the length that the MANIFEST contains for this
-//! segment.
+//! sealed segment of the MANIFEST. Each store's length matches the MANIFEST.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -63,7 +63,7 @@ pub struct ObjectBackups {
 }
 
 impl ObjectBackups {
-    /// The names of all objects begin with `prefix`. Each log needs its own prefix.
+    /// Creates a handle for the backups under `prefix`. Each log needs its own prefix.
     pub fn new(store: Arc<dyn ObjectStore>, prefix: impl Into<Path>) -> ObjectBackups {
         ObjectBackups { store, prefix: prefix.into(), part_bytes: PART_BYTES, options: Options::new() }
     }
@@ -83,9 +83,9 @@ impl ObjectBackups {
         self
     }
 
-    /// Adds a backup of the log. The program can append records during the backup. The backup
-    /// contains the named values, and all records up to one offset. The call uploads only new data,
-    /// and checks each record before it uploads the record.
+    /// Adds a backup of the log. The program can append records during the backup. The backup is a
+    /// snapshot of the log's records and named values. The call uploads only new data, and checks
+    /// each record before it uploads the record.
     ///
     /// After an error, the earlier backups are unchanged. To continue, call this method again. The
     /// second call does not repeat finished uploads.

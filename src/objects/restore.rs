@@ -1,9 +1,8 @@
 //! Downloads a backup into a new log directory.
 //!
-//! The files are written in the same order as in a local backup. First comes a file that marks the
-//! log as unfinished, then the stores, and then the MANIFEST. So if a restore is interrupted, the
-//! directory never looks like a complete log. The next restore continues with the files in this
-//! directory.
+//! The files are written in the same order as in a local backup. The order is: a marker file for
+//! the unfinished log, the stores, and the MANIFEST. So if a restore is interrupted, the directory
+//! never looks like a complete log. The next restore continues with the files in this directory.
 
 use std::path::Path as FilePath;
 
@@ -131,7 +130,7 @@ async fn download(
     disk::sync_file(disk, file.as_ref()).map_err(|error| Error::failed_sync(&temporary, error))
 }
 
-/// Checks every record of a downloaded store, and makes it a part of the log.
+/// Checks every record of a downloaded store, and adds the store to the log.
 fn accept(part: &Part<'_>, path: &Path) -> Result<()> {
     match part.accept() {
         Err(Trouble::Changed { what, .. }) => Err(damage(path, what.to_string())),

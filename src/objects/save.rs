@@ -16,7 +16,7 @@ use crate::log::Log;
 use crate::mutant::{self, Mutant};
 use crate::segment::Place;
 
-/// To compute the checksum of a file, the file is read in pieces of this size.
+/// The chunk size for computing the checksum of a file.
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// See [`ObjectBackups::save`].
@@ -111,8 +111,8 @@ impl Upload<'_> {
         Ok((stores, backup))
     }
 
-    /// Returns the object that contains this store in the newest backup. Returns `None` if there is
-    /// no such object, or if the store may have changed after that backup.
+    /// Returns the newest backup's object for this store. Returns `None` if there is no such
+    /// object, or if the store may have changed after that backup.
     fn known(&self, part: &Part<'_>, snapshot: &Snapshot) -> Option<StoreObject> {
         let earlier = self.earlier?;
         let same_to = snapshot.state.history.holds_to(earlier.state.history.current().id)?;
@@ -191,8 +191,8 @@ impl Upload<'_> {
         let mode = if mutant::on(Mutant::ObjectReplaced) { PutMode::Overwrite } else { PutMode::Create };
         match backups.store.put_opts(&path, payload, mode.into()).await {
             Ok(_) => Ok(()),
-            // If the answer to a request is lost, the request is sent again. So this process may
-            // have created the existing object itself.
+            // The client retries a request if the response is lost. So this process may have
+            // created the existing object itself.
             Err(object_store::Error::AlreadyExists { .. })
                 if backups.small_object(&path).await.is_ok_and(|there| there == bytes) =>
             {

@@ -42,9 +42,9 @@ pub(crate) struct Copied {
 pub(crate) struct Applied {
     pub(crate) manifest: ManifestFile,
     pub(crate) copied: Option<Copied>,
-    /// Deleted store files that are still open. When such a file is closed, the system frees its
-    /// space, which is slow. So a background task closes these files later. If the disk is full,
-    /// recovery closes them at once.
+    /// Deleted store files that are still open. Closing a deleted file frees its space, but is
+    /// slow. So a background task closes these files later. If the disk is full, recovery closes
+    /// them at once.
     pub(crate) unlinked: Vec<Arc<dyn DiskFile>>,
 }
 
@@ -125,9 +125,9 @@ fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<(
     }
 }
 
-/// Frees space on a full disk, before the plan is applied. Removes empty spare segments. If an
-/// interrupted recovery has left unfinished copies, removes the frames of these copies. Keeps the
-/// base sector of each copy, because this sector proves which records were durable.
+/// Frees space on a full disk, before the plan is applied. Removes empty spare segments. Removes
+/// the frames from the unfinished copies of an interrupted recovery. Keeps the base sector of each
+/// copy, because this sector proves which records were durable.
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or written.
@@ -167,9 +167,8 @@ pub(crate) fn copy_records(
         id: copy.id,
         created_millis: disk.now_millis(),
     };
-    // Make the head durable before the first frame is written. An unfinished copy then never has
-    // frames together with a damaged head. So if a store has frames and a damaged head, the head
-    // was damaged later.
+    // Make the head durable before the first frame is written. So a crash never leaves a copy with
+    // frames but without an intact head. Only later damage can cause that state.
     let fresh = Store::create(disk, target, head, copy.bytes())?;
     fill_copy(disk, directory, target, state, copy, fresh).inspect_err(|_| {
         // Remove the incomplete copy. The next attempt writes a new copy.
@@ -199,8 +198,8 @@ fn fill_copy(
     Ok(Copied { store, index })
 }
 
-/// Copies the frames of a piece, and checks each frame again. The last record of the piece becomes
-/// the end of a batch in the copy.
+/// Copies the frames of `piece`, and checks each frame again. In the copy, the last record of
+/// `piece` ends a batch.
 pub(crate) fn copy_piece(
     writer: &mut SegmentWriter,
     disk: &dyn Disk,
@@ -252,11 +251,11 @@ pub(crate) fn copy_piece(
     Ok(())
 }
 
-/// Reads the bytes of a piece. Each read returns many frames.
+/// A buffered reader for a `CopyPiece`. Each read returns many frames.
 struct PieceBytes<'a> {
     file: Arc<dyn DiskFile>,
     path: &'a Path,
-    /// The position in the file where the piece ends.
+    /// The file position where the `CopyPiece` ends.
     end: u64,
     /// The position in the file where the buffer starts.
     start: u64,
@@ -264,8 +263,7 @@ struct PieceBytes<'a> {
 }
 
 impl PieceBytes<'_> {
-    /// Returns `length` bytes at `position`, or `None` if these bytes do not all belong to the
-    /// piece.
+    /// Returns `length` bytes at `position`, or `None` if they extend beyond `end`.
     fn at(&mut self, position: u64, length: u64) -> Result<Option<&[u8]>> {
         const READ_BYTES: u64 = 1 << 20;
         let held = self.start.saturating_add(self.buffer.len() as u64);
@@ -304,7 +302,7 @@ fn quarantine(disk: &dyn Disk, directory: &Path, moved: &Moved) -> Result<()> {
     );
     let note_path = aside.join(format!("{name}.json"));
     remove_if_present(disk, &note_path)?;
-    // The file with the reason is optional, because a full disk must not prevent opening the log.
+    // The note file is optional, because the log must open even on a full disk.
     let written = disk::retry_interrupted(|| disk.open(&note_path, OpenMode::CreateNew)).and_then(|file| {
         disk::write_all_at(file.as_ref(), note.as_bytes(), 0)
             .and_then(|()| disk::sync_file(disk, file.as_ref()))

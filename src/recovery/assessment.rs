@@ -104,8 +104,8 @@ pub struct Assessment {
     pub close_holds: bool,
     /// Whether the number of lost records is known.
     pub loss_is_bounded: bool,
-    /// Describes where the proven end is: in which segment, and at which position. `None` if the
-    /// last proven record is not intact.
+    /// The segment id and the position of the proven end. `None` if the last proven record is not
+    /// intact.
     pub proven_position: Option<(u64, u64)>,
 }
 
@@ -119,8 +119,8 @@ pub struct Placed {
     /// The first offset of the next segment, if it is known. All records of this segment have lower
     /// offsets.
     pub limit: Option<u64>,
-    /// The store may contain records that now belong to the next segment. In this case, this is the
-    /// position of the first such record.
+    /// The position of the record at `limit`, if the store contains it. The records from `limit` on
+    /// now belong to the next segment.
     pub limit_position: Option<u64>,
     /// The intact frames. Frames in the same run follow each other without a gap.
     pub runs: Vec<Run>,
@@ -132,7 +132,7 @@ pub struct Placed {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DamageKind {
-    /// The manifest contains a store, but the store's file does not exist.
+    /// The manifest lists a store, but the file does not exist.
     StoreMissing,
     /// The disk cannot read a store, or the first sectors of a store.
     StoreUnreadable,

@@ -42,7 +42,7 @@ impl Listing {
 /// The facts about a store file.
 #[derive(Debug, Clone)]
 pub enum StoreFindings {
-    /// The manifest contains the store, but the file does not exist.
+    /// The manifest lists the store, but the file does not exist.
     Missing,
     /// The store could not be opened.
     Unreadable {
@@ -123,7 +123,7 @@ impl StoreFindings {
 pub struct SegmentFindings {
     /// The id of the segment.
     pub id: u64,
-    /// The entry in the manifest.
+    /// The segment's state in the manifest.
     pub state: SegmentState,
     /// The offset of the segment's first record, if it is known. This offset comes from the
     /// manifest, from the base sector, or from the end of the previous segment.
@@ -153,8 +153,8 @@ pub struct UnnamedStore {
     /// Whether the store contains a valid frame of this log. This is checked only if `id` is higher
     /// than the manifest's last id.
     pub has_frames: bool,
-    /// Whether a frame proves that records of this store were durable. Such a frame also proves
-    /// that a manifest contained the store. This is checked only if `id` is higher than the
+    /// Whether a frame proves that records of this store were durable. If so, a manifest once
+    /// listed the store. The inspection looks for this proof only if `id` is higher than the
     /// manifest's last id.
     pub in_service: bool,
 }

@@ -25,8 +25,8 @@ use crate::segment::{IndexCheck, record_count};
 /// How much of the log is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
-    /// Read only what is necessary to open the log. If the log was not closed, this means all
-    /// unsealed segments.
+    /// Read only what is necessary to open the log. If the log was not closed, read all unsealed
+    /// segments.
     Opening,
     /// Read every frame of every segment, and every index.
     Everything,
@@ -88,7 +88,7 @@ impl Before<'_> {
     }
 }
 
-/// Like [`inspect_as`], but uses the results of an earlier inspection again.
+/// Like [`inspect_as`], but reuses the results of an earlier inspection.
 pub(crate) fn inspect_again(
     disk: &dyn Disk,
     directory: &Path,
@@ -209,7 +209,7 @@ impl Inspector<'_> {
 
     /// Opens a store. Returns `None` if the file is missing, or if the disk cannot read it. Returns
     /// an error if the system refuses to open the file, for example because of missing permissions.
-    /// In this case, the store may contain acknowledged records.
+    /// Skipping that store would be unsafe, because it may contain acknowledged records.
     fn open(&self, id: u64) -> Result<Option<(Arc<dyn DiskFile>, u64)>> {
         match open(self.disk, self.directory, id) {
             Err(error) if disk::is_refusal(&error) => {
@@ -259,10 +259,9 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// Reads missing base sectors a second time. This is needed because another process may be
-    /// writing to the log. That process can write a base sector after this inspection has read the
-    /// sector, but before the inspection reads the frames. Without the second read, such a base
-    /// sector would be reported as damaged.
+    /// Reads missing base sectors a second time. The inspection reads a base sector before the
+    /// frames, and another process can write the sector in between. Without the second read, the
+    /// sector would look damaged.
     fn look_for_bases(&self, segments: &mut [SegmentFindings]) -> Result<()> {
         let holds =
             |segment: &SegmentFindings| segment.scan.as_ref().is_some_and(|scan| !scan.runs.is_empty());
@@ -309,8 +308,8 @@ impl Inspector<'_> {
         self.depth == Depth::Everything || (segment.state.seal.is_none() && !trust_the_close)
     }
 
-    /// Whether the manifest is right about the end of a closed log. For this, every file must
-    /// exist, and must be at least as long as the manifest says.
+    /// Whether the manifest is right about the end of a closed log. Every file must exist, and must
+    /// be at least as long as the manifest says.
     fn trusts_the_close(&self, segments: &[SegmentFindings]) -> Result<bool> {
         let Some(close) = self.state.closed else { return Ok(false) };
         let mut active = true;
@@ -389,9 +388,8 @@ impl Inspector<'_> {
     }
 }
 
-/// Reads frames to find two positions for the assessment. The first position is the proven end. The
-/// second position is needed for a store whose last records belong to the next segment: it is the
-/// position before these records.
+/// Reads frames to fill in `proven_position` and each `limit_position`. A store needs a
+/// `limit_position` only if its last records belong to the next segment.
 pub(crate) fn find_positions(
     disk: &dyn Disk,
     directory: &Path,
@@ -401,7 +399,7 @@ pub(crate) fn find_positions(
     for place in &mut assessment.placed {
         let ordinal = place.limit.and_then(|limit| limit.checked_sub(place.base));
         let ordinal = ordinal.and_then(|ordinal| u32::try_from(ordinal).ok());
-        // If no intact frame follows, this position is not needed.
+        // `limit_position` is needed only if the record at `limit` is intact.
         let across = |ordinal: &u32| place.runs.iter().any(|run| run.ordinals.contains(ordinal));
         if let Some(ordinal) = ordinal.filter(|ordinal| *ordinal > 0).filter(across) {
             place.limit_position = position_behind(disk, directory, place.id, &place.runs, ordinal)?;
@@ -431,8 +429,8 @@ fn proven_position(
     Ok(None)
 }
 
-/// Returns the end position of a record in segment `id`: the record directly before `ordinal`.
-/// Returns `None` if this record is not intact.
+/// Returns the position after record `ordinal - 1` in segment `id`. Returns `None` if this record
+/// is not intact.
 pub(crate) fn position_behind(
     disk: &dyn Disk,
     directory: &Path,

@@ -5,10 +5,9 @@
 //! write from damage. [`plan()`] decides what to do, and `apply` changes the files. [`verdict`] and
 //! [`plan()`] are pure functions.
 //!
-//! A crash during a recovery does no harm, because recovery makes the new MANIFEST durable first.
-//! Only after that, recovery removes or shortens files that the log no longer needs. If recovery
-//! removes bytes from the log, these bytes still exist in the same file. Recovery can move this
-//! file to `quarantine/`.
+//! Recovery makes the new MANIFEST durable before it removes or shortens obsolete files. So a crash
+//! during a recovery does no harm. Bytes that recovery removes from the log stay in their file.
+//! Recovery can move this file to `quarantine/`.
 
 pub(crate) mod apply;
 mod assessment;

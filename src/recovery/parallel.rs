@@ -1,8 +1,8 @@
 //! Calls a function for many files, on several threads.
 //!
 //! The results have the same order as the files. Segments have different sizes, so each thread
-//! takes the next file as soon as it has finished the previous file. With [`Background::Inline`],
-//! there are no additional threads, so that a test can be repeated exactly.
+//! takes the next file as soon as it has finished the previous file. [`Background::Inline`] uses no
+//! additional threads, so that tests are deterministic.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -83,7 +83,7 @@ mod tests {
             let mut begun = begun.lock().unwrap();
             *begun += 1;
             changed.notify_all();
-            // If the test succeeds, it does not wait this long.
+            // Only a failing test reaches this timeout.
             let patience = std::time::Duration::from_secs(60);
             let (begun, _) = changed.wait_timeout_while(begun, patience, |begun| *begun < 2).unwrap();
             *begun == 2

@@ -2,8 +2,8 @@
 //! are pure.
 //!
 //! The plan says which segments are sealed, copied, dropped, or moved to `quarantine/`. Records
-//! below the proven end are never removed. Intact records above the proven end are copied, because
-//! the disk may not contain them yet. Other bytes stay in their file, or the file moves to
+//! below the proven end are never removed. Intact records above the proven end may not be durable
+//! yet, so recovery copies them. Other bytes stay in their file, or the file moves to
 //! `quarantine/`. After a crash, Stonelog writes new records only to new files.
 
 use std::ops::Range;
@@ -80,14 +80,14 @@ impl Copy {
 /// The steps of a recovery, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The records that are copied first.
+    /// The records to copy before the new manifest is written.
     pub copy: Option<Copy>,
     /// The state for the new manifest. The store with the copied records is added later, when its
     /// length is known.
     pub state: State,
     /// The generation of the new manifest.
     pub generation: u64,
-    /// Empty segments that can be removed first if the disk is full.
+    /// Empty segments. If the disk is full, recovery removes them before all other steps.
     pub unused: Vec<u64>,
     /// Unfinished copies from an interrupted recovery. If the disk is full, the recovery shortens
     /// these files to free space.
@@ -98,7 +98,7 @@ pub struct Plan {
     pub quarantine: Vec<Moved>,
     /// The files that are removed after the new manifest is durable.
     pub remove: Vec<String>,
-    /// The active segment and the length of its store. `None` if the log was not closed.
+    /// The active segment and the length of its store, if there is an active segment.
     pub active: Option<(u64, u64)>,
     /// The report about the recovery.
     pub recovery: Recovery,
@@ -183,21 +183,20 @@ fn begin(findings: &Findings) -> Result<Planned> {
     .into())
 }
 
-/// Whether a store proves that an entry is missing in the manifest. The store proves this if its id
-/// is higher than all known ids, and if its content shows that the store was in a manifest.
+/// Whether a store proves that the manifest has lost an edit. The store's id must be higher than
+/// all known ids. Its content must show that a manifest once listed the store.
 ///
-/// Usually, any frame in the store is such a proof, because a store gets its first frame only after
-/// it is in a manifest. There is one exception: when records are copied into a new store, the store
-/// has frames before it is in a manifest. For such a store, a frame must prove that the store's own
-/// records were durable.
+/// Usually, a store gets frames only after a manifest lists it, so any frame is proof. A store with
+/// copied records is the exception: it gets frames before it is listed. In that case, a frame must
+/// prove that the store's own records were durable.
 fn proves_a_lost_edit(store: &UnnamedStore, state: &State) -> bool {
     let may_be_copy = store.head.is_none_or(|head| head.origin == Origin::Copy && head.uuid == state.uuid);
     let was_named = store.in_service || (store.has_frames && !may_be_copy);
     store.id > state.last_id && was_named && !mutant::on(Mutant::UnnamedStoreRemoved)
 }
 
-/// Returns the error for a manifest in which an entry is missing. No policy allows a program to
-/// open such a log.
+/// Returns the error for a manifest that has lost an edit. No policy allows a program to open such
+/// a log.
 pub(crate) fn lost_edit(findings: &Findings, state: &State) -> Option<Damage> {
     let store = findings.unnamed.iter().find(|store| proves_a_lost_edit(store, state))?;
     Some(Damage {
@@ -242,7 +241,7 @@ pub(crate) fn standing_damage(findings: &Findings, state: &State, assessment: &A
     })
 }
 
-/// Intact batches can follow directly after the proven end. Returns the end of the last such batch.
+/// Returns the end of the intact batches that directly follow the proven end.
 pub(crate) fn reach_beyond(assessment: &Assessment, proven: u64) -> u64 {
     if assessment.verdict != Verdict::Damage {
         return assessment.valid_end.max(proven);
@@ -330,9 +329,8 @@ impl Planner<'_> {
             let base = self.findings.segments.iter().find(|s| s.id == active).and_then(|s| s.base);
             if let Some(segment) = plan.state.segments.get_mut(&active) {
                 segment.base = segment.base.or(base);
-                // The new manifest has no Close edit, but the old Close edit may be the only proof
-                // that the last records were durable. So the new manifest contains the end of the
-                // segment.
+                // The old Close edit may be the only proof that the last records were durable. The
+                // new manifest has no Close edit, so keep the proof in `born`.
                 let proven = segment.base.is_some_and(|base| base <= close.next_offset);
                 segment.born = segment
                     .born
@@ -429,7 +427,7 @@ impl Planner<'_> {
                 next_offset,
                 length: self.sealed_length(segment, place, next_offset),
                 first_millis: millis,
-                // 0 means that the time is unknown. The frames still contain the times.
+                // 0 means unknown. The frames still contain the timestamps.
                 last_millis: 0,
             };
             let entry = SegmentState { base: Some(base), born: segment.state.born, seal: Some(seal) };
@@ -501,8 +499,8 @@ impl Planner<'_> {
         pieces
     }
 
-    /// Removes the segments that are still unsealed from the log. If a segment contains bytes that
-    /// were not copied, moves its store to `quarantine/`.
+    /// Removes the remaining unsealed segments from the log. If a segment contains bytes that were
+    /// not copied, moves its store to `quarantine/`.
     fn let_go(&self, plan: &mut Plan, end: u64) {
         for segment in self.unsealed() {
             let sealed = plan.state.segments.get(&segment.id).is_some_and(|s| s.seal.is_some());

@@ -28,9 +28,9 @@ pub struct Recovery {
     pub clean: bool,
     /// The condition of the log.
     pub verdict: Verdict,
-    /// The proven end: every record below this offset had been acknowledged.
+    /// The proven end: every record below this offset was durable.
     pub proven_end: u64,
-    /// A description of the proof that the records below the proven end had been acknowledged.
+    /// A description of the proof for `proven_end`.
     pub proof: String,
     /// The valid end: below this offset, all batches are complete, and no record is missing.
     pub valid_end: u64,
@@ -38,8 +38,7 @@ pub struct Recovery {
     pub next_offset: u64,
     /// The number of bytes that were scanned for frames.
     pub scanned_bytes: u64,
-    /// Records that were copied into a new segment, because the disk may not have contained them
-    /// yet.
+    /// Records that recovery copied into a new segment, because they may not have been durable.
     pub copied: Range<u64>,
     /// Bytes that were removed from the log, because nothing proves that they were acknowledged.
     pub cut: Vec<CutTail>,

@@ -1,5 +1,5 @@
-//! Finds unused space at the end of store files. After a crash, a store file can still contain
-//! reserved space, but no more records are appended to this file.
+//! Finds unused space at the end of store files. After a crash, a store gets no more records, but
+//! can still have preallocated space.
 //!
 //! This module does no I/O. Invariant: a store keeps every non-zero byte, unless the recovery has
 //! copied this byte.
@@ -11,8 +11,8 @@ use super::findings::SegmentFindings;
 use crate::manifest::State;
 use crate::mutant::{self, Mutant};
 
-/// A store is shortened only if it becomes shorter by at least this many bytes. Removing fewer
-/// bytes would free no space on most filesystems.
+/// Recovery shortens a store only if it can remove at least this many bytes. Removing fewer bytes
+/// would free no space on most filesystems.
 const LEAST_BYTES: u64 = 1024;
 
 /// A store that must be shortened.

@@ -1,9 +1,9 @@
 //! Decides whether a log is damaged, or only has an unfinished write at its end. All functions are
 //! pure.
 //!
-//! [`judge`] is the decision table. This table compares two ends of the log. Every record below the
-//! *proven end* was durable. Below the *valid end*, all batches are complete, and no record is
-//! missing. [`assess`] finds both ends, and all damage.
+//! [`judge`] is the decision table. It compares two offsets. Every record below the *proven end*
+//! was durable. Below the *valid end*, all batches are complete, and no record is missing.
+//! [`assess`] finds both ends, and all damage.
 //!
 //! Two rules make the decision safe. First, more evidence can only raise the proven end. Second,
 //! records with unknown offsets are ignored. They prove nothing.
@@ -28,8 +28,8 @@ pub enum StoreFile {
     Ours,
     /// There is no file, or the file cannot be opened.
     Missing,
-    /// The file has no valid head for this segment. This is damage, because the head is always
-    /// durable before the manifest contains the store.
+    /// The file has no valid head for this segment. The head is always durable before the manifest
+    /// lists the store, so an invalid head means damage.
     Strange,
 }
 
@@ -182,8 +182,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Returns the first offset of a segment whose base sector is damaged. This is the end of the
-    /// previous segment.
+    /// If a segment's base sector is damaged, infers its first offset from the end of the previous
+    /// segment.
     ///
     /// This offset is correct only if the previous segment is complete. So two conditions must be
     /// true. First, a frame must prove that all records below this offset were durable. Second, the
@@ -193,8 +193,8 @@ impl<'a> Walk<'a> {
         (was_complete && self.gapless && self.ended).then_some(self.valid_end)
     }
 
-    /// Adds a segment whose first offset is known. If the segment begins at the valid end of the
-    /// log, the end of the segment becomes the new valid end.
+    /// Adds a segment whose first offset is known. If the segment begins at `valid_end`, advances
+    /// `valid_end` to the end of the segment.
     fn place(&mut self, id: u64, base: u64, scan: &Outcome) {
         if base > self.valid_end && base <= self.state.front {
             // The missing records before this segment were truncated, so they are not damage.
@@ -232,8 +232,8 @@ fn after_lost(state: &State, offset: u64) -> u64 {
     state.lost.end_of(offset).filter(|_| !mutant::on(Mutant::RepairLostMissed)).unwrap_or(offset)
 }
 
-/// Finds the proven end: the highest offset for which there is a proof that all earlier records
-/// were durable. Also returns this proof.
+/// Returns the proven end and its proof. The proven end is the highest offset below which all
+/// records are proven durable.
 fn prove(
     state: &State,
     unsealed: &[&SegmentFindings],
@@ -249,8 +249,8 @@ fn prove(
             best = (end, proof);
         }
     };
-    // The manifest may list the last records as damaged or lost. This can be the only proof that
-    // these records existed.
+    // The manifest may list the last records as damaged or lost. That list can be the only proof
+    // that the records existed.
     for range in [&state.damaged, &state.lost].into_iter().filter_map(|ranges| ranges.iter().last()) {
         raise(range.end, Proof::Declared);
     }
@@ -282,7 +282,7 @@ fn prove(
     best
 }
 
-/// Checks whether the active store can have the length and the end from the Close edit.
+/// Checks that the Close edit's `length` and `next_offset` are possible for the active store.
 fn check_close(state: &State, unsealed: &[&SegmentFindings]) -> Vec<DamageFound> {
     let Some(close) = state.closed.filter(|close| close.length > 0) else { return Vec::new() };
     let Some(active) = unsealed.first() else { return Vec::new() };
@@ -327,8 +327,8 @@ fn store_file(state: &State, segment: &SegmentFindings) -> StoreFile {
     match &segment.store {
         StoreFindings::Missing | StoreFindings::Unreadable { .. } => StoreFile::Missing,
         StoreFindings::Listed { .. } => StoreFile::Ours,
-        // A store has at least this size before the MANIFEST contains it, so a shorter store is
-        // damaged.
+        // A store has at least `FIRST_FRAME` bytes before the MANIFEST lists it, so a shorter store
+        // is damaged.
         StoreFindings::Present { length, .. } if *length < FIRST_FRAME => StoreFile::Strange,
         StoreFindings::Present { head: Some(head), .. }
             if head.uuid == state.uuid && head.id == segment.id =>

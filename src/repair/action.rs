@@ -32,8 +32,8 @@ impl Loss {
             all.insert(from..end);
         }
         let mut ranges: Vec<Range<u64>> = all.iter().collect();
-        // If the end of the log is unknown, the caller must state this end: it is the end of the
-        // last range. So the list must contain the last range, even if the range is empty.
+        // If the end of the log is unknown, the caller states it with the last range. So keep the
+        // last range, even if it is empty.
         ranges.extend(self.open_from.filter(|from| *from == end).map(|from| from..from));
         ranges
     }
@@ -47,8 +47,8 @@ pub struct LossRefused {
     pub wanted: Vec<Range<u64>>,
     /// The ranges that the caller has accepted.
     pub named: Vec<Range<u64>>,
-    /// The first offset that may be lost, if the number of lost records is unknown. The caller must
-    /// then find out where the log ended, and state this end.
+    /// The first offset that may be lost, if the number of lost records is unknown. In that case,
+    /// the caller must find out and state where the log ended.
     pub open_from: Option<u64>,
 }
 
@@ -118,7 +118,7 @@ pub enum Action {
         /// The position after the segment's last frame.
         length: u64,
     },
-    /// Copy records into a new store, because the disk may not contain them yet.
+    /// Copy records into a new store, because they may not be durable yet.
     Copy {
         /// The id of the new segment.
         id: u64,
@@ -153,7 +153,7 @@ pub enum Action {
         /// The reason.
         why: &'static str,
     },
-    /// Write a new MANIFEST with all these changes. The repaired log is closed.
+    /// Write a new MANIFEST with the changes of all earlier steps. The repaired log is closed.
     WriteManifest {
         /// The generation of the new MANIFEST.
         generation: u64,

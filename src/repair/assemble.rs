@@ -18,7 +18,7 @@ use super::places::{FileAt, Reach};
 use super::search::{Block, Pieces};
 use super::view::{From, Patch, Patched};
 use crate::disk::DiskFile;
-use crate::format::frame::HEADER_BYTES;
+use crate::format::frame::{ALIGNMENT, HEADER_BYTES};
 use crate::format::scan;
 use crate::segment::store::{BASE_POSITION, FIRST_FRAME, FileSource};
 
@@ -32,8 +32,8 @@ pub enum How {
     Moved(String),
     /// The records were found in this file, and begin at this position.
     Found(FileAt, u64),
-    /// The records are at the right position in the right file. The scan did not find these
-    /// records, because frames of other records come before them.
+    /// The records are at the right position in the right file. Frames of other records come before
+    /// them, so the scan missed them.
     Hidden,
     /// A frame was cut in two. The second half of the frame was found in this file, at this
     /// position.
@@ -42,8 +42,8 @@ pub enum How {
     Corrected {
         /// The position of the corrected byte in the store.
         position: u64,
-        /// Other damage can look like one flipped bit. This happens in one of `odds` damaged frames
-        /// of this length.
+        /// Other damage can look like one flipped bit. For a damaged frame of this length, the
+        /// chance is 1 in `odds`.
         odds: u64,
     },
 }
@@ -79,8 +79,8 @@ impl Opened {
     }
 }
 
-/// A file that contains bytes of a store. To get `shift`, subtract a byte's position in the store
-/// from its position in the file.
+/// A file that contains bytes of a store. For each byte, position in the file = position in the
+/// store + `shift`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stream {
     pub(super) file: usize,
@@ -91,8 +91,7 @@ pub(super) struct Stream {
 const OWN: Stream = Stream { file: 0, shift: 0 };
 
 impl Stream {
-    /// Returns the stream for `file`. The byte at `position` in the store is at the position `at`
-    /// in this file.
+    /// Returns the stream for `file`. The stream maps `position` in the store to `at` in the file.
     fn of(file: usize, position: u64, at: u64) -> Stream {
         Stream { file, shift: at.cast_signed().wrapping_sub(position.cast_signed()) }
     }
@@ -103,7 +102,7 @@ impl Stream {
     }
 }
 
-/// Frames that follow each other, and the number of the file that contains them.
+/// Consecutive frames, and the index of their file in `files`.
 struct Part {
     file: usize,
     block: Block,
@@ -129,9 +128,11 @@ struct Assembler<'a> {
     /// The open files. If `has_own` is true, the first file is the store's own file.
     files: Vec<Opened>,
     has_own: bool,
+    /// Whether the store's own file has gained or lost bytes.
+    is_shifted: bool,
     /// The parts, sorted by their first ordinals.
     parts: Vec<Part>,
-    /// The numbers of those parts that contain the record `ordinal`.
+    /// The indexes of the parts that contain the record `ordinal`.
     active: Vec<usize>,
     /// The number of parts that begin at or before `ordinal`.
     seen: usize,
@@ -190,7 +191,13 @@ impl<'a> Assembler<'a> {
         }
         parts.retain(|part| !part.block.ordinals.is_empty());
         parts.sort_by_key(|part| (part.block.ordinals.start, part.file, part.block.positions.start));
+        let is_shifted =
+            parts.iter().filter(|part| has_own && part.file == 0).any(|Part { block, .. }| {
+                !block.positions.start.is_multiple_of(ALIGNMENT)
+                    || lacking.length.is_some_and(|end| block.end > end)
+            });
         Some(Assembler {
+            is_shifted,
             lacking,
             files,
             has_own,
@@ -343,8 +350,8 @@ impl<'a> Assembler<'a> {
         false
     }
 
-    /// A frame states how many earlier records were not durable. Returns whether the number `lag`
-    /// is possible at the current position.
+    /// Whether `lag` is possible at the current position. A frame's lag is the number of earlier
+    /// records that were not durable yet.
     fn is_plausible(&self, lag: Option<u32>) -> bool {
         match (self.lacking.base, lag) {
             (Some(base), Some(lag)) => u64::from(lag) <= base.saturating_add(u64::from(self.ordinal)),
@@ -352,7 +359,7 @@ impl<'a> Assembler<'a> {
         }
     }
 
-    /// Joins the two halves of a frame that are in different places.
+    /// Joins a frame whose two halves were found separately.
     fn join(&mut self) -> bool {
         let own = self.has_own.then_some(OWN);
         let before = Some(self.stream).filter(|stream| Some(*stream) != own && !self.files.is_empty());
@@ -408,14 +415,16 @@ impl<'a> Assembler<'a> {
         };
         let position = in_place.map(|part| part.block.positions.start);
         let position = position.or_else(|| like_before().filter(|position| *position >= least));
-        let position = position.unwrap_or(least);
-        // Replace these bytes by zeros. These bytes contain frames of other records, which would
-        // hide the frames after them.
+        // If a file has gained or lost bytes, its positions are not positions of the store.
+        let position =
+            position.filter(|at| !self.is_shifted && at.is_multiple_of(ALIGNMENT)).unwrap_or(least);
+        // Frames of other records in the gap would hide the later frames. So fill the gap with
+        // zeros.
         let is_here = |part: &Part| {
             let at = &part.block.positions;
             part.file == 0 && at.start < position && self.position < at.end
         };
-        if self.has_own && self.parts.iter().any(is_here) {
+        if self.is_shifted || (self.has_own && self.parts.iter().any(is_here)) {
             self.patches.push(Patch { at: self.position..position, from: From::Zeros, flip: 0 });
         }
         (self.position, self.ordinal, self.has_gap) = (position, first, true);

@@ -119,8 +119,8 @@ impl Recovered {
     }
 }
 
-/// Finds the causes of the damage. `scanned` contains the segments before any store was restored.
-/// `hit` contains the ids of the damaged segments.
+/// Finds the causes of the damage. `scanned` contains the scan results from before any store was
+/// restored. `hit` contains the ids of the damaged segments.
 pub(super) fn causes(
     state: &State,
     scanned: &[SegmentFindings],

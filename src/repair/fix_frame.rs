@@ -13,15 +13,15 @@ use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{self, PROBE_BYTES, Source, prefix};
 use crate::segment::store::FileSource;
 
-/// Other damage can look like one flipped bit. This happens in one of N damaged frames, and N
-/// depends on the length of the frame. A bit is corrected only if N is at least this number.
+/// Other damage can look like one flipped bit. The chance is 1 in N, and N depends on the length of
+/// the frame. The repair corrects a bit only if N is at least `LEAST_ODDS`.
 pub(super) const LEAST_ODDS: u64 = 10_000;
 /// The blocks of a disk begin at multiples of this number.
 const BLOCK_BYTES: u64 = 512;
-/// The positions in a frame that contain the ordinal.
+/// The byte range of the ordinal in a frame.
 const ORDINAL: Range<u64> = 8..12;
-/// The maximum number of places at which a frame may have been cut. If there are more possible
-/// places, the halves are not joined.
+/// The maximum number of cut positions to try. If a frame has more, the repair does not join its
+/// halves.
 const MOST_CUTS: u64 = 1 << 20;
 
 /// A frame with one corrected bit.
@@ -34,8 +34,8 @@ pub(super) struct Corrected {
     pub(super) odds: u64,
 }
 
-/// Finds the flipped bit of the frame at `at`, which must contain the record `ordinal`. `end` is
-/// the end of the frame, if it is known.
+/// Finds the flipped bit in the frame at position `at`. The frame must contain the record
+/// `ordinal`. `end` is the end of the frame, if it is known.
 pub(super) fn corrected(
     source: &FileSource<'_>,
     at: u64,
@@ -52,9 +52,9 @@ pub(super) fn corrected(
         fits.then_some(Corrected { flip, bytes, lag: header.lag.records(), odds })
     };
     let length = u64::from(length_of(&bytes));
-    // The ids of two segments may differ in only one bit. A frame of one segment then looks like a
-    // frame of the other segment with a flipped bit in the ordinal. To distinguish the two cases,
-    // check the next record.
+    // The ids of two segments may differ in only one bit. So a frame of another segment can look
+    // like a frame with a flipped bit in its ordinal. To distinguish the two cases, check the next
+    // record.
     let follows = |header: &Header| {
         let behind = at.saturating_add(header.frame_bytes());
         let next = || scan::frame_at(source, seed, behind, source.length()).ok().map(|next| next.ordinal);
@@ -72,8 +72,8 @@ pub(super) fn corrected(
     {
         return Some(corrected);
     }
-    // If a bit of the length was flipped, it is unknown where the payload ends. So try only those
-    // lengths after which another record follows.
+    // If a bit of the length was flipped, it is unknown where the payload ends. So try a length
+    // only if another record follows the frame.
     for bit in 0..u32::BITS - MAX_PAYLOAD_BYTES.leading_zeros() {
         let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
         let Some(header) = flipped(&bytes, flip) else { continue };
@@ -178,8 +178,7 @@ pub(super) fn cut(
         let fits = header.kind.is_record() && header.ordinal == ordinal;
         (fits && frame::verifies(&bytes, PayloadChecksum::from_value(payload), seed)).then_some(cut)
     };
-    // The positions at which the frame may have been cut, and the checksums of the pieces between
-    // them.
+    // List the possible cut positions, and compute the checksum of each chunk between them.
     let cuts: Vec<u64> = (1..)
         .map(|number| (position / step + number) * step)
         .take_while(|cut| *cut < end)
@@ -199,7 +198,7 @@ pub(super) fn cut(
             }
             _ => None,
         };
-        // Pieces after the end of the file cannot be joined, so their checksum is not needed.
+        // Chunks after the end of the file cannot be joined, so they need no checksum.
         Some(edges.windows(2).map(piece).map(Option::unwrap_or_default).collect())
     };
     let (before, behind) = (pieces(first)?, pieces(second)?);

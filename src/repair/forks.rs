@@ -1,7 +1,7 @@
-//! Recognises copies of a store to which a program has appended other records.
+//! Detects forks. A fork is a copy of a store in which a program has appended different records.
 //!
-//! The frames of such a copy have valid checksums, and the copy can have the same epoch as the log.
-//! Invariant: if a file contradicts an intact record of the log, the repair takes nothing from it.
+//! A fork has valid checksums, and can have the same epoch as the log. Invariant: if a file
+//! contradicts an intact record of the log, the repair takes nothing from it.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,8 @@ use crate::format::frame::{self, HEADER_BYTES, HEADER_LENGTH};
 use crate::format::scan::{self, Source};
 use crate::segment::store::FileSource;
 
-/// Removes the blocks of all files that contradict `own`, the file of `store`. Returns these files.
+/// Returns the files that contradict `own`, and removes their blocks from `pieces`. `own` is the
+/// file of `store`.
 pub(super) fn remove(
     reach: Reach<'_>,
     own: &FileAt,

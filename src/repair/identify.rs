@@ -24,8 +24,8 @@ use crate::segment::store::Head;
 pub(super) struct Known {
     /// The MANIFEST in the log's directory, or an intact MANIFEST from another place.
     pub(super) reading: Reading,
-    /// The path of a damaged MANIFEST whose intact entries are used. This is necessary only if
-    /// there is no intact MANIFEST. The path is relative to the log's directory.
+    /// The path of a damaged MANIFEST. If there is no intact MANIFEST, the repair uses the intact
+    /// edits of the damaged one. The path is relative to the log's directory.
     pub(super) entries_in: Option<String>,
     /// The path of the log's MANIFEST, if this file has a wrong name or is in a wrong directory.
     pub(super) found_in: Option<String>,

@@ -26,8 +26,7 @@ pub(crate) struct PutIn {
     pub(crate) checksum: Option<u32>,
 }
 
-/// The content of the file LOCK before the repair. The repair locks the file LOCK, and this
-/// overwrites the content.
+/// The content of the file LOCK before the repair. Taking the lock overwrites this content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum OldLock {
     /// LOCK did not exist.
@@ -36,7 +35,7 @@ pub(crate) enum OldLock {
     Bytes(Vec<u8>),
 }
 
-/// The maximum number of bytes that are saved. Usually, LOCK contains fewer bytes.
+/// The journal saves at most this many bytes of LOCK. LOCK is usually shorter.
 pub(crate) const MOST_LOCK_BYTES: usize = 64;
 
 impl OldLock {
@@ -65,7 +64,8 @@ impl OldLock {
 pub(crate) struct Journal {
     /// The files that are moved out of the log directory, in order.
     pub(crate) out: Vec<String>,
-    /// The files that are then moved into the log directory, in order.
+    /// The files that are moved into the log directory, in order. They move after the files in
+    /// `out`.
     pub(crate) put_in: Vec<PutIn>,
     /// The length of the file MANIFEST.next, if this file was removed to free space. Undoing the
     /// repair creates this file again.

@@ -1,8 +1,8 @@
 //! Finds stores and MANIFESTs that have wrong names or are in subdirectories.
 //!
-//! The first bytes of a store show to which log and to which segment the store belongs. Files of
-//! other logs are never used. This module does not find stores with a damaged head, but the
-//! [search](super::search) finds their records.
+//! The first bytes of a store identify its log and its segment. Files of other logs are never used.
+//! This module does not find stores with a damaged head, but the [search](super::search) finds
+//! their records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -134,8 +134,8 @@ pub(super) struct Wanted<'a> {
 
 impl Wanted<'_> {
     /// Whether this store belongs to the log, and is missing in the log's directory. The store can
-    /// be newer than the MANIFEST, because the MANIFEST may be an older copy. Stores from a copy of
-    /// the log are not accepted.
+    /// be newer than the MANIFEST, because the MANIFEST may be an older copy. A store with an
+    /// unknown epoch is rejected.
     fn is(&self, stray: &Stray) -> bool {
         let is_of_this_log = stray.epoch.is_none_or(|epoch| self.history.holds_to(epoch).is_some());
         let is_newer = stray.head.id > self.last_id && !stray.is_in_log && stray.epoch.is_some();
@@ -147,10 +147,9 @@ impl Wanted<'_> {
 /// segment, chooses the longest file, because an older copy of the store contains fewer records.
 ///
 /// Without a MANIFEST, `wanted` is `None`, and `held` contains the segments that have a store. Two
-/// more rules apply without a MANIFEST. First, a store in a subdirectory may be a copy from an
-/// older state of the log. So the copy is used only for a segment before the last segment in
-/// `held`. Second, if a subdirectory contains a complete log, its stores are not used, because the
-/// caller may have chosen the wrong directory.
+/// more rules apply in that case. A store in a subdirectory may be outdated, so its id must be
+/// below the last id in `held`. A complete log in a subdirectory is ignored, because the caller may
+/// have chosen the wrong directory.
 pub(super) fn choose<'a>(
     strays: &'a [Stray],
     uuid: &[u8; 16],

@@ -1,8 +1,9 @@
 //! Lists the records that are missing from the stores of a log. All functions are pure.
 //!
-//! A record is missing if there is a proof that it existed: an edit in the MANIFEST, a later record,
-//! or a frame that states that the record was durable. The proof of the last records can be lost
-//! together with them. So if the end of the log is unknown, the repair also looks for later records.
+//! A record counts as missing only if something proves that it existed. The proof is a MANIFEST
+//! edit, a later record, or a frame that marks the record as durable. Damage can destroy both the
+//! last records and their proof. So if the end of the log is unknown, the repair also looks for
+//! later records.
 
 use std::ops::Range;
 
@@ -49,7 +50,7 @@ pub(super) fn lacking(findings: &Findings, state: &State) -> Vec<Lacking> {
 }
 
 /// Finds missing segments between and after the known segments, and their possible offsets.
-/// This function is for a log without a MANIFEST. Only the MANIFEST would list the missing stores.
+/// Without a MANIFEST, no file lists these segments.
 pub(super) fn unnamed(findings: &Findings, state: &State) -> Vec<(Lacking, Range<u64>)> {
     /// The maximum number of ids that are tried between two known segments. Usually, only a few ids
     /// are missing.
@@ -82,7 +83,7 @@ pub(super) fn unnamed(findings: &Findings, state: &State) -> Vec<(Lacking, Range
 }
 
 impl Lacking {
-    /// Creates the entry for a missing store. Only the id of this store is known.
+    /// Describes a missing store when only its id is known.
     fn unknown(id: u64, seed: Seed) -> Lacking {
         Lacking {
             id,
@@ -133,16 +134,16 @@ fn look(
         }
         StoreFindings::Listed { .. } => false,
     };
-    // If the MANIFEST does not contain the end of the store, some records may never have existed.
-    // Only two kinds of records are certain: proven records, and records that come before an intact
-    // record.
+    // If the MANIFEST does not say where the store ends, the record count is unknown. A record
+    // certainly existed only if it is proven, or if an intact record follows it.
     let proven = next.unwrap_or(u64::MAX).min(assessment.proven_end);
     let last = runs.last().map_or(0, |run| run.ordinals.end);
     let certain = end.unwrap_or(proven);
     let certain = ordinal(certain).unwrap_or(0).max(if end.is_some() { 0 } else { last });
     let mut missing = missing_of(runs, certain);
+    let may_go_on = next.and_then(ordinal).is_none_or(|count| count > last);
     let is_open = end.is_none() && state.closed.is_none();
-    if (is_open && (is_gone || next.is_none() || !missing.is_empty())) || (is_gone && base.is_none()) {
+    if (is_open && (is_gone || may_go_on || !missing.is_empty())) || (is_gone && base.is_none()) {
         // It is unknown how many records the store contained.
         let from = runs.last().map_or(0, |run| run.ordinals.end).max(certain);
         missing.push(from..u32::MAX);

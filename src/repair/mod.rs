@@ -1,8 +1,8 @@
 //! Repairs logs that cannot be opened because of damage. `log-repair` uses this module.
 //!
-//! [`survey()`] reads every byte of the log. [`plan()`] is a pure function. This function decides
-//! what a repair will do, and which acknowledged records will be lost. A [`Session`] locks the log.
-//! The session applies, continues, or undoes a repair.
+//! [`survey()`] reads every byte of the log. The pure function [`plan()`] decides what a repair
+//! will do, and which acknowledged records will be lost. A [`Session`] locks the log. The session
+//! applies, continues, or undoes a repair.
 //!
 //! A repair never changes the content of an existing file. The first step of a repair writes and
 //! syncs new files. The second step moves the old files into `repair/`. So an interrupted repair

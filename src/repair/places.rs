@@ -9,8 +9,8 @@ use super::text_mode::{Conversion, Original};
 use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::format::names;
 
-/// The maximum depth of directories that are searched. This limit also ends the search if links
-/// lead back to the same directory.
+/// The maximum depth of directories that are searched. The limit also stops the search if links
+/// form a cycle.
 const MOST_DEPTH: usize = 64;
 
 /// A directory or a file that may contain missing records, for example a backup, `lost+found`, or a
@@ -41,21 +41,21 @@ impl Places {
 /// A file in the log's directory, in one of its subdirectories, or in another place.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileAt {
-    /// The number of the other place. `None` if the file is in the log's directory.
+    /// The index in `Places`. `None` if the file is in the log's directory.
     place: Option<usize>,
-    /// The path of the file, relative to the log's directory or to the other place.
+    /// The path of the file. If `place` is `None`, the path is relative to the log's directory.
     path: PathBuf,
     /// Set if the file was copied as text. Positions then refer to its [`Original`].
     pub(super) conversion: Option<Conversion>,
 }
 
 impl FileAt {
-    /// Creates the value for a file in the log's directory or in a subdirectory.
+    /// Creates a `FileAt` for a file in the log's directory or in a subdirectory.
     pub(super) fn inside(path: impl Into<PathBuf>) -> FileAt {
         FileAt { place: None, path: path.into(), conversion: None }
     }
 
-    /// The same file, as it was before it was copied as text.
+    /// Returns the same file with the text conversion undone.
     pub(super) fn original(&self, conversion: Conversion) -> FileAt {
         FileAt { conversion: Some(conversion), ..self.clone() }
     }

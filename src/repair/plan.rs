@@ -5,8 +5,8 @@
 //! repaired log is always closed, so its MANIFEST contains the next offset.
 //!
 //! A record is lost if no intact frame contains this record. The cause of the damage does not
-//! matter. So the lost records are computed from the intact frames. The reported damage is not
-//! used, because it does not always contain the lost records.
+//! matter. So the plan computes the loss from the intact frames. It does not use the damage report,
+//! which can omit lost records.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -100,9 +100,9 @@ impl Plan {
 /// Makes a plan.
 ///
 /// `end` is the end of the log that the caller states. Records below `end` may have been
-/// acknowledged. If no file shows where the log ended, the caller must state the end. The caller
-/// can also use `end` to keep intact records after a gap ([`Plan::beyond`]). For this purpose,
-/// `end` must be the end of the gap. Without `end`, only proven records count as acknowledged.
+/// acknowledged. If no file shows where the log ended, the caller must state the end. To keep
+/// intact records after a gap ([`Plan::beyond`]), set `end` to the end of the gap. Without `end`,
+/// only proven records count as acknowledged.
 ///
 /// # Errors
 /// [`Error::RepairRefused`] if there is no log, or if the log cannot end at `end`.
@@ -139,8 +139,8 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
         let limit = (!open).then(|| reach.saturating_add(room_for_records(survey)));
         check_stated_end(assessment, end, reach, limit)?;
     }
-    // If the end of the log is unknown, all offsets after the last intact record may be lost. If
-    // there are gaps before this record, their size is known.
+    // If the end of the log is unknown, all offsets after the last intact record may be lost. Gaps
+    // before that record have a known size.
     let intact = assessment.placed.iter().flat_map(|place| {
         place.runs.iter().map(|run| place.base.saturating_add(u64::from(run.ordinals.end)))
     });
@@ -291,8 +291,8 @@ impl Planner<'_> {
         let ends = chain.map_or(FIRST_FRAME, |run| run.positions.end);
         let only = self.runs(id).len() <= 1;
         let ours = self.segment(id).is_some_and(|segment| self.is_own(segment));
-        // If the store contains records after the end in the Close edit, the MANIFEST is older than
-        // the store.
+        // If the store has more records than the Close edit says, the MANIFEST is older than the
+        // store.
         ours && close.length >= FIRST_FRAME && long_enough && held == wanted && ends >= close.length && only
     }
 
@@ -309,8 +309,8 @@ impl Planner<'_> {
         Core { state, copy: None, next_offset: close.next_offset.max(self.old.front) }
     }
 
-    /// The log was not closed, so this function uses the plan of a recovery. A program that opens
-    /// the log in spite of the damage uses the same plan.
+    /// Uses the recovery plan, because the log was not closed. Opening the log with
+    /// `DamagePolicy::Serve` uses the same plan.
     fn recover(&self) -> Result<Core> {
         let plan = match recovery::plan_with(self.findings, DamagePolicy::Serve, Thrift::Comfortable)? {
             Planned::Proceed(plan) => *plan,
@@ -319,8 +319,8 @@ impl Planner<'_> {
         };
         let next_offset = plan.recovery.next_offset;
         let mut state = plan.state;
-        // The segment with the copied records is the only unsealed segment. This segment is added
-        // to the manifest after it was written.
+        // The segment with the copied records is the only unsealed segment. The repair writes this
+        // segment, and then adds it to the manifest.
         state.closed = Some(Close { length: 0, next_offset });
         Ok(Core { state, copy: plan.copy, next_offset })
     }
@@ -348,9 +348,8 @@ impl Planner<'_> {
         for (id, _) in &gone {
             core.state.segments.remove(id);
         }
-        // Write the first offset of each remaining segment into the manifest. Without this entry, a
-        // segment begins at the end of the previous segment. But the previous segment may be
-        // removed.
+        // Write the first offset of each remaining segment into the manifest. By default, a segment
+        // begins where the previous segment ends, but the repair may remove the previous segment.
         for (id, segment) in &mut core.state.segments {
             let known = self.segment(*id).and_then(|segment| segment.base);
             segment.base = segment.base.or(known);
@@ -397,9 +396,8 @@ impl Planner<'_> {
         beyond.iter().collect()
     }
 
-    /// Returns the stores that are sealed after the proven end, because the caller stated a later
-    /// end. Each of these stores is written again, because the disk may not contain all its data
-    /// yet.
+    /// Returns the stores that the caller's stated end seals beyond the proven end. Their data may
+    /// not be durable yet, so the repair rewrites them.
     fn unsynced(&self, core: &Core, mends: &[Mend]) -> Vec<Mend> {
         let proven = self.survey.findings.assessment.as_ref().map_or(0, |assessment| assessment.proven_end);
         let beyond = core.state.segments.iter().filter_map(|(id, state)| {
@@ -494,7 +492,7 @@ impl Planner<'_> {
         out
     }
 
-    /// Whether the index is too old, because it was written when the segment had another end.
+    /// Whether the index is stale, because the end of its segment has changed.
     fn is_stale_index(&self, core: &Core, id: u64) -> bool {
         let now = core.state.segments.get(&id).and_then(|segment| segment.seal);
         let before = self.segment(id).and_then(|segment| segment.state.seal);

@@ -1,6 +1,6 @@
-//! Files whose content a repair computes from other files.
+//! Virtual files. A repair computes their content from other files.
 //!
-//! Invariant: such a file rejects every change.
+//! Invariant: a virtual file rejects every change.
 
 use std::{fmt, io};
 
@@ -17,7 +17,7 @@ pub(super) trait Content: Send + Sync + fmt::Debug {
     }
 }
 
-/// A file with this content.
+/// A read-only file with the content `C`.
 #[derive(Debug)]
 pub(super) struct ReadOnly<C>(pub(super) C);
 

@@ -1,10 +1,10 @@
-//! Computes the state of a log from its stores. This is for a log without a usable MANIFEST. All
-//! functions are pure.
+//! Computes the state of a log from its stores, when the log has no usable MANIFEST. All functions
+//! are pure.
 //!
 //! A segment ends where the next segment begins, even if its store contains more records. A record
-//! counts as lost only if a later segment or a frame proves that it existed. If the MANIFEST is
-//! damaged, its intact entries are used too. Each of these entries was correct when it was written.
-//! The stores show all changes that were made later, except changes of named values.
+//! counts as lost only if a later segment or a frame proves that it existed. The repair also uses
+//! the intact edits of a damaged MANIFEST. Each edit was correct when it was written. The stores
+//! show all changes that were made later, except changes of named values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::mutant::{self, Mutant};
 use crate::recovery::{SegmentFindings, StoreFindings};
 use crate::segment::store::Origin;
 
-/// The facts from the intact entries of a damaged MANIFEST.
+/// The facts from the intact edits of a damaged MANIFEST.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Hints {
     pub(super) uuid: Option<[u8; 16]>,
@@ -32,7 +32,7 @@ pub(super) struct Hints {
 }
 
 impl Hints {
-    /// Collects the facts from the entries, in their order. Some entries may be missing.
+    /// Collects the facts from `edits`, in order. Some edits may be missing.
     pub(super) fn of(edits: impl IntoIterator<Item = Edit>) -> Hints {
         let mut hints = Hints::default();
         for edit in edits {
@@ -57,7 +57,7 @@ impl Hints {
                     hints.seals.remove(&id);
                     hints.born.remove(&id);
                 }
-                // Use the last offset, because the offset can decrease after `reset_to`.
+                // The latest edit wins, because `reset_to` can lower the offset.
                 Edit::TruncateFront { offset } => hints.front = Some(offset),
                 Edit::Epoch(epoch) => {
                     hints.epochs.push(epoch);
@@ -71,7 +71,7 @@ impl Hints {
                 Edit::Meta { key, value: None } => {
                     hints.meta.remove(&key);
                 }
-                // Ignore these entries, because the stores contain the same facts. The stores show
+                // Ignore these edits, because the stores contain the same facts. The stores show
                 // the end of a closed log, and the survey finds the damage again.
                 Edit::Close(_) | Edit::Damaged { .. } => {}
             }
@@ -79,13 +79,13 @@ impl Hints {
         hints
     }
 
-    /// Whether the MANIFEST had no intact entry.
+    /// Whether the MANIFEST had no intact edit.
     fn is_empty(&self) -> bool {
         self.uuid.is_none()
     }
 }
 
-/// Returns a first state, which is used to scan the stores. In this state, no segment has an end.
+/// Returns a provisional state for scanning the stores. All its segments are unsealed.
 pub(super) fn first_guess(uuid: [u8; 16], hints: &Hints, stores: &BTreeMap<u64, StoreFindings>) -> State {
     let mut segments = BTreeMap::new();
     let known = stores.keys().chain(hints.bases.keys()).filter(|id| !hints.dropped.contains(id));
@@ -140,15 +140,14 @@ pub(super) struct Settled {
 }
 
 impl Settled {
-    /// Returns the entry for segment `id`. The entries are sorted by id, so a binary search is
-    /// possible.
+    /// Finds segment `id` by binary search. `places` is sorted by id.
     fn place(&self, id: u64) -> Option<&Place> {
         self.places.get(self.places.binary_search_by_key(&id, |place| place.id).ok()?)
     }
 
-    /// Ignores the unfinished stores of an interrupted recovery. Such a store is not in the
-    /// MANIFEST, and contains only a part of the records that it should contain. But its first
-    /// offset still proves that earlier records were durable.
+    /// Ignores the unfinished stores of an interrupted recovery. An unfinished store is not in the
+    /// MANIFEST, and lacks some of its records. But its first offset still proves that earlier
+    /// records were durable.
     fn leave_out_unfinished_copies(&mut self, hints: &Hints, segments: &[SegmentFindings]) {
         let segment = |id: u64| segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?);
         let reaches = |place: &Place, from: u64| {
@@ -161,8 +160,8 @@ impl Settled {
         };
         let is_copy = |place: &Place| {
             let head = segment(place.id).and_then(|segment| segment.store.head());
-            // If a frame proves that one of the copy's own records was durable, the copy was
-            // complete, and the log used it.
+            // A frame may prove that a record in the copy was durable. In that case, the copy was
+            // complete and in use.
             head.is_some_and(|head| head.origin == Origin::Copy)
                 && !hints.bases.contains_key(&place.id)
                 && place.proven <= place.base
@@ -187,15 +186,14 @@ impl Settled {
         }
     }
 
-    /// Whether a store with an unknown first offset comes before all stores whose first offset is
-    /// known.
+    /// Whether a store in `unplaced` comes before all stores in `places`.
     fn unplaced_before(&self) -> bool {
         let first = self.places.first().map(|place| place.id);
         self.unplaced.first().is_some_and(|id| first.is_none_or(|first| *id < first))
     }
 
-    /// Whether a store with an unknown first offset comes after all stores whose first offset is
-    /// known. The end of the log is then unknown.
+    /// Whether a store in `unplaced` comes after all stores in `places`. If so, the end of the log
+    /// is unknown.
     pub(super) fn unplaced_behind(&self) -> bool {
         let last = self.places.last().map(|place| place.id);
         self.unplaced.last().is_some_and(|id| last.is_none_or(|last| *id > last))
@@ -245,9 +243,8 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         settled.places.into_iter().partition(|place| place.limit.is_none_or(|limit| place.base < limit));
     settled.places = kept;
     settled.superseded.extend(superseded.into_iter().map(|place| place.id));
-    // The frames of a segment can only prove that records before the end of the segment were
-    // durable. If a store has records after this end, the log was truncated, and the truncation was
-    // durable.
+    // A segment's frames prove durability only up to the end of the segment. Records after the end
+    // of the segment prove a durable truncation.
     let mut proven = 0;
     for place in &settled.places {
         let limit = place.limit.unwrap_or(u64::MAX);
@@ -266,8 +263,8 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
 }
 
 /// Returns the first offset of each segment, if it is known. If the base sector of a segment is
-/// damaged, the end of the previous segment can be used instead. This is certain only with an
-/// intact Create edit and an intact Seal edit.
+/// damaged, the end of the previous segment can be used instead. This fallback needs an intact
+/// Create edit and an intact Seal edit.
 ///
 /// The end of the previous store alone is not enough. A store between the two segments may be
 /// missing, or records may have been truncated. With a wrong first offset, all records of the
@@ -293,7 +290,7 @@ fn guess(segments: &[SegmentFindings], place: usize) -> Option<u64> {
     before.base.map(|base| base.saturating_add(u64::from(whole)))
 }
 
-/// Computes the state from the stores and from the intact entries. `seals` contains the end and the
+/// Computes the state from the stores and from the intact edits. `seals` contains the end and the
 /// length of each segment that must be sealed.
 pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTreeMap<u64, Seal>) -> State {
     let mut state = State::begin(guess.uuid, guess.created_millis, guess.first_offset);
@@ -303,8 +300,8 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     for (id, segment) in guess.segments.iter().filter(|(id, _)| !gone.contains(id)) {
         let place = settled.place(*id);
         let base = place.map(|place| place.base).or(segment.base);
-        // A sealed segment never follows an unsealed segment, so an unused segment before a sealed
-        // segment is removed.
+        // Remove an unused segment if a sealed segment follows it. Sealed segments must come before
+        // all unsealed segments.
         let sealed_later = last_sealed.is_some_and(|last| last > *id);
         if place.is_none_or(|place| place.seal.is_none()) && sealed_later {
             continue;
@@ -313,8 +310,8 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
         state.segments.insert(*id, SegmentState { base, born: segment.born, seal });
     }
     let first = settled.places.first().map(|place| place.base);
-    // The log may begin before the first known store, if an earlier store is missing, or if the
-    // first offset of an earlier store is unknown.
+    // An earlier store may be missing, or have an unknown first offset. So the log may begin before
+    // the first known store.
     let missing = |id: &u64| settled.place(*id).is_none();
     let missing = hints.bases.keys().next().is_some_and(missing) || settled.unplaced_before();
     let stated = hints.front.or(hints.first_offset);
@@ -324,8 +321,8 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
         (None, Some(first)) if !missing => first,
         (None, _) => 0,
     };
-    // The log cannot begin before its first offset. If the entries contradict each other, the
-    // offsets of the records are used.
+    // `front` cannot be below `first_offset`. If the edits contradict each other, trust the offsets
+    // of the records.
     if hints.first_offset.is_none() || state.first_offset > state.front {
         state.first_offset = state.front;
     }
@@ -333,9 +330,8 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     state.lost.remove(0..state.front);
     state.meta = hints.meta.clone();
     state.copied = hints.copied;
-    // The stores contain their epochs, but do not show which records were removed from the end of
-    // the log earlier. So a position from an older epoch is valid only if it is not after the first
-    // offset of the log.
+    // The stores contain their epochs, but do not show earlier truncations at the end of the log.
+    // So a position from an older epoch is valid only up to `state.front`.
     let of_store = settled.epoch.filter(|id| !hints.epochs.iter().any(|epoch| epoch.id == *id));
     let current = of_store.filter(|id| *id != state.history.current().id);
     if let Some(id) = current.or(hints.epochs.last().map(|epoch| epoch.id)) {

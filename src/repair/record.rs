@@ -27,8 +27,8 @@ pub(super) const JOURNAL: &str = "journal";
 pub(super) const JOURNAL_NEXT: &str = "journal.next";
 pub(super) const UNDO: &str = "undo";
 pub(super) const UNDOING: &str = "undoing";
-/// The highest possible number of a repair. Directories with higher numbers do not belong to
-/// repairs.
+/// The highest allowed N in the directory name `repair/N`. Directories with higher numbers do not
+/// belong to repairs.
 const MOST_REPAIRS: u64 = 1 << 32;
 
 /// A repair or an undo that was interrupted.
@@ -200,7 +200,7 @@ fn is_as_left(disk: &dyn Disk, directory: &Path, file: &PutIn) -> Result<Option<
     Ok(Some(same))
 }
 
-/// Checks that an unfinished repair can be undone. For this, all old files must still exist.
+/// Checks that all old files still exist, so that an unfinished repair can be undone.
 ///
 /// Each old file must be in `old/`, or still in the log directory. If all old files were already
 /// moved, the files in the log directory are new files of the repair.

@@ -1,8 +1,8 @@
 //! Finds stores whose file has the name of another segment.
 //!
 //! Checksums must prove which segment the file contains. If the head of the store is intact, the
-//! checksum of the base sector is enough. Otherwise, the checksums of the frames are used. In
-//! addition, the file with the right name must not contain the same segment.
+//! checksum of the base sector is enough. Otherwise, the checksums of the frames are used. The file
+//! is ignored if the segment already has a store with the right name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -58,8 +58,8 @@ pub(super) fn restore(
         }
     }
     let unnamed = if is_rebuilt { unnamed(findings, state) } else { Vec::new() };
-    // If the MANIFEST does not contain a store, the offsets of its records must fit between the
-    // neighbouring stores.
+    // If the MANIFEST does not list a store, the store's offsets must fit between the neighbouring
+    // stores.
     let limits: BTreeMap<u64, Range<u64>> =
         unnamed.iter().map(|(store, offsets)| (store.id, offsets.clone())).collect();
     left.extend(unnamed.into_iter().map(|(store, _)| store));

@@ -23,9 +23,10 @@ use crate::recovery::each;
 use crate::salvage::carve::{self, Carved, FoundBase, Wanted};
 use crate::segment::store::{FileSource, Head};
 
-/// The search keeps at most this many pieces. Each piece needs about 200 bytes.
+/// The search keeps at most this many results: blocks, heads, and base sectors. Each result needs
+/// about 200 bytes.
 const MOST_PIECES: usize = 1 << 18;
-/// The search lists at most this many files that it cannot look into.
+/// The search lists at most this many skipped files.
 const MOST_SKIPPED: usize = 10_000;
 
 /// Frames of one segment that follow each other in a file.
@@ -71,7 +72,7 @@ pub(super) struct Found {
     /// was made.
     pub(super) forks: BTreeSet<FileAt>,
     pub(super) skipped: BTreeSet<Skipped>,
-    /// Whether some pieces are missing in `pieces`, because there were too many.
+    /// Whether the search dropped results because of `MOST_PIECES`.
     pub(super) is_cut: bool,
 }
 
@@ -101,8 +102,8 @@ pub(super) type Scanned = BTreeMap<FileAt, Vec<Range<u64>>>;
 /// epochs of the log, or `None` if some epochs are unknown.
 ///
 /// In a store, frames begin at multiples of 8. But if a file contains only a part of a store, its
-/// frames can begin at any position. So the search also looks at other positions. `shifts` contains
-/// the distances of these positions from a multiple of 8.
+/// frames can begin at any position. So the search tries each multiple of 8 plus each value in
+/// `shifts`.
 pub(super) fn search(
     reach: Reach<'_>,
     lacking: &[Lacking],
@@ -130,7 +131,7 @@ pub(super) fn search(
 /// Searches files for missing records.
 struct Seeker<'a> {
     wanted: Wanted,
-    /// The stores in which records are missing, by the seed of their checksums.
+    /// The stores with missing records, keyed by checksum seed.
     stores: BTreeMap<u32, &'a Lacking>,
     history: Option<&'a History>,
     shifts: Range<u64>,
@@ -178,9 +179,9 @@ impl Seeker<'_> {
         Ok(packing(&first))
     }
 
-    /// Whether frames can begin at any position of the file that begins with `first`. This is so in
-    /// a part of a store, and in a store that has gained or lost bytes. Very large files are not
-    /// searched in this way, because it would take too long.
+    /// Whether the file may contain unaligned frames. `first` contains the first bytes of the file.
+    /// Frames can be unaligned in a fragment of a store, or in a store that has gained or lost
+    /// bytes. To save time, the search ignores unaligned frames in very large fragments.
     fn may_be_shifted(&self, first: &[u8], length: u64) -> bool {
         const MOST_BYTES: u64 = 256 << 20;
         match Head::parse(first) {
@@ -202,7 +203,7 @@ impl Seeker<'_> {
             let mut start = Some(range.start);
             while let Some(from) = start {
                 let carved = carve::carve_for(source, from..range.end, &self.wanted);
-                // The search in a file stops after many results, so continue at this position.
+                // `carve_for` stops after `MOST_FOUND` results, so continue where it stopped.
                 start = carved.stopped_at.filter(|stopped| *stopped > from);
                 self.add(file, carved, &mut epochs, found);
             }
@@ -249,8 +250,9 @@ impl Seeker<'_> {
         found.append(all);
     }
 
-    /// Whether the records after a base sector with this epoch belong to `store`. If a copy of the
-    /// log was opened for writing, the copy has an epoch that this log does not know.
+    /// Whether found records belong to `store`. `epoch` comes from the base sector before the
+    /// records. If a copy of the log was opened for writing, the copy has an epoch that this log
+    /// does not know.
     fn is_of_this_log(&self, store: &Lacking, epoch: Option<u64>) -> bool {
         match (epoch, store.epoch, self.history) {
             (Some(epoch), Some(own), _) => epoch == own,
@@ -260,10 +262,10 @@ impl Seeker<'_> {
     }
 }
 
-/// Finds a file in `directory` or its subdirectories that contains a record or a header of
-/// Stonelog. This function is for a directory without a MANIFEST and without stores.
+/// Searches `directory` recursively for a file with a Stonelog record or header. This function is
+/// for a directory without a MANIFEST and without stores.
 pub fn traces(disk: &dyn Disk, directory: &Path) -> Option<PathBuf> {
-    /// Files are searched in pieces of this size, so that the search can stop soon after the first
+    /// The search reads files in chunks of this size, so that it can stop soon after the first
     /// result.
     const PIECE_BYTES: u64 = 64 << 20;
     let places = Places::default();

@@ -1,9 +1,8 @@
 //! Applies, continues, and undoes repairs.
 //!
 //! A repair has five steps, in this order: write and sync the new files, write the journal, move
-//! the old files out, move the new files in, and rename the journal. Each step can be repeated
-//! safely. The log's directory does not change before the journal exists. A repair never deletes
-//! the old files.
+//! the old files out, move the new files in, and rename the journal. Each step is idempotent. The
+//! log's directory does not change before the journal exists. A repair never deletes the old files.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -34,7 +33,7 @@ pub struct Done {
     pub number: u64,
     /// The directory that contains the old files.
     pub kept: PathBuf,
-    /// The old files that were moved into that directory.
+    /// The old files that were moved into `kept`.
     pub moved_out: Vec<String>,
     /// The new files in the log's directory.
     pub put_in: Vec<String>,
@@ -51,7 +50,7 @@ pub struct Undone {
     pub gone: Vec<String>,
 }
 
-/// The value of `action` in an error about a file that could not be moved.
+/// The `action` in the `Error::Io` for a failed move.
 const MOVING: &str = "moving";
 
 fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()> {
@@ -189,7 +188,7 @@ impl Session {
     /// # Errors
     /// [`Error::RepairRefused`] if `accepted` is not exactly the list of records that the repair
     /// will lose. After this error and after [`Error::NoSpace`], the log is unchanged. After any
-    /// other error, call [`Session::pending`]. If this call returns a repair, continue with
+    /// other error, call [`Session::pending`]. If `pending` returns a repair, continue with
     /// [`Session::resume`].
     pub fn apply(&self, plan: &Plan, accepted: &[Range<u64>]) -> Result<Done> {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
@@ -294,8 +293,7 @@ impl Session {
         let mut journal = stage(disk, &self.directory, &place.join(NEW), plan, &self.places, room)?;
         journal.ballast = ballast;
         journal.lock.clone_from(&self.old_lock);
-        // If the log directory contains a file with the name of a new file, move the existing file
-        // out first.
+        // If the name of a new file is already taken, move the existing file out first.
         let mut more = Vec::new();
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in journal.put_in.iter().filter(|file| !out.contains(file.name.as_str())) {
@@ -442,20 +440,20 @@ impl Session {
         manifest::file::remove_if_present(disk, &place.join(UNDOING))?;
         sync_dir(disk, &place)?;
         self.clear(number)?;
-        // Reserve this space last. If the disk is full, the steps before this one must free space
-        // first.
+        // Reserve the space for the next MANIFEST last. On a full disk, the earlier steps must free
+        // that space.
         self.lay_ballast(journal.ballast);
         tracing::warn!(directory = %self.directory.display(), number, "a repair was undone");
         Ok(Undone::of(number, journal))
     }
 
-    /// Writes the old content of LOCK back. Ignore an error, because the content of LOCK does not
-    /// affect the lock, and this session still holds the lock.
+    /// Writes the old content of LOCK back. Ignores errors: the session holds the lock, whatever
+    /// LOCK contains.
     fn restore_lock(&self, old: Option<&OldLock>) {
         let path = self.directory.join(names::LOCK);
         let restored = match old {
             // If the content of LOCK is unchanged, do not write to it. LOCK may be a hard link to
-            // another file, and the repair did not write to such a file.
+            // another file, which the repair has left untouched.
             old if old == read_lock(self.disk.as_ref(), &path).as_ref() => Ok(()),
             None => Ok(()),
             Some(OldLock::Missing) => disk::remove_if_present(self.disk.as_ref(), &path),
@@ -489,7 +487,7 @@ impl Session {
     }
 
     /// Removes the files of an attempt that has no journal. Never removes files that were moved out
-    /// of the log. Returns `false` if the attempt has moved such files.
+    /// of the log. Returns `false` if `old/` still contains files.
     fn clear(&self, number: u64) -> Result<bool> {
         let disk = self.disk.as_ref();
         let place = place_of(&self.directory, number);

@@ -1,4 +1,4 @@
-//! Files that the search for missing records cannot look into.
+//! Files that the search for missing records must skip.
 //!
 //! Invariant: a plan names these files before an operator accepts a loss, because they may contain
 //! the missing records.

@@ -1,5 +1,4 @@
-//! Writes the new files of a repair into a separate directory. This happens before any file is
-//! moved.
+//! Writes the new files of a repair into a separate directory, before the repair moves any file.
 //!
 //! At the end, this module syncs all new files and their names.
 
@@ -115,8 +114,7 @@ fn rewrite(disk: &dyn Disk, directory: &Path, target: &Path, state: &State, mend
         .map_err(|error| Error::io("opening", &from, None, error))?;
     let length = disk::retry_interrupted(|| source.length())
         .map_err(|error| Error::io("measuring", &from, None, error))?;
-    // Do not reserve space. Otherwise, the holes of the old file would use disk space in the new
-    // file.
+    // Do not preallocate, so that a sparse file stays sparse.
     let file = create(disk, &to, 0)?;
     disk::retry_interrupted(|| file.set_length(length))
         .map_err(|error| Error::io_or_no_space("extending", &to, length, error))?;

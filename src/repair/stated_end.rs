@@ -9,7 +9,7 @@ use crate::manifest::{Close, Reading};
 use crate::recovery::Findings;
 use crate::recovery::verdict::{self, Assessment};
 
-/// Returns how many records fit into the segments whose end is unknown.
+/// Returns how many records fit into the unsealed segments.
 pub(super) fn room_for_records(survey: &Survey) -> u64 {
     let open = survey.findings.segments.iter().filter(|segment| segment.state.seal.is_none());
     open.filter_map(|segment| segment.store.length())
@@ -57,8 +57,8 @@ pub(super) fn check_stated_end(
              Choose {whole}, {last}, or a higher offset"
         ));
     }
-    // If the stated end were inside a gap, the log would still not contain the records after the
-    // gap. So the stated end must be the end of the gap, or a higher offset.
+    // An end inside a gap would not keep the records after the gap. So the stated end must be the
+    // end of the gap, or a higher offset.
     let within = runs().any(|(start, _, last)| start <= end && end <= last);
     match runs().map(|(start, ..)| start).filter(|start| *start > end && !within).min() {
         Some(next) => refused(format!(

@@ -1,5 +1,5 @@
-//! Reads every byte of a log, and finds out what a repair must do. This is called a survey. If the
-//! MANIFEST is damaged, the survey finds out which segments the stores contain.
+//! A survey reads every byte of a log, and finds out what a repair must do. If the MANIFEST is
+//! damaged, the survey finds out which segments the stores contain.
 //!
 //! The survey also returns a list of the stores that must be written again ([`Mend`]). A store with
 //! intact frames counts as intact even if its head is damaged, because a repair can restore the
@@ -57,8 +57,8 @@ pub struct Mend {
     /// The path of the store's file, if this file has a wrong name or is in a wrong directory. The
     /// path is relative to the log's directory.
     pub misnamed: Option<String>,
-    /// Whether the disk may not contain all data of the store yet. This is the case if the store is
-    /// sealed after the proven end.
+    /// Whether the store is sealed beyond the proven end. If so, some of its data may not be
+    /// durable yet.
     pub unsynced: bool,
     /// Ranges that the disk cannot read. They become zeros.
     pub unreadable: Vec<Range<u64>>,
@@ -67,7 +67,7 @@ pub struct Mend {
 }
 
 impl Mend {
-    /// Creates the entry for a store whose records are all intact.
+    /// Creates a `Mend` for a store whose records are all intact.
     pub(super) fn of_whole(id: u64, head: Head, base: u64, epoch: Option<u64>) -> Mend {
         Mend {
             id,
@@ -128,14 +128,14 @@ pub struct Survey {
     pub mends: Vec<Mend>,
     /// Contains the reason if the log's own MANIFEST was not used.
     pub rebuilt: Option<Rebuilt>,
-    /// Whether the end of the log is unknown. There are three possible reasons. The end of an
-    /// unsealed store may be unreadable, the offsets of some records may be unknown, or the
-    /// MANIFEST that was not used may contain more records.
+    /// Whether the end of the log is unknown. The possible reasons are: unreadable bytes at the end
+    /// of an unsealed store, records with unknown offsets, or an unused MANIFEST that lists more
+    /// records.
     pub open_end: bool,
     /// Whether the log was damaged before missing records were restored. By default, such a log
     /// cannot be opened.
     pub was_damaged: bool,
-    /// The files that the search for missing records could not look into.
+    /// The files that the search for missing records had to skip.
     pub skipped: Vec<Skipped>,
     /// The stores that have a wrong name or are in a wrong directory, and the restored stores.
     pub(super) arranged: Arrangement,
@@ -145,8 +145,8 @@ pub struct Survey {
     pub(super) scanned: Vec<SegmentFindings>,
     /// The segments in which the first scan found damage.
     pub(super) hit: BTreeSet<u64>,
-    /// The ids of segments whose file contains the store of another segment. The store of such a
-    /// segment has a wrong name.
+    /// The ids of segments whose file name is taken by another store. Their own stores have wrong
+    /// names.
     pub(super) shadowed: Vec<u64>,
     /// Segments that contain records with unknown offsets.
     pub(super) unplaced: Vec<u64>,
@@ -167,8 +167,8 @@ impl Survey {
         self.mends.iter_mut().find(|mend| mend.id == id)
     }
 
-    /// Whether the log had a segment after its last known records. Without a MANIFEST, only an index
-    /// or the records of the segment `unplaced` can show this.
+    /// Whether the log had a segment after its last known records. Without a MANIFEST, the only
+    /// evidence is an index file, or records of the segment `unplaced`.
     fn ends_before(&self, unplaced: Option<&u64>) -> bool {
         let Findings { listing, segments, .. } = &self.findings;
         let last = segments.iter().rfind(|segment| segment.base.is_some()).map(|segment| &segment.id);
@@ -355,13 +355,13 @@ fn rebuild(
     let mut survey = mended(disk, findings, Some(Rebuilt { why, found_in: None, unknown }))?;
     let reach = survey.findings.assessment.as_ref().map_or(0, |found| found.proven_end.max(found.valid_end));
     survey.unplaced = settled.unplaced.clone();
-    // The end of the log is also unknown if the MANIFEST that was not used contains more records.
+    // If the unused MANIFEST lists more records than the stores contain, the end of the log is
+    // unknown.
     survey.open_end |= settled.unplaced_behind() || known_end.is_some_and(|end| end > reach);
     Ok(survey)
 }
 
-/// Looks only at the first `records` records of a segment. Returns the position after the last
-/// intact record.
+/// Returns the position after the last intact record with an ordinal below `records`.
 fn sealed_length(disk: &dyn Disk, directory: &Path, segment: &SegmentFindings, records: u64) -> Result<u64> {
     let file = segment.store.length().unwrap_or(0);
     let Some(scan) = &segment.scan else { return Ok(FIRST_FRAME.min(file)) };
@@ -381,9 +381,8 @@ fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
         return Ok(findings);
     };
     let mut told = false;
-    // If the first offset of a segment is unknown, but all its records exist, the first offset can
-    // be computed. To get this offset, subtract the number of records from the first offset of the
-    // next segment.
+    // If a segment has all its records, compute its unknown first offset: the next segment's first
+    // offset minus the record count.
     let mut next: Option<u64> = None;
     for segment in findings.segments.iter().rev() {
         if segment.base.is_none()

@@ -1,4 +1,4 @@
-//! Reads a store that a program has treated as text, for example FTP, Git, or an editor.
+//! Reads a store that was treated as text, for example by FTP, Git, or an editor.
 //!
 //! Such a program changes the line endings or the encoding. [`Original`] shows the file without
 //! this change. The checksums of the frames prove whether the result is right.
@@ -28,7 +28,7 @@ pub(super) fn first_bytes(file: &dyn DiskFile) -> Vec<u8> {
 /// A change that programs make to text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Conversion {
-    /// Every line feed got a carriage return before it.
+    /// Every LF became CRLF.
     LineEndings,
     /// The file was read as Latin-1, and saved as UTF-8.
     Utf8,
@@ -48,7 +48,7 @@ impl Conversion {
         }
     }
 
-    /// Returns the original bytes for all of `bytes` except the last one.
+    /// Undoes the conversion of `bytes`. The last byte is only lookahead.
     pub(super) fn undo(self, bytes: &[u8]) -> Vec<u8> {
         let original = |pair: &[u8]| match (self, pair) {
             (Conversion::LineEndings, b"\r\n") | (Conversion::Utf8, [0x80..=0xbf, _]) => None,

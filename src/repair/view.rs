@@ -16,8 +16,8 @@ use super::read_only::{Content, ReadOnly};
 use crate::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, OpenMode};
 use crate::format::names;
 
-/// The segments whose store has a wrong name or is in a wrong directory, with the paths of the
-/// files. The paths are relative to the log's directory.
+/// Maps segment ids to the paths of misnamed or misplaced stores. The paths are relative to the
+/// log's directory.
 pub(super) type Misnamed = BTreeMap<u64, String>;
 
 /// The file from which some bytes of a store are read.
@@ -223,8 +223,8 @@ impl fmt::Debug for PatchedFile {
 }
 
 impl PatchedFile {
-    /// Returns the patch at `position`. If there is no patch at this position, the error is the
-    /// start of the next patch.
+    /// Returns the patch at `position`. If there is none, returns `Err` with the start of the next
+    /// patch.
     fn patch(&self, position: u64) -> Result<&Patch, u64> {
         let patches = &self.patched.patches;
         match patches.get(patches.partition_point(|patch| patch.at.end <= position)) {

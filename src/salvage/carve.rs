@@ -1,17 +1,15 @@
-//! Finds records in unknown bytes, for example in a disk image, in joined stores, or in a store
+//! Finds records in raw bytes, for example in a disk image, in concatenated stores, or in a store
 //! without its head.
 //!
-//! The checksum of a frame depends on a seed, which is not known in this module. But CRC-32 can be
-//! reversed. So for any bytes that look like a frame, the search can compute the seed with which
-//! the checksum is valid. If two neighbouring frames have consecutive ordinals and the same seed,
-//! both are real frames. The probability of an error is 1 in 2^64. After such a pair, the search
-//! checks the next frames with the same seed. A frame without a neighbour is accepted only near
-//! other frames or a head with the same seed (see [`LONE_REACH`]).
+//! A frame's checksum depends on a seed, which this module does not know. But CRC-32 is reversible,
+//! so the search computes the seed of each candidate frame. Two neighbours with consecutive
+//! ordinals and the same seed are real frames, with an error probability of 1 in 2^64. The search
+//! uses their seed to check the following frames. An isolated frame is accepted only near a frame
+//! or head with the same seed (see [`LONE_REACH`]).
 //!
-//! The search looks for frames at every multiple of 8. If the bytes contain several fragments of a
-//! store, the result contains a separate run for each fragment. A frame that is split between two
-//! fragments is not found. The search skips the bytes inside an intact frame, because a payload may
-//! contain an old store.
+//! The search looks for frames at every multiple of 8. The search returns one [`CarvedRun`] for
+//! each fragment of a store. A frame that is split between two fragments is not found. The search
+//! skips the bytes inside an intact frame, because a payload may contain an old store.
 //!
 //! The search needs only limited time and memory, even if an attacker made the input. For each byte
 //! of input, the search hashes at most [`MOST_HASHED`] bytes. The search stops after [`MOST_FOUND`]
@@ -37,10 +35,9 @@ pub const MOST_HASHED: u64 = 160;
 
 /// The size of a block of input. The limit on hashed bytes applies to each block separately.
 const BLOCK_BYTES: u64 = 64 << 20;
-/// The size of the largest possible frame, and of the header after it.
+/// The maximum size of a frame plus the next header.
 const FRAME_REACH: u64 = (1 << 28) + 64;
-/// After a frame, the search remembers where the next frame of the same segment should begin. The
-/// search does this for at most this many segments at the same time.
+/// The search tracks the next expected frame for at most this many segments at a time.
 const MOST_ACTIVE: usize = 16;
 /// A store of 1 GiB can contain at most this many records. A frame with a higher ordinal is
 /// accepted only if the source is large enough.
@@ -100,8 +97,8 @@ pub struct Carved {
     pub hashed_bytes: u64,
 }
 
-/// The records for which the caller searches, by the seed of their segment. A frame of such a
-/// record is accepted even if there is no other frame near it.
+/// The wanted records, keyed by the seed of their segment. The search accepts a wanted frame even
+/// if no other frame is near it.
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
     ordinals: BTreeMap<u32, Vec<Range<u32>>>,
@@ -180,8 +177,8 @@ struct Carver<'a, S: Source + ?Sized> {
     active: VecDeque<Active>,
     /// All bytes before this position were already searched.
     looked_to: u64,
-    /// The number of bytes in this block that may still be hashed without finding a frame. When
-    /// this number is 0, the search uses prefix checksums.
+    /// The block's remaining budget for hashed bytes that turn out not to be frames. At 0, the
+    /// search switches to prefix checksums.
     credit: u64,
     block_end: u64,
     prefixes: Option<Prefixes>,
@@ -241,8 +238,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         }
     }
 
-    /// Adds a head, a base sector, or the start of a MANIFEST to the results. Returns `true` if it
-    /// is a head. The search then skips this sector.
+    /// Adds a head, a base sector, or the start of a MANIFEST to the results. Returns `true` for a
+    /// head, so that the search skips the sector.
     fn look_for_sector(&mut self, position: u64) -> bool {
         let length = (SECTOR as u64).min(self.end - position);
         let Some(sector) = self.window.bytes(position, usize::try_from(length).unwrap_or(SECTOR)) else {
@@ -264,8 +261,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         false
     }
 
-    /// Whether the numbers in the header are possible in a source of this size. In most random
-    /// bytes, these numbers are not possible.
+    /// Whether the header's ordinal and lag are possible in a source of this size. Most random
+    /// bytes fail this check.
     fn is_likely(&self, header: &Header) -> bool {
         u64::from(header.ordinal) < self.most_ordinals
             && header.lag.records().is_none_or(|lag| u64::from(lag) < self.most_ordinals)
@@ -342,8 +339,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
     /// frame. Returns the position after these frames.
     fn follow(&mut self, position: u64, ordinal: u32, seed: Seed) -> u64 {
         let is_new = !self.active.iter().any(|active| active.seed == seed);
-        // If the caller searches for records of this segment, the frames without neighbours were
-        // already found.
+        // If the segment is in `wanted`, the search has already found its isolated frames.
         if is_new && ordinal > 0 && !self.wanted.ordinals.contains_key(&seed.value()) {
             self.look_back(position, ordinal, seed);
         }
@@ -411,9 +407,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         self.payload(position, header)
     }
 
-    /// Searches for frames without neighbours, in the bytes before the first pair of frames with
-    /// this seed. This search is possible only after the pair was found, because the pair proves
-    /// that the seed is right.
+    /// Searches for isolated frames before the first pair of frames with `seed`. The search could
+    /// not accept them earlier, because only the pair proves the seed.
     fn look_back(&mut self, first: u64, ordinal: u32, seed: Seed) {
         let mut position = self.looked_to.max(first.saturating_sub(LONE_REACH));
         position += (first - position) % frame::ALIGNMENT;

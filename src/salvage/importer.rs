@@ -32,8 +32,8 @@ use crate::segment::bulk_writer::{MOST_RECORDS, SegmentWriter};
 use crate::segment::store::{self, Base, Head, Origin, Store};
 use crate::segment::{self, Place};
 
-/// If more records than this are missing in a row, a new segment begins after the gap. After a
-/// shorter gap, the same segment continues, and contains 16 bytes for each missing record.
+/// A gap of more than this many records starts a new segment. A shorter gap takes 16 bytes per
+/// missing record in the current segment.
 const MOST_SKIPPED: u64 = 1024;
 
 /// Creates a new log from existing records, in a new directory.
@@ -67,7 +67,7 @@ pub struct Importer {
     bytes: u64,
     in_batch: bool,
     current: Option<Current>,
-    /// The time that the next records get.
+    /// The timestamp for the next records.
     nanos: Option<u64>,
     /// This lock prevents other programs from creating a log in the same directory.
     _lock: Box<dyn DiskLock>,
@@ -189,9 +189,8 @@ impl Importer {
         Ok(())
     }
 
-    /// Sets the time of the next records, in nanoseconds since the Unix epoch. A time before the
-    /// time of the last record is ignored. If this method is never called, the records have no
-    /// time.
+    /// Sets the timestamp for the next records, in nanoseconds since the Unix epoch. A timestamp
+    /// lower than the previous one is ignored. By default, records have no timestamp.
     pub fn written_at(&mut self, nanos: u64) {
         self.nanos = self.nanos.max(Some(nanos));
     }
@@ -246,8 +245,8 @@ impl Importer {
         Ok(())
     }
 
-    /// Makes all records durable, and writes the MANIFEST. The next record of the log gets the
-    /// offset `end`. Offsets between the last record and `end` are marked as lost.
+    /// Makes all records durable, and writes the MANIFEST. The log ends at `end` or after its last
+    /// record, whichever is higher. Offsets between the last record and `end` are marked as lost.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the list of lost ranges does not fit into a MANIFEST. All other
@@ -257,9 +256,9 @@ impl Importer {
         self.seal_current()?;
         if end > self.next {
             self.state.lost.insert(self.next..end);
-            // Write `end` into the MANIFEST as the end of an empty segment. A Close edit alone is
-            // not enough, because opening the log removes this edit. After a crash, new records
-            // would then get the lost offsets.
+            // Seal an empty segment at `end`, so that the MANIFEST keeps this offset. A Close edit
+            // is not enough, because opening the log removes it. Without the segment, new records
+            // would reuse the lost offsets after a crash.
             self.current = Some(self.begin_segment(end)?);
             self.seal_current()?;
             self.next = end;
@@ -328,7 +327,7 @@ impl Importer {
         let length = writer.length();
         let (_, index) = current.writer.publish();
         segment::write_index(&self.place, current.id, length, &index, index.len(), true)?;
-        // If the records have no time, use the current time.
+        // If the records have no timestamp, use the current time.
         let now = self.disk.now_nanos();
         let (first, last) = current.first_nanos.map_or((now, now), |first| (first, current.last_nanos));
         let (first_millis, last_millis) = (first / 1_000_000, last / 1_000_000);

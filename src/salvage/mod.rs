@@ -1,6 +1,6 @@
 //! Salvage: finds records in damaged files, and creates a new log from them.
 //!
-//! [`carve`] finds records in unknown bytes. [`importer`] creates the new log.
+//! [`carve`] finds records in raw bytes. [`importer`] creates the new log.
 
 pub mod carve;
 pub(crate) mod importer;

@@ -12,7 +12,7 @@ use crate::format::frame::{
 use crate::segment::index::{self, MemoryIndex};
 use crate::segment::store::{self, Base, FIRST_FRAME, Store};
 
-/// The frames are written to the file in pieces of this size.
+/// The size of the write buffer, in bytes.
 const BUFFER_BYTES: usize = 1 << 20;
 /// The maximum number of records in a segment.
 pub(crate) const MOST_RECORDS: u64 = u32::MAX as u64 - 1;
@@ -43,14 +43,14 @@ impl SegmentWriter {
         }
     }
 
-    /// Sets the time of the first record. This time is used only if [`SegmentWriter::push`] is
-    /// called without a time for the first record.
+    /// Sets a fallback timestamp for the first record. A timestamp passed to
+    /// [`SegmentWriter::push`] has priority.
     pub(crate) fn begin_at(&mut self, nanos: Option<u64>) {
         self.first_nanos = nanos;
     }
 
     /// Appends a record. The caller has already computed the checksum of its payload. `nanos` is
-    /// the time when the record was written, if this time is known.
+    /// the record's timestamp, if known.
     pub(crate) fn push(
         &mut self,
         kind: Kind,

@@ -168,8 +168,7 @@ impl Form {
     }
 }
 
-/// An index can be divided into blocks. Such an index contains a list with one base for each block.
-/// Returns the size of this list in bytes.
+/// The blocked form stores one base for each block. Returns the size of all bases in bytes.
 #[inline]
 fn bases_bytes(count: u32) -> u64 {
     4 * u64::from(count.div_ceil(BLOCK_RECORDS))
@@ -179,7 +178,7 @@ fn bases_bytes(count: u32) -> u64 {
 struct Survey {
     /// The first unit, and the distance between two units. `None` if the distances are not equal.
     fixed: Option<(u32, u32)>,
-    /// Whether the difference between each unit and the lowest unit of its block fits into 16 bits.
+    /// Whether each unit is at most `u16::MAX` above the lowest unit of its block.
     blocked: bool,
 }
 
@@ -209,8 +208,7 @@ impl Survey {
     }
 
     fn form(&self, count: u32) -> Form {
-        // For very few records, the wide form is smaller, because the length of blocks is rounded
-        // up.
+        // The blocked form has padding. So for very few records, the wide form is smaller.
         let smaller = Form::Blocked.body_bytes(count) <= Form::Wide.body_bytes(count);
         match self.fixed {
             Some(_) => Form::Fixed,
@@ -223,7 +221,7 @@ impl Survey {
 /// Encodes an index file in the smallest possible form.
 ///
 /// `positions` contains the positions of `count` records in the store, in order. The position of a
-/// damaged record is [`NO_FRAME`]. This function writes the same value for missing and invalid
+/// damaged record is [`NO_FRAME`]. This function also writes `NO_FRAME` for missing and invalid
 /// positions.
 ///
 /// The function uses the iterator up to three times. So the function does not have to keep all
@@ -428,7 +426,7 @@ impl IndexHeader {
         self.form.body_bytes(self.count)
     }
 
-    /// Starts to check a body piece by piece. Call [`BodyCheck::update`] with each piece, in order.
+    /// Starts an incremental check of a body. Call [`BodyCheck::update`] with each chunk, in order.
     pub(crate) fn check_body(&self) -> BodyCheck {
         let expected = self.body_bytes();
         BodyCheck { expected, found: 0, crc: self.body_crc, hasher: crc32fast::Hasher::new() }
@@ -550,8 +548,8 @@ impl IndexHeader {
         })
     }
 
-    /// Returns the unit of a record in the fixed form. The sum cannot overflow, because each of its
-    /// three numbers is below 2^32.
+    /// Returns the unit of a record in the fixed form. The result cannot overflow, because `first`,
+    /// `ordinal`, and `stride` are all below 2^32.
     #[inline]
     fn fixed_unit(&self, ordinal: u32) -> u64 {
         u64::from(self.first) + u64::from(ordinal) * u64::from(self.stride)
@@ -566,7 +564,7 @@ impl IndexHeader {
     }
 }
 
-/// Checks a body piece by piece.
+/// Checks a body incrementally.
 #[derive(Debug)]
 pub(crate) struct BodyCheck {
     expected: u64,
@@ -576,13 +574,13 @@ pub(crate) struct BodyCheck {
 }
 
 impl BodyCheck {
-    /// Adds the next piece of the body to the check.
+    /// Adds the next chunk of the body to the check.
     pub(crate) fn update(&mut self, piece: &[u8]) {
         self.found = self.found.saturating_add(piece.len() as u64);
         self.hasher.update(piece);
     }
 
-    /// Returns the result of the check. Call this function after the last piece.
+    /// Returns the result of the check. Call this function after the last `update`.
     ///
     /// # Errors
     /// `BodyLength` if the body has a wrong length. `BodyCrc` if the checksum does not match.

@@ -1,7 +1,7 @@
 //! Checks whether an index file matches the frames of its store.
 //!
 //! The scan of the store calls [`IndexCheck::record`] for each record, in ascending order.
-//! Invariant: only one piece of the index is in memory at a time. The file is read twice. The first
+//! Invariant: only one chunk of the index is in memory at a time. The file is read twice. The first
 //! pass verifies the checksum, and the second pass compares the entries. The comparison stops at
 //! the first wrong entry.
 //!
@@ -15,7 +15,8 @@ use super::open_index;
 use crate::disk::{self, Disk, DiskFile};
 use crate::segment::index::{IndexHeader, NO_FRAME};
 
-/// The number of records in one piece of the index. This number must be a multiple of 64.
+/// The number of index entries that the check loads at a time. This number must be a multiple of
+/// 64.
 const PIECE_RECORDS: u32 = 1024;
 
 /// An index file that is being compared with a store.

@@ -1,10 +1,9 @@
 //! Opens, checks, rebuilds, and writes index files.
 //!
-//! Invariants: an index file is used only if it is complete, belongs to this segment, and has the
-//! same end as the segment. A new index file is first written under a temporary name, and then
-//! renamed. When an index is rebuilt, the disk may be unable to read a part of the store.
-//! [`Scanned::unreadable`] then contains the position of this part, because missing records may be
-//! there.
+//! Invariants: an index file is used only if it is complete and belongs to the segment. Its record
+//! count and store length must match too. A new index file is first written under a temporary name,
+//! and then renamed. When an index is rebuilt, the disk may be unable to read a part of the store.
+//! Missing records may be in that part, so [`Scanned::unreadable`] reports its position.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +20,7 @@ use crate::segment::store::{FIRST_FRAME, Store};
 pub(super) struct FileIndex {
     header: IndexHeader,
     body: IndexBody,
-    /// Whether the disk could not read a part of the store when a scan built this index.
+    /// Whether this index comes from a scan of a partly unreadable store.
     pub(super) partial: bool,
 }
 
@@ -32,7 +31,7 @@ enum IndexBody {
 }
 
 impl FileIndex {
-    /// Opens an index file. If the body of the file was not `checked` before, checks the body.
+    /// Opens an index file. Checks the body, unless `checked` is true.
     pub(super) fn load(
         place: &Place,
         id: u64,
@@ -109,8 +108,8 @@ impl std::fmt::Display for Unusable {
     }
 }
 
-/// Opens an index file, and checks that its header matches the manifest. If the body was not
-/// `checked` before, checks the body too.
+/// Opens an index file, and checks that its header matches the manifest. Checks the body too,
+/// unless `checked` is true.
 pub(super) fn open_index(
     disk: &dyn Disk,
     directory: &Path,
@@ -198,8 +197,8 @@ pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> S
     };
     let outcome = scan::scan(store, &extent, |frame| {
         let ordinal = frame.header.ordinal;
-        // The scan returns the ordinals in ascending order, so the missing records before this one
-        // get the entry "no frame".
+        // The scan returns the ordinals in ascending order. So each skipped ordinal is a missing
+        // record, and gets `NO_FRAME`.
         if frame.header.kind.is_record() && (index.len()..count).contains(&ordinal) {
             leave_out_up_to(ordinal);
             let _ = index.push(frame.position); // Positions in a store always fit.
@@ -209,8 +208,8 @@ pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> S
     Scanned { index, unreadable: outcome.unreadable.first().map(|range| range.start) }
 }
 
-/// Whether a sealed segment has an index file with the same end as the segment. This function reads
-/// only the header of the index file.
+/// Whether a sealed segment has an index file with the right record count and store length. This
+/// function reads only the header of the index file.
 pub(crate) fn has_index(place: &Place, id: u64, base: u64, sealed: SealedEnd) -> bool {
     let count = record_count(base, sealed.next_offset, sealed.length);
     open_index(place.disk.as_ref(), &place.directory, &place.uuid, id, count, sealed.length, true).is_ok()
@@ -277,7 +276,7 @@ pub(crate) fn encode_index(
 }
 
 /// Writes a segment's index under a temporary name, and then renames it. If `durable` is set, syncs
-/// it first.
+/// the file before the rename.
 pub(crate) fn write_index(
     place: &Place,
     id: u64,

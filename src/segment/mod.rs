@@ -1,9 +1,8 @@
 //! A segment: a store and an index.
 //!
-//! Invariants: each read checks the record's number in the frame, because the index may be wrong.
-//! If the number is wrong, the store is scanned once to rebuild the index. If the record is not
-//! found after that, it counts as damaged. The files of a sealed segment are opened at the first
-//! read.
+//! Invariants: each read checks the ordinal in the frame, because the index may be wrong. If the
+//! ordinal is wrong, the read scans the store once to rebuild the index. A record that is still
+//! missing counts as damaged. The files of a sealed segment are opened at the first read.
 
 pub(crate) mod bulk_writer;
 pub(crate) mod index;
@@ -108,8 +107,8 @@ impl fmt::Debug for Segment {
 }
 
 impl Segment {
-    /// Creates a segment whose index is in memory. This is the active segment, or a segment after a
-    /// scan.
+    /// Creates a segment whose index is in memory. Use it for the active segment, or for a scanned
+    /// segment.
     pub(crate) fn with_memory_index(
         place: Arc<Place>,
         base: u64,
@@ -157,8 +156,9 @@ impl Segment {
         }
     }
 
-    /// Returns a copy of this segment whose files are not open. Returns `None` if the files are not
-    /// open, if they cannot be opened again, or if the segment was read since the last call.
+    /// Returns a copy of this segment with closed files. Returns `None` if the files are already
+    /// closed or cannot be reopened. Also returns `None` if the segment was read since the last
+    /// call.
     pub(crate) fn closed_if_unread(&self) -> Option<Segment> {
         let SegmentIndex::File { rebuilt, .. } = &self.index else { return None };
         let end = self.sealed.filter(|_| self.store.get().is_some() && rebuilt.get().is_none())?;
@@ -286,8 +286,8 @@ impl Segment {
         }
     }
 
-    /// Reads a record if the index is wrong. This is slow, because the index must be rebuilt once.
-    /// If the record is still not found, returns the reason.
+    /// The slow path of `read`, for a wrong index. Rebuilds the index once. If the record is still
+    /// not found, returns the reason.
     #[cold]
     fn read_again(
         &self,
@@ -381,8 +381,7 @@ impl Segment {
         }
     }
 
-    /// Returns the position at which the record before `offset` ends. The log can be truncated at
-    /// this position.
+    /// Returns the end position of record `offset - 1`. The log can be truncated at this position.
     pub(crate) fn position_behind(&self, offset: u64) -> Result<u64> {
         let before = self.read(offset.saturating_sub(1), true);
         // If the previous record is damaged, use the start of the record at `offset`.
@@ -461,8 +460,8 @@ impl Segment {
             return Ok(index);
         }
         let length = self.sealed.map_or(0, |sealed| sealed.length);
-        // The manifest may contain a wrong end, so the length of the file limits the number of
-        // records.
+        // The end offset in the manifest may be wrong. So limit the record count to what fits into
+        // the file.
         let end = self.sealed.map_or(0, |sealed| sealed.next_offset);
         let count = record_count(self.base, end, length.min(store.published()));
         let scanned = scan_index(store, self.base, count, length);

@@ -1,10 +1,9 @@
 //! Reads the frames of an unsealed segment to which another process appends.
 //!
-//! This module remembers the end of the last frame. The module also remembers which records are
-//! durable according to a later frame. The last frames may be incomplete, and the other process can
-//! replace them after a failed write. Invariant: a record is added to the index only after a later
-//! frame has proved that the record is durable. After that, the bytes of the record do not change
-//! any more.
+//! This module remembers the end of the last frame. The module also tracks which records are proven
+//! durable. The last frames may be incomplete, and the other process can replace them after a
+//! failed write. Invariant: a record is added to the index only after a later frame has proved that
+//! the record is durable. After that, the bytes of the record do not change any more.
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -18,8 +17,8 @@ use crate::segment::store::{self, FIRST_FRAME, Store};
 
 /// A segment to which another process appends. See the module's documentation.
 pub(crate) struct Growing {
-    /// The segment that readers use. This segment contains only records that are durable according
-    /// to a later frame.
+    /// The segment that readers use. It contains a record only after a later frame proves that the
+    /// record is durable.
     pub(crate) segment: Arc<Segment>,
     store: Arc<Store>,
     /// The position at which the next record is expected.
@@ -49,8 +48,8 @@ pub(crate) fn open_store(place: &Place, id: u64) -> Result<Arc<Store>> {
 
 impl Growing {
     /// Prepares to read the records of `store`. `known` is an offset and its position in the store.
-    /// According to the MANIFEST, all records below this offset were durable. So a record below
-    /// this offset is damaged if it cannot be read.
+    /// According to the MANIFEST, all records below this offset were durable. So an unreadable
+    /// record below this offset is damaged.
     pub(crate) fn new(
         place: &Arc<Place>,
         store: Arc<Store>,
@@ -99,7 +98,7 @@ impl Growing {
         if self.read_on()? {
             return Ok(());
         }
-        // The other process may have replaced these records after a failed write.
+        // The other process may have replaced the `unproven` records after a failed write.
         let replaced = match (self.unproven.back(), &self.last) {
             (Some(record), Some(last)) => self.header_at(record.position)? != Some(*last),
             _ => false,

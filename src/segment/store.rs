@@ -87,7 +87,7 @@ pub(crate) struct Store {
     published: AtomicU64,
     /// This process has already written zeros up to this position.
     zeroed: AtomicU64,
-    /// The memory map. The map is created when it is needed for the first time.
+    /// The memory map, created lazily.
     map: OnceLock<Option<Arc<Map>>>,
     larger_map: Mutex<Option<Arc<Map>>>,
     /// The number of reads without a memory map.
@@ -145,7 +145,7 @@ impl Store {
         match made {
             Ok(file) => Ok(Store::new(&head.uuid, head.id, path, file, reserved, FIRST_FRAME, 0)),
             Err(error) => {
-                // Ignore an error, because the file is also deleted when the log is opened again.
+                // Ignore an error, because the next open of the log deletes the file anyway.
                 let _ = disk.remove(&path);
                 Err(error)
             }
@@ -236,7 +236,8 @@ impl Store {
         self.published.load(Ordering::Acquire)
     }
 
-    /// Reserves space for frames up to `end`. Each call reserves more space than the call before.
+    /// Reserves space for frames up to `end`. The reservation grows in steps that double, up to
+    /// `LARGEST_RESERVE`.
     pub(crate) fn reserve(&self, end: u64, most: u64) -> Result<()> {
         let _growing = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = self.reserved();
@@ -249,7 +250,7 @@ impl Store {
             self.reserved.store(wanted, Ordering::Relaxed);
         }
         let outcome = disk::retry_interrupted(|| self.file.reserve(wanted)).map(|()| wanted);
-        // If the disk is nearly full, reserve only the space for this call.
+        // If the disk is nearly full, reserve only up to `end`.
         let outcome = outcome.or_else(|error| {
             if wanted == end {
                 Err(error)
@@ -368,8 +369,7 @@ impl Store {
         self.mapped_larger(end)
     }
 
-    /// Creates the first memory map. If this fails, a later read tries again, but not every read:
-    /// there are `READS_BETWEEN` reads between two attempts.
+    /// Creates the first memory map. After a failure, retries once every `READS_BETWEEN` reads.
     #[cold]
     fn mapped_first(&self) -> Option<&Arc<Map>> {
         const READS_BETWEEN: u32 = 256;
@@ -469,8 +469,8 @@ impl Store {
         Ok((Payload::Owned(record.into()), header))
     }
 
-    /// Returns the time in the frame of the record `ordinal`, in nanoseconds since the Unix epoch.
-    /// Returns `None` if the frame contains no time.
+    /// Returns the timestamp in the frame of record `ordinal`, in nanoseconds since the Unix epoch.
+    /// Returns `None` if the frame has no timestamp.
     pub(crate) fn time_at(
         &self,
         position: u64,
@@ -511,9 +511,9 @@ impl Store {
     }
 }
 
-/// Checks the frame of the record `ordinal` at `position`. `bytes` must return a part of the file.
-/// Returns the position of the payload, and the header. If a seed is given, also verifies the
-/// checksum.
+/// Checks the frame of the record `ordinal` at `position`. `bytes` must return the requested range
+/// of the file. Returns the position of the payload, and the header. If a seed is given, also
+/// verifies the checksum.
 #[inline]
 pub(crate) fn check_frame<'a>(
     bytes: impl Fn(Range<u64>) -> Option<&'a [u8]>,

@@ -1,11 +1,10 @@
 //! Reads a segment's frames in order, without the index.
 //!
 //! A walk remembers the position at which the next frame should begin. A walk reads the bytes from
-//! the store's memory map. If there is no memory map, a walk reads many records at once into a
-//! buffer. This buffer is called a *window*. Invariant: a step returns a frame only after three
-//! checks. The frame must have the expected record number, end below the published end, and have a
-//! valid checksum. In all other cases, the step returns nothing, and the caller reads the record
-//! through the index.
+//! the store's memory map. Without a map, a walk reads many records at once into a buffer, the
+//! *window*. Invariant: `step` returns a frame only if it has the expected ordinal, ends below the
+//! published end, and has a valid checksum. Otherwise the caller reads the record through the
+//! index.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,12 +18,12 @@ use crate::segment::store::{self, Payload, Store};
 /// The size of the first read into a window, in bytes. This size is small, because a reader may
 /// stop after a few records.
 const FIRST_WINDOW: usize = 16 << 10;
-/// Each read is twice as large as the previous read, up to this size. If the window were larger,
-/// the processor's cache would lose bytes before they are used. If a frame is larger than this, the
-/// window is as large as the frame.
+/// Each read is twice as large as the previous read, up to this size. With a larger window, the CPU
+/// cache would evict bytes before they are used. The window exceeds this size only to hold one
+/// larger frame.
 const LARGEST_WINDOW: usize = 256 << 10;
-/// The number of bytes that a walk loads from a memory map in advance. Each later request is
-/// larger, up to `LARGEST_AHEAD`.
+/// The size of the first prefetch from a memory map, in bytes. The size doubles with each prefetch,
+/// up to `LARGEST_AHEAD`.
 const FIRST_AHEAD: u64 = 32 << 10;
 const LARGEST_AHEAD: u64 = 2 << 20;
 
@@ -49,13 +48,12 @@ enum Source {
     Window(Window),
 }
 
-/// Requests bytes of a memory map before the walk needs them. This is necessary because the
-/// operating system does not read ahead in these memory maps.
+/// Prefetches bytes of a store's memory map, because the kernel's read-ahead is off for that map.
 #[derive(Debug)]
 struct Ahead {
     map: Arc<Map>,
-    /// All bytes below `end` were already requested. When the walk reaches `next`, it requests more
-    /// bytes.
+    /// All bytes below `end` were already prefetched. When the walk reaches `next`, it prefetches
+    /// more.
     next: u64,
     end: u64,
     length: u64,
@@ -168,7 +166,8 @@ impl Walk {
 impl Ahead {
     #[cold]
     fn ask(&mut self, position: u64) {
-        // A large record can end far after the requested range, so continue after this record.
+        // A large record can end far beyond the prefetched range, so start the next prefetch after
+        // that record.
         self.next = self.end.max(position);
         self.end = self.next.saturating_add(self.length);
         self.map.advise_will_need(self.next..self.end);

@@ -1,8 +1,8 @@
 //! Finds out when the records of a segment were written.
 //!
-//! Two kinds of records have a time in their frame: the first record of each write, and each record
-//! whose ordinal is a multiple of [`TIMED_EVERY`]. Invariant: a search by time never skips a record
-//! with an unknown time.
+//! The first record of each write has a timestamp in its frame. So does each record whose ordinal
+//! is a multiple of [`TIMED_EVERY`]. Invariant: a search by time never skips a record with an
+//! unknown time.
 
 use std::sync::atomic::Ordering;
 
@@ -14,7 +14,7 @@ use crate::segment::store::ReadFailure;
 
 const NANOS_EACH_MILLI: u64 = 1_000_000;
 
-/// Whether a frame contains the time of its record.
+/// Whether a frame contains a timestamp.
 enum InFrame {
     Time(u64),
     None,
@@ -37,8 +37,8 @@ impl Segment {
         self
     }
 
-    /// Returns the times when the first and the last of `count` records were written, in
-    /// milliseconds since the Unix epoch. 0 means that the time is unknown.
+    /// Returns the timestamps of records 0 and `count - 1`, in milliseconds since the Unix epoch. 0
+    /// means that the time is unknown.
     pub(crate) fn time_range(&self, count: u32) -> (u64, u64) {
         let last = self.last_millis.load(Ordering::Relaxed);
         // Read the times from the frames, because an earlier process may have written some of these
@@ -58,9 +58,8 @@ impl Segment {
         (self.sealed.is_some() && millis > 0).then_some((start, start.saturating_add(NANOS_EACH_MILLI)))
     }
 
-    /// Returns the time when the record `ordinal` was written. If the frame that contains this time
-    /// is damaged, returns the time of the next write. Returns `None` if no frame near this record
-    /// contains a time.
+    /// Returns the timestamp of record `ordinal`. If the frame with that timestamp is damaged,
+    /// returns the timestamp of the next write. Returns `None` if no nearby frame has a timestamp.
     pub(crate) fn written_at(&self, ordinal: u32, verify: bool) -> Result<Option<u64>> {
         let mut is_damaged = false;
         for before in (ordinal.saturating_sub(TIMED_EVERY)..=ordinal).rev() {
@@ -101,8 +100,8 @@ impl Segment {
         }
     }
 
-    /// Finds the first of `count` records that was written at `nanos` or later. Returns the ordinal
-    /// of this record, or `count` if there is no such record.
+    /// Searches the ordinals `0..count`. Returns the first ordinal with a timestamp of `nanos` or
+    /// later, or `count` if there is none.
     pub(crate) fn first_written_at(&self, nanos: u64, count: u32, verify: bool) -> Result<u32> {
         let (mut low, mut high) = (0, count);
         let mut is_known = true;
@@ -113,9 +112,9 @@ impl Segment {
                 time => (low, is_known) = (middle + 1, time.is_some()),
             }
         }
-        // If the records before this one have no known time, include them, because they may have
-        // been written at `nanos` or later. Records without a known time are damaged, or at the
-        // start of a segment.
+        // If the record before `low` has no known time, it may have been written at `nanos` or
+        // later. In that case, start at ordinal 0. Records without a known time are damaged, or at
+        // the start of a segment.
         Ok(if is_known { low } else { 0 })
     }
 }

@@ -359,3 +359,35 @@ fn traces_of_a_later_segment_make_the_end_unknown() {
         assert!(plan.loss.open_from.is_some(), "{plan:#?}");
     }
 }
+
+/// `sed -i` has changed the length of two records in each store.
+#[test]
+fn edited_stores_lose_only_the_edited_records() {
+    let cases = [false, true].into_iter().flat_map(|one| [(one, false), (one, true)]);
+    for (has_manifest, has_copy) in cases {
+        for (log, length) in ["closed", "unclean"].into_iter().flat_map(|log| (0..20).map(move |n| (log, n)))
+        {
+            let name = format!("{log}, {length} bytes, manifest {has_manifest}, copy {has_copy}");
+            let disk = load(log);
+            let mut edited = Vec::new();
+            for at in take_apart(&disk).stores.iter().filter(|at| at.frames.len() > 7) {
+                let mut bytes = disk.read_file(path(&at.name)).unwrap();
+                if has_copy {
+                    disk.write_file(path(&format!("{}.bak", at.name)), &bytes).unwrap();
+                }
+                for frame in [&at.frames[4], &at.frames[0]] {
+                    let start = frame.position as usize + 17;
+                    bytes.splice(start..start + 9, vec![b'x'; length]);
+                    edited.extend(frame.offset.filter(|_| !has_copy));
+                }
+                disk.write_file(path(&at.name), bytes).unwrap();
+            }
+            if !has_manifest {
+                disk.remove_file(path("MANIFEST")).unwrap();
+            }
+            let plan = repair(&disk, Basis::Manifest, None).unwrap();
+            let kept: Vec<u64> = check(&disk, &plan, &name).into_keys().collect();
+            assert_eq!(kept, (0..70).filter(|offset| !edited.contains(offset)).collect::<Vec<_>>(), "{name}");
+        }
+    }
+}

@@ -1,9 +1,8 @@
 //! The identity of this node, and what this node knows about the other nodes.
 //!
 //! The file `node` in the data directory contains the identity. Invariants: Each new data directory
-//! gets its own raft id, which no other directory ever uses. The identity also contains the number
-//! of times that the node has started. A starting node writes the new number to disk before it
-//! contacts other nodes.
+//! gets its own raft id, which no other directory ever uses. The identity also contains a start
+//! counter. A starting node saves the incremented counter before it contacts other nodes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,8 +20,7 @@ use crate::io::damaged;
 pub(crate) struct Acquaintance {
     pub(crate) member: u64,
     pub(crate) address: String,
-    /// The highest number of starts that the node has reported. `run` identifies the start that
-    /// reported this number.
+    /// The highest start counter that the node has reported. `run` is the random id of that start.
     pub(crate) starts: u64,
     pub(crate) run: u64,
 }
@@ -34,7 +32,7 @@ pub(crate) struct Identity {
     pub(crate) member: u64,
     pub(crate) raft: u64,
     pub(crate) starts: u64,
-    /// The number of first members, while this node creates the cluster. Otherwise 0.
+    /// If this node is creating the cluster, the number of initial members. Otherwise 0.
     pub(crate) founding: u32,
     pub(crate) peers: BTreeMap<u64, Acquaintance>,
 }
@@ -44,7 +42,7 @@ impl Identity {
         Sidecar::new(disk, directory, "node".to_string())
     }
 
-    /// Loads the identity from `file`, or creates a new identity. Adds one to the number of starts.
+    /// Loads the identity from `file`, or creates a new identity. Increments the start counter.
     pub(crate) fn start(file: &Sidecar, member: u64, disk: &dyn Disk) -> io::Result<Identity> {
         let mut identity = match file.load()? {
             Some(bytes) => Identity::decode(bytes).map_err(damaged)?,

@@ -1,7 +1,7 @@
 //! The files of a node next to its logs.
 //!
-//! `sidecar` replaces a small file in one step. `identity` uses it to keep the identity of the node.
-//! `space` reserves space for a full disk.
+//! `sidecar` replaces a small file atomically. `identity` stores the node's identity in a sidecar
+//! file. `space` reserves space for a full disk.
 
 pub(crate) mod identity;
 pub(crate) mod sidecar;

@@ -2,7 +2,7 @@
 //!
 //! To remove records, the cluster must append an entry. So even a node with a full disk must be
 //! able to write some entries. For these entries, each node has two reserves of the same size. The
-//! first reserve is free space. If less space is free, the node rejects records. The second reserve
+//! first reserve is a minimum of free space: below it, the node rejects records. The second reserve
 //! is the file `reserve`. If a write fails because the disk is full, the node deletes this file and
 //! restarts the log. Invariant: the node accepts records only while both reserves are complete.
 
@@ -77,15 +77,15 @@ impl Space {
         };
         let mut held = self.held.load(Ordering::Relaxed);
         let mut free = free;
-        // Create the file only if there is twice as much free space. The file uses only half of
-        // this space. Logs may need the other half now, to append entries that remove records.
+        // Create the file only if it takes at most half of the free space. Logs may need the other
+        // half now, to append entries that remove records.
         if !held && free >= self.bytes.saturating_mul(2) {
             held = self.take().is_ok();
             free = free.saturating_sub(self.bytes);
             self.held.store(held, Ordering::Relaxed);
         }
-        // While the disk counts as full, require a little more free space. Otherwise, the state
-        // could change with every record.
+        // While the disk counts as full, require a little more free space. Otherwise, `is_full`
+        // could flip with every record.
         let wanted = if self.is_full() { self.bytes.saturating_add(self.bytes / 4) } else { self.bytes };
         self.set_full(!held || free < wanted);
     }
@@ -159,8 +159,8 @@ mod tests {
         space.look();
         assert!(space.is_full());
 
-        // Simulate a failed write: the node deletes its reserve. The deleted space must stay free,
-        // so the next check must not create the reserve again.
+        // Simulate a failed write: the node deletes its reserve. The freed space must stay free, so
+        // the next check must not create the reserve again.
         space.release();
         assert_eq!(disk.used_bytes(), 0);
         space.look();

@@ -19,8 +19,7 @@ pub(crate) trait Put {
     fn put_u128(&mut self, value: u128);
     /// Appends the length of `value` (32 bits), and then its bytes.
     fn put_bytes(&mut self, value: &[u8]);
-    /// Appends a flag that says whether `value` contains a number. If it does, appends the number
-    /// after the flag.
+    /// Appends a flag for `Some` or `None`, followed by the number if there is one.
     fn put_option(&mut self, value: Option<u64>);
 }
 
@@ -126,8 +125,8 @@ impl Reader {
     }
 
     /// Reads the number of items that follow. `least` is the minimum size of an item in bytes.
-    /// Returns an error if the unread bytes are too few for this number of items. So the caller
-    /// never reserves too much memory.
+    /// Returns an error if that many items cannot fit into the remaining bytes. So the caller never
+    /// reserves too much memory.
     pub(crate) fn count(&mut self, least: usize) -> Result<usize, Malformed> {
         let count = self.u32()? as usize;
         if count.saturating_mul(least) > self.rest.len() {

@@ -1,7 +1,7 @@
 //! The ids of openraft that this crate stores: leaders, entries, votes, and members.
 //!
-//! Invariant: this crate has its own encoding for each of them, because a new version of openraft
-//! can change its encodings.
+//! Invariant: this crate encodes these ids itself, because openraft's encodings can change between
+//! versions.
 
 use openraft::EmptyNode;
 

@@ -6,9 +6,9 @@
 
 use crate::format::codec::{Malformed, Put, Reader};
 
-/// Each encoding has a level. This is the highest level that this build can read. Each new kind of
-/// operation, and each new version of entries, needs a higher level. The catalogue contains the
-/// level of every member. Leaders write only encodings that all members can read.
+/// The highest encoding level that this build can read. Each new kind of operation, and each new
+/// version of entries, needs a higher level. The catalogue contains the level of every member.
+/// Leaders write only encodings that all members can read.
 pub(crate) const LEVEL: u32 = 1;
 
 /// An operation that changes the replicated state.
@@ -80,8 +80,8 @@ impl Operation {
         )
     }
 
-    /// Gives a write another number. Only tests that break the rule `SameNumber` need this
-    /// function.
+    /// Changes the sequence number of a write. Only tests that break the rule `SameNumber` need
+    /// this function.
     pub(crate) fn renumber(&mut self) {
         if let Operation::Write { number, .. } = self {
             *number += 500;

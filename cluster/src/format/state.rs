@@ -15,10 +15,10 @@ use crate::format::entry::Entry;
 use crate::format::ids::{LogId, StoredMembership, log_id, membership, put_log_id, put_membership};
 use crate::format::operation::Operation;
 
-/// The maximum number of remembered producers. If there are more producers, the state forgets the
-/// producer that has not written for the longest time.
+/// The maximum number of remembered producers. Above this limit, the state evicts the least
+/// recently used producer.
 pub(crate) const MAX_PRODUCERS: usize = 4096;
-/// The maximum number of writes of one producer that wait for answers.
+/// The maximum number of unanswered writes per producer.
 pub(crate) const MAX_UNCONFIRMED: u64 = 1024;
 /// The name of the catalogue, the log that lists the members and the logs of the cluster.
 pub(crate) const CATALOGUE: &str = "_catalogue";
@@ -40,15 +40,15 @@ pub(crate) enum Outcome {
     Refused(String),
 }
 
-/// What the state knows about a producer. With this data, the leader recognises repeated writes.
+/// What the state knows about a producer. The leader uses this data to deduplicate retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Producer {
     /// The index of the entry with the producer's last write.
     used: u64,
-    /// The producer has received the answers to all writes with lower numbers.
+    /// The producer has received the answers to all writes below this sequence number.
     confirmed: u64,
-    /// The number of each recent write, and the offset of its first record. If a write is repeated,
-    /// the leader answers with this offset.
+    /// Maps the sequence number of each recent write to the offset of its first record. If a write
+    /// is repeated, the leader answers with this offset.
     answers: BTreeMap<u64, u64>,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct Member {
     /// The identity of the member's data directory.
     pub(crate) raft: u64,
     pub(crate) address: String,
-    /// The level of the newest encodings that the node can read.
+    /// The highest encoding level that the node can read.
     pub(crate) level: u32,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct Catalogue {
     pub(crate) members: BTreeMap<u64, Member>,
     /// The raft ids of former members, which cannot join again.
     pub(crate) gone: BTreeSet<u64>,
-    /// Each log, with the raft ids of its first members.
+    /// Each log, with the raft ids of its initial members.
     pub(crate) logs: BTreeMap<String, BTreeSet<u64>>,
 }
 
@@ -267,7 +267,7 @@ impl State {
 }
 
 impl Catalogue {
-    /// The level of encodings that every member can read. See `LEVEL`.
+    /// The highest encoding level that all members can read. See `LEVEL`.
     pub(crate) fn level(&self) -> Option<u32> {
         self.members.values().map(|member| member.level).min()
     }
@@ -302,8 +302,8 @@ impl Catalogue {
                 }
                 self.members.insert(member, Member { raft, address, level });
                 if self.members.len() >= self.size as usize {
-                    // All first members have joined. After this, logs can be created with fewer
-                    // members.
+                    // All initial members have joined. From now on, one member is enough to create
+                    // a log.
                     self.size = 1;
                 }
                 Outcome::Done

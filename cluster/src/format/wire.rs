@@ -82,7 +82,7 @@ impl Hello {
 
 /// While a node stops, it rejects new connections with this message.
 pub(crate) const STOPPING: &str = "this node is stopping";
-/// A part of the reason with which a node rejects a former member.
+/// A substring of the rejection message for a former member.
 pub(crate) const REMOVED: &str = "was removed from this cluster";
 
 /// A request to another node.
@@ -110,8 +110,7 @@ pub(crate) struct Proposed {
     pub(crate) records: Vec<Bytes>,
     /// The records are appended only if the first record gets this offset.
     pub(crate) expected: Option<u64>,
-    /// Whether the request waits if too many requests are already waiting. If this is false, such a
-    /// request gets the answer `Busy`.
+    /// What to do if the leader's queue is full: wait (`true`), or answer `Busy` (`false`).
     pub(crate) wait: bool,
 }
 
@@ -133,7 +132,7 @@ pub(crate) enum Reply {
     Snapshot(Vote),
     Transferred,
     Answer(Answer),
-    /// The index after the last entry that the node must apply before it reads.
+    /// The node must apply all entries below this index before it reads.
     ReadIndex(u64),
     /// The node could not process the request. The request had no effect.
     Failed(String),

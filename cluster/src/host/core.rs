@@ -111,8 +111,7 @@ impl Host {
         self.logs.borrow().clone()
     }
 
-    /// The cluster's members and logs. It is possible that this node does not know the newest
-    /// changes yet.
+    /// The cluster's members and logs. The result may be stale.
     pub(crate) fn catalogue(&self) -> Catalogue {
         match self.logs.borrow().get(CATALOGUE) {
             Some(Serving::Running(group)) => group.applied.state().catalogue.clone(),

@@ -1,9 +1,9 @@
 //! Creates a cluster, or joins an existing cluster.
 //!
-//! A node with an empty directory asks its peers. If a peer belongs to a cluster, the node joins
-//! this cluster. If all peers answer that they have no cluster, the node with the lowest id creates
-//! a cluster. Then the other nodes join this cluster. Invariant: only one of the nodes creates a
-//! cluster, so there are never two clusters.
+//! A node with an empty directory asks its peers whether they belong to a cluster. If a peer
+//! belongs to a cluster, the node joins this cluster. If all peers answer that they have no
+//! cluster, the node with the lowest id creates a cluster. Then the other nodes join this cluster.
+//! Invariant: only one of the nodes creates a cluster, so there are never two clusters.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,13 +26,12 @@ const GREETING: Duration = Duration::from_secs(1);
 /// The pause between two log messages about missing peers.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// A placeholder for the raft id of a replaced member. It is used until this id is known. See
-/// `Host::complete`.
+/// A placeholder for the still unknown raft id of a replaced member. See `Host::complete`.
 const ANYBODY: u64 = 0;
 
 impl Host {
     /// Finds the cluster that this node belongs to. If this node creates the cluster, returns the
-    /// cluster's first members.
+    /// initial members.
     pub(crate) async fn enter(self: Arc<Self>) -> Result<Option<BTreeSet<u64>>> {
         let identity = self.shared.peers.identity();
         let founder = || Some(BTreeSet::from([identity.raft]));

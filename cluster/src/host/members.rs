@@ -1,5 +1,5 @@
-//! The catalogue lists the members of the cluster. This module adds these members to each log, and
-//! removes all other members from it.
+//! The catalogue lists the members of the cluster. This module makes the membership of each log
+//! match the catalogue.
 //!
 //! The leader of a log first adds new members as learners, which do not vote yet. When the learners
 //! have caught up, the leader changes the voters in one step. If the leader fails before it has
@@ -24,7 +24,7 @@ use crate::replica::group::Group;
 
 /// The pause between two checks.
 const PAUSE: Duration = Duration::from_millis(200);
-/// A learner gets a vote when it is at most this many entries behind.
+/// A learner becomes a voter when it is at most this many entries behind.
 const CAUGHT_UP: u64 = 64;
 
 /// Updates the members of a log regularly, until the log stops.
@@ -62,8 +62,8 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
     if done(&wanted) {
         return Ok(());
     }
-    // A removed member may still lead a log. It must read the catalogue to give up that log, so it
-    // leaves the catalogue last.
+    // A removed member may still lead a log. The member steps down only after it reads its removal
+    // in the catalogue. So it leaves the catalogue last.
     let is_catalogue = &*group.name == CATALOGUE;
     let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
     let logs = node.catalogue().logs;
@@ -105,7 +105,8 @@ impl Host {
                 outcome => return Err(unexpected(&outcome)),
             }
             if is_own {
-                // A removed member gets no more entries, so it must ask the other nodes.
+                // A removed member gets no more entries, so it must ask the other nodes whether the
+                // removal is complete.
                 while !self.is_known_as_removed().await {
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -140,7 +141,7 @@ impl Host {
         }
     }
 
-    /// Returns `false` if no log on this node has the member `raft`.
+    /// Whether `raft` may still be a member of any log on this node.
     fn may_be_in_a_log(&self, catalogue: &Catalogue, raft: u64) -> bool {
         let mut logs = catalogue.logs.keys().map(String::as_str).chain([CATALOGUE]);
         logs.any(|log| self.may_be_in(log, raft))

@@ -120,8 +120,8 @@ impl Host {
         match hint.or_else(|| group.leader()) {
             None => Attempt::Missed,
             Some(leader) if leader == own => Attempt::Answer(group.propose(proposed.clone(), sent).await),
-            // A leader without a connection to the other nodes does not answer, and the other nodes
-            // elect a new leader. So wait until there is an answer or a new leader.
+            // An isolated leader does not answer, and the other nodes elect a new one. So wait
+            // until there is an answer or a new leader.
             Some(leader) => tokio::select! {
                 biased;
                 attempt = self.ask(leader, log, proposed, sent) => attempt,
@@ -196,7 +196,7 @@ impl Host {
     }
 }
 
-/// The error for an outcome that does not belong to the operation, or that refuses it.
+/// Converts a refusal or an unexpected outcome to an error.
 pub(crate) fn unexpected(outcome: &Outcome) -> Error {
     match outcome {
         Outcome::Refused(why) => Error::Refused(why.clone()),

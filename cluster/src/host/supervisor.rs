@@ -1,4 +1,4 @@
-//! Starts the logs of this node, and starts a log again after a temporary failure.
+//! Starts the logs of this node, and restarts them after temporary failures.
 //!
 //! The catalogue is a special replicated log. It lists all logs of the cluster, and every member
 //! runs the listed logs. Invariant: a damaged log does not start again, because it could vote

@@ -1,8 +1,8 @@
 //! Reads and writes messages in frames. A frame contains the length of the message (32 bits), a
 //! number (64 bits), and the message. An answer has the same number as its request.
 //!
-//! Invariant: the memory for a message grows with the bytes that arrive. So a peer cannot use up
-//! the memory by sending a false length.
+//! Invariant: the buffer of a message grows only when bytes arrive. So a peer cannot use up the
+//! memory by sending a false length.
 
 use std::io;
 

@@ -24,9 +24,8 @@ use crate::net::socket::Socket;
 /// The maximum number of requests that wait to be sent.
 const QUEUE: usize = 64;
 
-/// If requests get no answer for this time, this node treats the connection as broken. This time
-/// limit is necessary, because the operating system does not notice every broken connection. For
-/// example, a firewall may drop all packets.
+/// A connection counts as broken if no answer arrives within this timeout. The operating system
+/// does not notice every broken connection. For example, a firewall may drop all packets.
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// The requests that wait for an answer. `None` after the connection ended.
@@ -66,7 +65,7 @@ impl Pending {
 }
 
 impl Drop for Pending {
-    /// Removes the request from the waiting requests, because the caller may have stopped waiting.
+    /// Unregisters the request, because the caller may have cancelled it.
     fn drop(&mut self) {
         if let Some(requests) = lock(&self.waiting).as_mut() {
             requests.answers.remove(&self.number);

@@ -27,8 +27,7 @@ use crate::runtime::watch;
 /// The time limit for connecting to a node.
 const CONNECTING: Duration = Duration::from_secs(2);
 
-/// While the disk of a node is full, the node reports this again and again. If no new report
-/// arrives for this time, the other nodes assume that the disk has space again.
+/// How long a report of a full disk stays valid. A node repeats the report while its disk is full.
 const REACHABLE: Duration = Duration::from_secs(3);
 
 /// The maximum number of nodes to remember. Without this limit, a faulty node could use up the
@@ -60,7 +59,7 @@ pub(crate) struct Peers {
     links: Mutex<BTreeMap<(u64, Lane), Slot>>,
     /// The nodes that reported a full disk in their last reply, and the time of this reply.
     full: Mutex<BTreeMap<u64, Instant>>,
-    /// The level of encodings that all members can read. See `operation::LEVEL`.
+    /// The highest encoding level that all members can read. See `operation::LEVEL`.
     level: AtomicU32,
     /// Whether a test has disconnected this node from the other nodes. See `Node::cut_off`.
     cut: watch::Sender<bool>,
@@ -179,7 +178,7 @@ impl Peers {
         Ok(())
     }
 
-    /// The level of encodings that all members can read. See `operation::LEVEL`.
+    /// The highest encoding level that all members can read. See `operation::LEVEL`.
     pub(crate) fn level(&self) -> u32 {
         self.level.load(Ordering::Relaxed)
     }
@@ -222,7 +221,7 @@ impl Peers {
     }
 
     /// Saves to disk that this node belongs to `cluster`. While this node creates the cluster,
-    /// `founding` is the number of first members that the node waits for. Otherwise it is 0.
+    /// `founding` is the number of initial members. Otherwise it is 0.
     pub(crate) async fn join(&self, cluster: u128, founding: u32) -> io::Result<()> {
         {
             let mut identity = lock(&self.identity);
@@ -351,8 +350,8 @@ impl Peers {
         };
     }
 
-    /// Whether the disk of a node is full. If the node has not answered for some time, returns
-    /// `false`, because the cluster continues without this node.
+    /// Whether the disk of a node is full. Returns `false` for an unresponsive node, because the
+    /// cluster continues without it.
     pub(crate) fn is_full(&self, raft: u64) -> bool {
         lock(&self.full).get(&raft).is_some_and(|reported| reported.elapsed() < REACHABLE)
     }

@@ -1,8 +1,8 @@
 //! The server side of a connection.
 //!
 //! The server starts the requests of one connection in the order in which they arrive. So entries
-//! reach the log in order. The answers can have any order. Invariant: the memory for unanswered
-//! requests is limited.
+//! reach the log in order. The answers can be sent out of order. Invariant: the memory for
+//! unanswered requests is limited.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -47,8 +47,8 @@ impl Connections {
     /// connection.
     fn add(&self, peer: &Hello) -> oneshot::Receiver<()> {
         let (open, closing) = oneshot::channel();
-        // A node that has not joined the cluster could send any id. So all such nodes together
-        // count as one node.
+        // A node that has not joined the cluster could send any id. So all non-members share one
+        // connection limit.
         let node = if peer.cluster.is_some() { peer.raft } else { 0 };
         let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let connections = nodes.entry(node).or_default();
@@ -139,7 +139,8 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
         let request = Request::decode(message).map_err(damaged)?;
         let mut answer = service.answer(&peer, request);
         // The first poll passes the request to its log. To keep the requests in order, poll each
-        // answer before the next request is read. tokio must not delay this poll for fairness.
+        // answer before the next request is read. `unconstrained` stops tokio from delaying this
+        // poll.
         match futures_util::poll!(tokio::task::unconstrained(&mut answer)) {
             std::task::Poll::Ready(reply) => {
                 let _ = replies.send((number, reply, permit));

@@ -1,9 +1,9 @@
 //! Finds the records that exceed the limits for retention.
 //!
-//! The leader compares its log with the limits every few seconds. Then its proposer appends an
-//! ordinary truncation of the front, so all nodes delete the same records. Invariant: the proposer
-//! takes the consumers' positions from the state just before that entry. So a position that was
-//! committed earlier always counts.
+//! The leader compares its log with the limits every few seconds. Then the proposer appends an
+//! ordinary `TruncateFront` entry, so all nodes delete the same records. Invariant: the proposer
+//! takes the consumers' positions from the state just before that entry. So the proposer never
+//! misses a committed position.
 
 use std::io;
 use std::sync::Arc;
@@ -25,12 +25,12 @@ const PAUSE: Duration = if cfg!(test) { Duration::from_millis(100) } else { Dura
 pub(crate) struct Expired {
     /// All records below this offset exceed the usual limits.
     usual: u64,
-    /// All records below this offset exceed the limits for held records.
+    /// Retention can delete expired records below this offset, even if a consumer still needs them.
     held: u64,
 }
 
 impl Expired {
-    /// The end of the records to delete while consumers are at these positions.
+    /// The offset below which records can be deleted, given the consumers' `positions`.
     pub(crate) fn end(self, positions: impl IntoIterator<Item = u64>) -> u64 {
         match positions.into_iter().min() {
             Some(lowest) => self.usual.min(lowest.max(self.held)),
@@ -42,15 +42,15 @@ impl Expired {
 /// A segment of the leader's log.
 #[derive(Debug, Clone, Copy)]
 struct Segment {
-    /// The index after its last entry.
+    /// The index after the segment's last entry.
     end: u64,
     bytes: u64,
     /// Whether the segment is complete, so that its file can be deleted.
     complete: bool,
 }
 
-/// The index of the first entry that stays, if complete segments are deleted until the others have
-/// at most `most` bytes.
+/// The index of the first entry to keep. Skips the oldest complete segments until at most `most`
+/// bytes remain.
 fn first_within(most: u64, segments: &[Segment]) -> u64 {
     let mut bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
     let mut first = 0;

@@ -58,8 +58,8 @@ pub(crate) struct Shared {
 }
 
 impl Group {
-    /// Opens the log and starts it. If this node is one of the first members of the log, `members`
-    /// contains all first members.
+    /// Opens the log and starts it. If this node is an initial member of the log, `members` lists
+    /// all initial members.
     pub(crate) async fn open(
         shared: &Shared,
         name: &str,
@@ -78,7 +78,7 @@ impl Group {
         if let Some(members) = members {
             let members: BTreeMap<u64, EmptyNode> =
                 members.into_iter().map(|id| (id, EmptyNode {})).collect();
-            // Every first member must initialize the log with the same list of members. With
+            // Every initial member must initialize the log with the same list of members. With
             // different lists, two leaders could be elected.
             match raft.initialize(members).await {
                 Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
@@ -114,7 +114,7 @@ impl Group {
         self.raft.server_metrics().borrow_watched().current_leader
     }
 
-    /// Waits until this node knows a leader that is not `leader`.
+    /// Waits until this node learns that another node has replaced `leader`.
     pub(crate) async fn replaced(&self, leader: u64) {
         // The caller may have learned about `leader` from another node. That node can know a newer
         // leader than this node.
@@ -243,8 +243,8 @@ impl Group {
         let _ = tokio::time::timeout(Duration::from_secs(2), moved).await;
     }
 
-    /// Stops the log, and closes its directory. Some tasks of openraft can still run after this.
-    /// These tasks get errors from the closed log.
+    /// Stops the log, and closes its directory. Some tasks of openraft can outlive this call. These
+    /// tasks get errors from the closed log.
     pub(crate) async fn close(&self) {
         let _ = self.raft.shutdown().await;
         self.applied.stop();

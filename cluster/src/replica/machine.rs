@@ -85,8 +85,7 @@ impl Applied {
         });
     }
 
-    /// Wakes all waiting readers. They must not wait longer, because this state does not change any
-    /// more.
+    /// Wakes all waiting readers, because this state will never change again.
     pub(crate) fn stop(&self) {
         self.progress.send_modify(|progress| progress.stopped = true);
     }

@@ -25,12 +25,12 @@ use crate::io::damaged;
 use crate::net::link::Link;
 use crate::net::peers::{Lane, Peers};
 
-/// The maximum number of requests with entries that can wait for an answer from the same node. Each
-/// request has up to about 1 MiB.
+/// The maximum number of in-flight requests with entries, per node. Each request has up to about 1
+/// MiB.
 const WINDOW: usize = 16;
 /// If a node does not answer for this long, the request is repeated over a new connection.
 const SILENCE: Duration = Duration::from_secs(5);
-/// The time limit for installing a snapshot. A snapshot can have some megabytes.
+/// The time limit for installing a snapshot. A snapshot can be several megabytes in size.
 const INSTALLING: Duration = Duration::from_secs(30);
 
 type RpcError = RPCError<Types>;
@@ -185,7 +185,7 @@ where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
     /// Waits for the next answer. If this node may send another request, also waits for the next
-    /// request. Returns the first of these events.
+    /// request. Returns whichever arrives first.
     async fn event(&mut self) -> Event {
         let room = self.answers.len() < WINDOW && !self.requests.is_done();
         if self.answers.is_empty() && !room {

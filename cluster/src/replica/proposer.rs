@@ -1,9 +1,9 @@
-//! Appends entries on the leader. No other module appends entries.
+//! Appends entries on the leader. Every operation goes through this module.
 //!
 //! The proposer collects waiting operations in one entry. It proposes the next entry only after the
-//! previous entry was applied. So it knows the current state, and can recognise repeated writes and
-//! check conditions before it appends anything. Invariant: if the leadership changes after these
-//! checks, the entry is not appended (`with_leader`).
+//! previous entry was applied. So the proposer knows the current state. It deduplicates retries and
+//! checks conditions before it appends. Invariant: if the leadership changes after these checks,
+//! the entry is not appended (`with_leader`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,8 +24,7 @@ use crate::replica::expiry::Expired;
 use crate::replica::machine::{Applied, Raft};
 use crate::rules::{Rule, broken};
 
-/// The maximum number of waiting proposals. If more proposals arrive, the leader answers them with
-/// `Busy`.
+/// The maximum number of waiting proposals. Further proposals wait, or get the answer `Busy`.
 pub(crate) const QUEUE: usize = 4096;
 /// When an entry has this many bytes, no more operations are added to it.
 const ENTRY_BYTES: usize = 1 << 20;
@@ -176,7 +175,7 @@ type Writers = Vec<(usize, oneshot::Sender<Answer>)>;
 struct Limits {
     /// Whether the disk of a member is full.
     full: bool,
-    /// The level of encodings that all members can read.
+    /// The highest encoding level that all members can read.
     level: u32,
 }
 

@@ -64,7 +64,7 @@ impl Failure {
     }
 }
 
-/// Facts about the end of the log. The next append needs these facts.
+/// The state at the end of the log, for the next append.
 #[derive(Debug, Default)]
 struct Tail {
     last: Option<LogId>,
@@ -145,8 +145,7 @@ impl Store {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Remembers the error that stops the log. This is necessary because openraft returns the error
-    /// only as text.
+    /// Saves the error that stops the log, because openraft returns errors only as text.
     pub(crate) fn failed(&self, error: io::Error) -> io::Error {
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         failure.get_or_insert_with(|| Failure::of(&error));
@@ -162,13 +161,13 @@ impl Store {
         self.log.offsets()
     }
 
-    /// The segments of the log. Their offsets are indexes of entries.
+    /// The segments of the log. Their offsets are Raft indexes.
     pub(crate) fn segments(&self) -> Vec<SegmentInfo> {
         self.log.segments()
     }
 
-    /// The index of the first entry that this node wrote at `time` or later. `time` is the time since
-    /// the Unix epoch.
+    /// The index of the first entry that this node wrote at `time` or later. `time` is a Unix
+    /// timestamp.
     pub(crate) fn written_since(&self, time: Duration) -> io::Result<u64> {
         self.log.offset_at(UNIX_EPOCH + time).map_err(io::Error::from)
     }
@@ -411,7 +410,7 @@ impl RaftLogReader<Types> for Arc<Store> {
         self.io.run(read).await
     }
 
-    /// Reads the entries in pieces, because a node that was offline may have to apply gigabytes of
+    /// Reads the entries in chunks, because a node that was offline may have to apply gigabytes of
     /// entries.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + Send
     where
@@ -477,8 +476,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
         self.clone()
     }
 
-    /// openraft assumes that all earlier entries are on disk when a vote is saved. So the log
-    /// writes these entries first.
+    /// openraft assumes that all earlier entries are on disk when a vote is saved. So the log syncs
+    /// these entries before the vote.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (store, vote) = (self.clone(), encode_vote(vote));
         self.io

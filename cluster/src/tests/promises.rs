@@ -13,7 +13,7 @@ use super::cluster::{Cluster, contents};
 use crate::{AppendOptions, Config, Error, Node, ReplicatedLog, Retention, Role};
 
 async fn until(holds: impl AsyncFn() -> bool) {
-    // The limit only ends a test that would hang.
+    // The timeout only prevents a hang.
     let start = tokio::time::Instant::now();
     while !holds().await {
         assert!(start.elapsed() < Duration::from_secs(120), "the condition never became true");
@@ -32,7 +32,7 @@ async fn grown(config: impl Fn(usize) -> Config) -> Vec<Node> {
     nodes
 }
 
-/// The number of followers that vote, as the leader reports it.
+/// The number of voting followers, according to the leader.
 fn voters(leader: &Node) -> usize {
     leader.status().logs[0].followers.iter().filter(|follower| follower.voter).count()
 }

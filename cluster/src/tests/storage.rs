@@ -66,8 +66,7 @@ struct Model {
 }
 
 impl Model {
-    /// Checks the storage after it was opened. Then removes everything from the model that the
-    /// storage no longer contains.
+    /// Checks the storage after it was opened. Then updates the model to match the storage.
     async fn check(&mut self, store: &mut Arc<Store>) {
         let vote = store.read_vote().await.unwrap();
         assert!(self.votes.contains(&vote), "{vote:?} is not in {:?}", self.votes);

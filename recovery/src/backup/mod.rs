@@ -35,7 +35,7 @@ Examples:
   log-repair restore /mnt/backup/orders /var/lib/orders
   log-repair restore /mnt/backup/orders /var/lib/orders --offset 5000
 
-With --offset 5000, the log ends with record 4999. Named values stay as they were when the backup was made.
+With --offset 5000, the log ends with record 4999. --offset does not affect named values: they come from the backup unchanged.
 
 The backup is not changed. Stop the program first, and move the old log away: DIR must be new or empty.";
 
@@ -48,8 +48,8 @@ The backup is not changed. Stop the program first, and move the old log away: DI
 pub(crate) struct BackupArguments {
     #[command(flatten)]
     directory: crate::Directory,
-    /// The place for the backup: a new directory, an earlier backup of the same log, or an address
-    /// in object storage, such as s3://bucket/orders.
+    /// The destination: a new directory, an earlier backup of the same log, or an object storage
+    /// URL such as s3://bucket/orders.
     #[arg(value_name = "TO")]
     to: PathBuf,
     /// Prints JSON instead of text.
@@ -64,13 +64,13 @@ pub(crate) struct BackupArguments {
 #[derive(Debug, clap::Args)]
 #[command(after_help = RESTORE_EXAMPLES)]
 pub(crate) struct RestoreArguments {
-    /// The backup: a directory, or an address in object storage.
+    /// The backup: a directory or an object storage URL.
     #[arg(value_name = "FROM")]
     from: PathBuf,
     /// A new directory for the log.
     #[arg(value_name = "DIR")]
     to: PathBuf,
-    /// Restores only the records before this offset. The next record gets this offset.
+    /// Restores only the records before this offset. The next appended record gets this offset.
     #[arg(long, value_name = "OFFSET")]
     offset: Option<u64>,
     /// Prints JSON instead of text.

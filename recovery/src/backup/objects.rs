@@ -1,7 +1,7 @@
 //! `backup` and `restore` with object storage, such as `s3://bucket/orders`.
 //!
-//! The credentials come from environment variables. The names of these variables depend on the
-//! storage service. Other tools for the same service use the same names.
+//! The credentials come from environment variables. Each storage service has its own standard
+//! variable names.
 
 use std::fmt::Display;
 use std::path::Path;

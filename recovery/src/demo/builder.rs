@@ -1,7 +1,7 @@
 //! Writes a practice log, and damages its files.
 //!
-//! This module writes the log with the public type `Log`. This module keeps a list of its changes
-//! to the files. The list also names the record that each change damages.
+//! This module writes the log through the public `Log` API. It lists each change to a file,
+//! together with the damaged record.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -102,8 +102,7 @@ impl Builder {
 
     /// Opens the log, even after a crash.
     pub(super) fn open(&mut self, policy: DamagePolicy) -> Result<Log, Failure> {
-        // The old simulated disk may have no power, so use a new disk. The clock of the new disk
-        // continues at the time of the old disk.
+        // The old simulated disk may have no power, so use a new disk. Both disks share one clock.
         self.closed = false;
         let options = Options::new()
             .segment_bytes(MIN_SEGMENT_BYTES)
@@ -167,8 +166,7 @@ impl Builder {
         Ok(used.map(|segment| segment.id).collect())
     }
 
-    /// The id of a segment. `nth` is its index among the segments that contain records. The first
-    /// index is 0.
+    /// The id of the `nth` non-empty segment, counted from 0.
     pub(super) fn id(&self, nth: usize) -> Result<u64, Failure> {
         self.ids()?.get(nth).copied().ok_or_else(|| missing("segment"))
     }
@@ -323,8 +321,8 @@ impl Builder {
         Ok(())
     }
 
-    /// Writes another log with `count` records. Then replaces a file of this log with the file that
-    /// has the same name in the other log.
+    /// Writes another log with `count` records. Then copies the file `name` from the other log into
+    /// this log.
     pub(super) fn take_from_another_log(&mut self, name: &str, count: u64) -> Result<(), Failure> {
         const ANOTHER: &str = "another";
         let mut other = Builder::new(&self.directory.join(ANOTHER), self.disk.random());
@@ -335,7 +333,7 @@ impl Builder {
         }
         said(OsDisk.remove_dir(&other.directory))?;
         self.write(name, &bytes)?;
-        self.note(name, None, None, "this file was replaced by the same file of another log");
+        self.note(name, None, None, "this file was replaced by another log's file with the same name");
         Ok(())
     }
 

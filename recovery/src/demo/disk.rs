@@ -14,7 +14,7 @@ use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Ma
 
 /// The creation time of every practice log: 9:00 on 1 January 2026.
 const BEGUN_MILLIS: u64 = 1_767_258_000_000;
-/// Each call that reads the clock advances it by this time.
+/// The clock advances by this step on every read.
 const STEP_MILLIS: u64 = 250;
 
 /// Reads and writes real files. The clock, the random numbers, and power cuts are simulated.

@@ -308,10 +308,7 @@ fn older_store(builder: &mut Builder) -> Result<(), Failure> {
         &name,
         None,
         None,
-        format!(
-            "this file was replaced by an older copy, from the time when the log had {} records",
-            RECORDS / 2
-        ),
+        format!("this file was replaced by a copy made when the log had {} records", RECORDS / 2),
     );
     Ok(())
 }

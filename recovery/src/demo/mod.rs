@@ -107,7 +107,7 @@ fn list(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
         if number == 0 { output.line(styled(STRONG, line))? } else { output.line(line)? }
     }
     output.line("")?;
-    output.line("To make such a log, run: log-repair demo DIR KIND")?;
+    output.line("To make a practice log, run: log-repair demo DIR KIND")?;
     Ok(Exit::Clean)
 }
 

@@ -1,7 +1,7 @@
 //! `dump --follow`: prints each record as soon as the record is durable.
 //!
-//! The library's `Follower` waits for new records. This module reports records that were removed
-//! before they were printed. Invariant: if a record is not printed, there is a message about it.
+//! The library's `Follower` waits for new records. The log may remove a record before this module
+//! prints it. Invariant: this module reports every record that it skips.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use stonelog::{Error, Follower, Log};
 use super::Printer;
 use crate::Failure;
 
-/// The maximum time of one wait for a new record. After this time, the command waits again.
+/// The timeout of one wait for a new record. After a timeout, the command waits again.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 
 impl Printer<'_> {
@@ -42,8 +42,8 @@ impl Printer<'_> {
         Ok(())
     }
 
-    /// Handles an error that occurred while the record at `offset` was read. Returns a follower
-    /// that continues with the next readable record.
+    /// Handles a read error at `offset`. Returns a follower that continues with the next readable
+    /// record.
     fn after(
         &mut self,
         error: Error,
@@ -64,7 +64,7 @@ impl Printer<'_> {
                 self.tell_trouble()?;
                 let start = offsets.start;
                 self.output.remark(&format!(
-                    "the records from offset {offset} to {start} were deleted before this command printed them. \
+                    "records {offset}..{start} were deleted before this command printed them. \
                      Printing continues at offset {start}"
                 ));
                 Ok(log.follow(start))

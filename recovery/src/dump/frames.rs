@@ -37,7 +37,9 @@ pub(super) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     let state = match manifest::read(&disk, directory) {
         Ok(Reading::Whole { state, .. }) => Some(state),
         Ok(Reading::Absent | Reading::Damaged(_)) => {
-            output.remark("the MANIFEST is damaged or missing, so this shows all stores in the directory");
+            output.remark(
+                "the MANIFEST is damaged or missing, so the output shows all stores in the directory",
+            );
             None
         }
         Err(error) => return Err(error.into()),
@@ -136,7 +138,7 @@ struct FrameLister<'a> {
     left: u64,
     /// The position after the last valid frame.
     end: u64,
-    /// The number of the next expected record within its segment.
+    /// The ordinal of the next expected record.
     ordinal: u32,
     sealed_told: bool,
 }
@@ -285,8 +287,8 @@ impl FrameLister<'_> {
     }
 }
 
-/// Reads the time in a frame. This record and the next records were written at this time. Returns
-/// `None` if the frame contains no time.
+/// Reads the timestamp of a frame, if it has one. The timestamp also applies to the following
+/// records, up to the next timestamp.
 fn written_millis(source: &StoreSource, frame: &Frame) -> Option<u64> {
     let mut nanos = [0; TIME_BYTES as usize];
     let position = frame.position + HEADER_BYTES + u64::from(frame.header.record_length());

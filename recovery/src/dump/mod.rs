@@ -52,8 +52,8 @@ pub(crate) struct Arguments {
     /// The format of the records.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
-    /// Shows how the records are stored, as text or JSON. This also works for damaged stores, and
-    /// without a MANIFEST.
+    /// Shows how the records are stored, as text or JSON. This option works even with damaged
+    /// stores or without a MANIFEST.
     #[arg(long, conflicts_with = "follow")]
     frames: bool,
     /// Waits for new records, and prints them. To stop, press Ctrl-C (exit code 32), or set --limit
@@ -125,7 +125,7 @@ fn open(directory: &Path) -> Result<Log, Failure> {
         .disk(Arc::new(ReadOnlyDisk::of(directory)));
     options.open_read_only(directory).map_err(|error| match error {
         Error::NoLog { .. } => Failure::Said(format!(
-            "{0} contains no MANIFEST. If there was a log, run: log-repair check {0}",
+            "{0} contains no MANIFEST. If you expected a log here, run: log-repair check {0}",
             names::shell(directory)
         )),
         Error::Damaged(damage) => Failure::Damaged(damage.to_string()),
@@ -167,8 +167,8 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    /// Prints at most `limit` records whose offsets are in the range `at`. Then changes the start
-    /// of `at` to the next offset. Returns the number of printed records.
+    /// Prints at most `limit` records whose offsets are in the range `at`. Advances `at.start` to
+    /// the next offset to read. Returns the number of printed records.
     fn all(&mut self, log: &Log, at: &mut Range<u64>, limit: u64) -> Result<u64, Failure> {
         // Skip truncated records.
         at.start = at.start.max(log.offsets().start);
@@ -205,7 +205,7 @@ impl Printer<'_> {
         Ok(shown)
     }
 
-    /// Prints everything that is still in a buffer.
+    /// Flushes all buffered output.
     fn flush(&mut self) -> io::Result<()> {
         self.tell_trouble()?;
         match &mut self.raw {
@@ -236,7 +236,7 @@ impl Printer<'_> {
         Ok(())
     }
 
-    /// Adds all records before `end` to the range of unreadable records.
+    /// Extends the current range of unreadable records up to `end`.
     fn stretch(&mut self, end: u64) {
         if let Some(trouble) = &mut self.trouble {
             let more = end.saturating_sub(trouble.offsets.end);
@@ -265,8 +265,8 @@ impl Printer<'_> {
                 self.output.line(styled(style, line))
             }
             Format::Text | Format::Raw => {
-                // Flush the records first. If both streams go to one terminal, this keeps records
-                // and messages in the right order.
+                // Stdout and stderr may share one terminal. Flush stdout, so that the message
+                // appears after the earlier records.
                 self.output.flush()?;
                 self.output.complain(&format!(
                     "{}: {state}: {}{file}",

@@ -141,10 +141,10 @@ pub(super) struct Store {
     pub(super) uuid: Option<[u8; 16]>,
     pub(super) found: StoreFindings,
     pub(super) base: Option<u64>,
-    /// The entry in the MANIFEST, if there is one.
+    /// The state of the segment, if the MANIFEST lists the segment.
     pub(super) state: Option<SegmentState>,
-    /// Whether the store is not part of the log, because the store is in `quarantine/` or has no
-    /// entry in the MANIFEST.
+    /// True if the store is outside the log: it is in `quarantine/`, or the MANIFEST does not list
+    /// it.
     pub(super) apart: bool,
 }
 
@@ -176,7 +176,7 @@ impl Store {
         }
     }
 
-    /// Scans the file. Returns the wanted frame, and the frames before and after the wanted frame.
+    /// Scans the file. Returns the wanted frame and its two valid neighbours.
     pub(super) fn walk(&self, wanted: Wanted) -> Option<Walked> {
         let extent = Extent {
             seed: self.seed()?,
@@ -233,7 +233,7 @@ impl Store {
 pub(super) enum Wanted {
     /// Find the frame that contains the byte at this position.
     Position(u64),
-    /// Find the frame of the record with this number in the segment.
+    /// Find the frame of the record with this ordinal.
     Ordinal(u32),
 }
 
@@ -246,8 +246,7 @@ pub(super) struct Walked {
     pub(super) frame: Option<Frame>,
     /// The first valid frame after the wanted frame.
     pub(super) next: Option<Frame>,
-    /// The range of record numbers in the frame's batch. The numbers count the records of the
-    /// segment.
+    /// The first and the last ordinal of the frame's batch. `end` is inclusive.
     pub(super) batch: Option<Range<u32>>,
     /// Whether the batch is complete.
     pub(super) batch_ends: bool,
@@ -255,7 +254,7 @@ pub(super) struct Walked {
 }
 
 impl Walked {
-    /// The bytes between the valid frame before the wanted frame and the valid frame after it.
+    /// The byte range between the frames `before` and `next`.
     pub(super) fn hole(&self, length: u64) -> Range<u64> {
         let start = self
             .before
@@ -263,7 +262,7 @@ impl Walked {
         start..self.next.map_or(length, |frame| frame.position).max(start)
     }
 
-    /// The number of the first missing record within its segment.
+    /// The ordinal of the first missing record.
     pub(super) fn missed(&self) -> u32 {
         self.before
             .map_or(0, |frame| frame.header.ordinal.saturating_add(u32::from(frame.header.kind.is_record())))

@@ -45,7 +45,7 @@ pub(super) struct Field {
     pub(super) note: String,
 }
 
-/// A condition, and whether it is met. `None` if the condition could not be tested.
+/// A condition, and whether it is met. `holds` is `None` if the condition could not be tested.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Reason {
     pub(super) holds: Option<bool>,

@@ -53,13 +53,13 @@ impl Raw {
             1 => "the last record of a batch",
             2 => "a record inside a batch",
             3 => "a mark: all earlier records were durable",
-            4 => "the last record of a batch, with a time",
-            5 => "a record inside a batch, with a time",
+            4 => "the last record of a batch, with a timestamp",
+            5 => "a record inside a batch, with a timestamp",
             _ => "invalid",
         }
     }
 
-    /// Whether the payload ends with a time.
+    /// Whether the payload ends with a timestamp.
     const fn is_timed(&self) -> bool {
         matches!(self.kind, 4 | 5) && self.length >= TIME_BYTES
     }
@@ -105,7 +105,7 @@ fn fields(
         )
     });
     fields.word("lag", |lag| match lag {
-        u32::MAX => ("none".to_string(), "nothing about earlier records".to_string()),
+        u32::MAX => ("none".to_string(), "no proof that earlier records were durable".to_string()),
         lag => (lag.to_string(), watermark(base, raw).unwrap_or_default()),
     });
     let mut list = std::mem::take(&mut fields.list);
@@ -135,12 +135,12 @@ fn fields(
 }
 
 /// Explains the watermark of a frame. All records below the watermark were durable when the frame
-/// was written. The frame contains the difference between its own offset and the watermark.
+/// was written. The watermark is the frame's offset minus its `lag`.
 fn watermark(base: Option<u64>, raw: &Raw) -> Option<String> {
     let offset = base?.checked_add(u64::from(raw.ordinal))?;
     match offset.checked_sub(u64::from(raw.lag)) {
         Some(end) => Some(format!("records below offset {end} were durable")),
-        None => Some("invalid: this is before offset 0".to_string()),
+        None => Some("invalid: the lag is larger than the offset".to_string()),
     }
 }
 
@@ -163,7 +163,7 @@ fn computed(store: &Store, position: u64, header: &[u8], raw: &Raw, seed: Seed) 
     Some(word(&bytes))
 }
 
-/// The bytes of the frame to print. If the frame is long, these are only its beginning and its end.
+/// The bytes of the frame to print. The middle of a long frame is left out.
 fn shown(store: &Store, bytes: &Range<u64>, most: u64) -> Vec<Piece> {
     let piece = |range: Range<u64>| Piece { start: range.start, bytes: store.read(range) };
     if bytes.end.saturating_sub(bytes.start) <= HEADER_BYTES.saturating_add(most).saturating_add(8) {
@@ -202,8 +202,7 @@ pub(super) fn valid(around: &Around<'_>, position: u64, header: &Header) -> Expl
                 (1, true) => "a single record".to_string(),
                 (_, true) => format!("number {number} of {of}: {}", records(batch.start, batch.end)),
                 (_, false) => format!(
-                    "number {number} of an unfinished batch ({} exist). The batch is not part of the log, unless \
-                     it was acknowledged",
+                    "number {number} of an unfinished batch (found: {}). The batch is part of the log only if it was acknowledged",
                     records(batch.start, batch.end)
                 ),
             },
@@ -246,8 +245,8 @@ fn take_apart(around: &Around<'_>, told: &mut Explained, position: u64, wanted: 
             told.holds(
                 raw.lag == u32::MAX || u64::from(raw.lag) <= most,
                 match raw.lag {
-                    u32::MAX => "the lag is empty".to_string(),
-                    lag => format!("the lag {lag} is at most {most}"),
+                    u32::MAX => "the lag is not set".to_string(),
+                    lag => format!("the lag {lag} does not exceed the offset {most}"),
                 },
             );
         }
@@ -503,7 +502,7 @@ fn head(store: &Store, bytes: &[u8]) -> Explained {
     told.fields = fields.list;
     told.holds(part(bytes, 0, 8) == b"STONELOG", "the file begins with STONELOG");
     let stored = word(part(bytes, 48, 52));
-    told.holds(sum == stored, format!("the checksum is 0x{sum:08x}, and 0x{stored:08x} is stored"));
+    told.holds(sum == stored, format!("checksum: computed 0x{sum:08x}, stored 0x{stored:08x}"));
     if let Some(head) = parsed {
         told.holds(
             head.id == store.id,
@@ -549,7 +548,7 @@ fn base(store: &Store, bytes: &[u8]) -> Explained {
     told.fields = fields.list;
     if bytes.iter().all(|byte| *byte == 0) {
         told.title += " is empty";
-        told.fact("meaning", "this sector is written with the first record");
+        told.fact("meaning", "Stonelog writes this sector together with the segment's first record");
         told.valid = store.base.is_some().then_some(false);
         return told;
     }
@@ -558,10 +557,7 @@ fn base(store: &Store, bytes: &[u8]) -> Explained {
     match (sum, store.seed()) {
         (Some(sum), Some(seed)) => told.holds(
             sum == stored,
-            format!(
-                "the checksum is 0x{sum:08x}, and 0x{stored:08x} is stored (seed 0x{:08x})",
-                seed.value()
-            ),
+            format!("checksum: computed 0x{sum:08x}, stored 0x{stored:08x} (seed 0x{:08x})", seed.value()),
         ),
         _ => told.not_asked("the checksum cannot be tested, because the uuid of the log is unknown"),
     }

@@ -1,4 +1,4 @@
-//! Explains one part of an index file. This part is the head or an entry.
+//! Explains the head or one entry of an index file.
 //!
 //! docs/FORMAT.md describes the three forms of an index. An index entry contains the position of a
 //! record. The entry is valid if the record is really at this position.
@@ -102,14 +102,11 @@ fn of_head(
     told.fields = fields.list;
     told.holds(part(bytes, 0, 8) == b"STONEIDX", "the file begins with STONEIDX");
     let (sum, stored) = (crc32fast::hash(part(bytes, 0, 60)), word(part(bytes, 60, 64)));
-    told.holds(
-        sum == stored,
-        format!("the checksum of the header is 0x{sum:08x}, and 0x{stored:08x} is stored"),
-    );
+    told.holds(sum == stored, format!("header checksum: computed 0x{sum:08x}, stored 0x{stored:08x}"));
     let body = body_sum(file, length)?;
     told.holds(
         body == head.body_sum,
-        format!("the checksum of the entries is 0x{body:08x}, and 0x{:08x} is stored", head.body_sum),
+        format!("checksum of the entries: computed 0x{body:08x}, stored 0x{:08x}", head.body_sum),
     );
     told.holds(
         head.id == id,
@@ -118,7 +115,7 @@ fn of_head(
     if let Some(seed) = store.and_then(Store::seed) {
         told.holds(
             seed.value() == head.seed,
-            format!("the seed is 0x{:08x}, and the store has 0x{:08x}", head.seed, seed.value()),
+            format!("the index has seed 0x{:08x}, and the store has seed 0x{:08x}", head.seed, seed.value()),
         );
     }
     let seal = store.and_then(|store| store.state.as_ref()?.seal.zip(store.base));
@@ -172,8 +169,8 @@ fn of_entry(
     let blocks = u64::from(head.count).div_ceil(BLOCK);
     let entries = HEAD.saturating_add(blocks.saturating_mul(4));
     let into = position.saturating_sub(HEAD);
-    // The start and the size of the entry, the number of its record, and the position of this
-    // record in units of 8 bytes.
+    // `start` and `size` locate the index entry. `record` is the record's ordinal. `unit` is the
+    // record's position in the store, divided by 8.
     let (start, size, record, unit) = match head.form {
         BLOCKED if position < entries => {
             let start = position - into % 4;

@@ -1,4 +1,4 @@
-//! Explains one part of the MANIFEST. This part is the head or an entry.
+//! Explains the head or one entry of the MANIFEST.
 //!
 //! The library decides which entries are valid.
 
@@ -42,7 +42,7 @@ fn head(bytes: &[u8]) -> Explained {
         (number.to_string(), "the number grows when the MANIFEST is replaced".to_string())
     });
     fields.long("length", |number| {
-        (number.to_string(), "the length of the MANIFEST in bytes when it was created".to_string())
+        (number.to_string(), "the initial size of the MANIFEST, in bytes".to_string())
     });
     let sum = crc32fast::hash(part(bytes, 0, 48));
     fields.word("crc", |stored| {
@@ -52,7 +52,7 @@ fn head(bytes: &[u8]) -> Explained {
     told.fields = fields.list;
     told.holds(part(bytes, 0, 8) == b"STONEMAN", "the file begins with STONEMAN");
     let stored = word(part(bytes, 48, 52));
-    told.holds(sum == stored, format!("the checksum is 0x{sum:08x}, and 0x{stored:08x} is stored"));
+    told.holds(sum == stored, format!("checksum: computed 0x{sum:08x}, stored 0x{stored:08x}"));
     let length = long(part(bytes, 40, 48));
     told.holds(
         bytes.len() as u64 >= length,
@@ -103,7 +103,7 @@ fn edit(bytes: &[u8], position: u64, most: u64) -> Explained {
             "batch",
             match kind {
                 Kind::RecordMore if next_kind.is_none() => {
-                    "the batch is unfinished, so this entry does not count"
+                    "the batch is unfinished, so Stonelog ignores this entry"
                 }
                 Kind::RecordMore => "the batch continues",
                 _ => "the last entry of the batch",
@@ -166,7 +166,7 @@ fn taken_apart(bytes: &[u8], start: u64, wanted: u32, seed: Seed, most: u64) -> 
         Some(computed) => told.holds(
             computed == stored,
             format!(
-                "the checksum is 0x{computed:08x}, and 0x{stored:08x} is stored (seed 0x{:08x})",
+                "checksum: computed 0x{computed:08x}, stored 0x{stored:08x} (seed 0x{:08x})",
                 seed.value()
             ),
         ),
@@ -182,7 +182,7 @@ fn taken_apart(bytes: &[u8], start: u64, wanted: u32, seed: Seed, most: u64) -> 
         match Edit::decode(payload) {
             Ok(edit) if intact => told.title = format!("entry {wanted} of the MANIFEST: {}", words(&edit)),
             Ok(_) => {}
-            Err(defect) if intact => told.holds(false, format!("the payload is an entry: {defect}")),
+            Err(defect) if intact => told.holds(false, format!("the payload is not a valid entry: {defect}")),
             Err(_) => {}
         }
         told.fields.extend(payload_fields(payload, payload_start));
@@ -266,7 +266,7 @@ fn words(edit: &Edit) -> String {
         }
         Edit::Epoch(epoch) => format!("records from offset {} on are truncated", epoch.start),
         Edit::Copied { end } => {
-            format!("this directory is a backup of a log, in which all records below {end} were durable")
+            format!("this is a backup; source records below {end} were durable")
         }
     }
 }

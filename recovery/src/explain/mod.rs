@@ -33,12 +33,12 @@ const EXAMPLES: &str = "\
 Examples:
   log-repair explain DIR 4711                          record 4711
   log-repair explain DIR 0000000000000003.store:1840   the record at byte 1840 of that file
-  log-repair explain DIR 3:0x730                       the same place, in short
-  log-repair explain DIR 3:0                           its file header
+  log-repair explain DIR 3:0x730                       the same byte, in short form
+  log-repair explain DIR 3:0                           the file header of segment 3
   log-repair explain DIR MANIFEST:512                  the first entry of the MANIFEST
   log-repair explain DIR 0000000000000003.index:64     an entry of an index
 
-The exit code is 4 if there is damage at this place.";
+The exit code is 4 if the explained bytes are damaged.";
 
 /// Explains every byte of one record, and why the record is valid or damaged.
 ///
@@ -103,7 +103,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     };
     told.findings = context.list().into_iter().filter(|finding| is_about(finding, &told)).collect();
     if context.is_live() {
-        told.fact("in use", "a program has the log open for writing, so this can already be outdated");
+        told.fact("in use", "a program has the log open for writing, so this result may already be outdated");
     }
     told.next = next(&context, &told);
     let damaged = told.findings.iter().any(|finding| finding.code.severity() == Severity::Damage);
@@ -132,8 +132,8 @@ fn is_about(finding: &Finding, told: &Explained) -> bool {
         }
         _ => false,
     };
-    // Some findings name a whole file and a range of records. Such a finding is only about these
-    // records, not about the rest of the file.
+    // If a finding has offsets but no position, it applies only to those records, not to the whole
+    // file.
     let elsewhere =
         finding.position.is_none() && finding.offsets.is_some() && told.offset.is_some() && !record;
     (here && !elsewhere) || (record && finding.code != Code::Unclean)
@@ -236,7 +236,7 @@ fn missing(around: &Around<'_>, offset: u64, ordinal: u32) -> Explained {
     if first != ordinal {
         let first =
             around.store.offset(first).map_or_else(|| first.to_string(), |offset| format!("record {offset}"));
-        told.title = format!("record {offset} is missing: it was after {first}, in the gap that begins here");
+        told.title = format!("record {offset} is missing: it is in a gap that begins at {first}");
     } else if told.kind == "zeros" {
         told.title = format!("record {offset} is missing: there are zeros where it should begin");
     } else {
@@ -262,7 +262,7 @@ fn gap_defect(around: &Around<'_>) -> Option<stonelog::internals::scan::Defect> 
     gap.or(outcome.broken.filter(|broken| broken.position == start).map(|broken| broken.defect))
 }
 
-/// Finds a record if there is no usable MANIFEST. For this, searches all store files.
+/// Searches all stores for a record. Used when there is no usable MANIFEST.
 fn of_offset_without_manifest(context: &mut Context, offset: u64, most: u64) -> Result<Explained, Failure> {
     let ids: Vec<u64> = context.findings.listing.stores.keys().copied().collect();
     if ids.is_empty() {

@@ -1,5 +1,5 @@
-//! Prints an explanation. Each field has a letter and a colour. The letter and the colour mark the
-//! field in the printed bytes and in the list of fields.
+//! Prints an explanation. Each field has the same letter and colour in the hex dump and in the list
+//! of fields.
 
 use std::io;
 

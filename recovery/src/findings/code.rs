@@ -24,7 +24,7 @@ pub(crate) enum Severity {
 pub(crate) enum Certainty {
     /// No other explanation is possible.
     Certain,
-    /// One other explanation is possible. The text of the finding names it.
+    /// One other explanation is possible. The finding names that explanation.
     Likely,
     /// There are other explanations. Check again before you act on the finding.
     Possible,
@@ -65,8 +65,8 @@ macro_rules! codes {
                 }
             }
 
-            /// The text about the effect on the data. It is printed if the finding names no
-            /// records.
+            /// The default text for the effect on the data. A damage finding with offsets prints
+            /// its records instead.
             pub(crate) const fn effect(self) -> &'static str {
                 match self {
                     $(Code::$variant => $effect,)*
@@ -86,7 +86,7 @@ macro_rules! codes {
 codes! {
     Manifest "E-MANIFEST" "the MANIFEST is damaged"
         "no record can be read until the MANIFEST is repaired"
-        Certain "the MANIFEST is replaced as a whole, so a crash cannot damage it",
+        Certain "a crash does not damage the durable part of the MANIFEST",
     ManifestMissing "E-MANIFEST-MISSING" "the MANIFEST is missing, but there are stores"
         "no record can be read until the MANIFEST is repaired"
         Certain "Stonelog writes the MANIFEST to disk before it creates the first store",
@@ -100,7 +100,7 @@ codes! {
         "every known record can still be read"
         Certain "the store was complete, and Stonelog never shortens a complete store",
     Head "E-HEAD" "the first 512 bytes of a store are damaged, or belong to another store"
-        "if records cannot be read, other findings list these records"
+        "other findings list any unreadable records"
         Certain "these bytes have a wrong checksum, or belong to another store",
     Base "E-BASE" "the second 512 bytes of a store are damaged"
         "no record is lost"
@@ -114,30 +114,30 @@ codes! {
     FrameZeros "E-FRAME-ZEROS" "there are zeros where a record should be"
         "records are lost here"
         Certain "the record was durable, and a crash does not damage durable records",
-    FrameOrdinal "E-FRAME-ORDINAL" "a record has the wrong number"
+    FrameOrdinal "E-FRAME-ORDINAL" "a record has the wrong ordinal"
         "records are lost here"
         Certain "the record was durable, and a crash does not damage durable records",
     Gap "E-GAP" "acknowledged records are missing from all stores"
         "records are lost here"
         Certain "later records were durable, and every store was read",
-    TailMoved "E-TAIL-MOVED" "the last records of the log are in the wrong place"
+    TailMoved "E-TAIL-MOVED" "the log's last records are in the wrong file or position"
         "the log would be opened without these records"
         Likely "if a program appended records to a copy of this log, the files would look the same",
     Unreadable "E-UNREADABLE" "the disk cannot read some bytes"
         "no known record is in these bytes"
-        Likely "the disk may be able to read these bytes later, or in another machine",
+        Likely "the read may succeed later, or with the disk in another machine",
     Declared "E-DAMAGED" "damage that was found earlier has not been repaired"
         "these records cannot be read"
         Likely "this check did not find the damage again",
     TailTorn "W-TAIL-TORN" "a crash interrupted the last write"
         "no acknowledged record is missing"
-        Likely "if the last acknowledged records were damaged, the log would look the same",
+        Likely "damage to the last acknowledged records would look the same",
     TailStray "W-TAIL-STRAY" "there are bytes after the end of the log"
         "no record is missing"
         Certain "the MANIFEST says where the log ends",
     ManifestTorn "W-MANIFEST-TORN" "a crash interrupted the last write to the MANIFEST"
         "no acknowledged change is missing"
-        Likely "if the last acknowledged entry was damaged, the MANIFEST would look the same",
+        Likely "damage to the last acknowledged entry would look the same",
     Index "W-INDEX" "an index does not match its store"
         "no record is affected"
         Certain "the index was compared with its store",
@@ -149,13 +149,13 @@ codes! {
         Certain "the MANIFEST is intact, and does not list the file",
     Unclean "N-UNCLEAN" "the log was not closed"
         "a crash alone does not lose acknowledged records"
-        Certain "closing a log adds a last entry to the MANIFEST, and this entry is missing",
+        Certain "the MANIFEST does not end with a 'log closed' entry",
     InUse "N-IN-USE" "a program has the log open for writing"
         "this result can already be outdated"
         Likely "the program may have closed the log after the check",
     Changed "N-CHANGED" "the log changed during the check"
         "this result can already be outdated"
-        Certain "the check read the log twice, and the log was different",
+        Certain "the check read the log twice, and got different results",
     Unfinished "N-UNFINISHED" "a crash interrupted the creation of the log"
         "there are no records yet"
         Likely "if somebody deleted all files of a log, the directory would look the same",
@@ -169,8 +169,8 @@ codes! {
         "the old files are not part of the log"
         Certain "the files exist",
     Strange "N-STRANGE" "a file does not belong to Stonelog"
-        "the log ignores the file. A repair searches it for missing records"
-        Certain "Stonelog uses no such name",
+        "the log ignores the file. A repair looks for missing records in the file"
+        Certain "Stonelog never uses this file name",
 }
 
 impl Code {

@@ -51,7 +51,7 @@ impl Finding {
         }
     }
 
-    /// Whether `other` reports the same problem. `other` comes from another reading of the log.
+    /// Whether `other` reports the same problem. `other` comes from another check of the same log.
     pub(crate) fn is(&self, other: &Finding) -> bool {
         let key = |it: &Finding| (it.code, it.segment, it.position, it.offsets.clone());
         // A missing MANIFEST entry has no position. So compare the evidence of the two findings.
@@ -86,8 +86,7 @@ impl Finding {
         self
     }
 
-    /// Sets how certain this finding is. Without this call, the finding has the usual certainty of
-    /// its code.
+    /// Overrides the default certainty, which comes from the finding's code.
     pub(crate) fn only(mut self, sure: Certainty, because: &'static str) -> Finding {
         (self.sure, self.because) = (sure, because);
         self

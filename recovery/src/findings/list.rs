@@ -34,8 +34,8 @@ pub(crate) struct Seen<'a> {
     pub(crate) opening: &'a NextOpening,
     /// The program that has the log open for writing.
     pub(crate) holder: Option<Holder>,
-    /// Whether the log changed between two readings. Findings about a changing log may contradict
-    /// each other.
+    /// Whether the log changed between the two passes of the check. Findings about a changing log
+    /// may contradict each other.
     pub(crate) changed: bool,
 }
 
@@ -63,7 +63,8 @@ pub(crate) fn list(seen: &Seen<'_>) -> Vec<Finding> {
         lister.indexes(state);
         lister.unnamed(state);
         lister.end(state, assessment);
-        // Durable records can be intact, although other bytes stand between them.
+        // If bytes were inserted between durable records, the log is damaged although each record
+        // is intact.
         let unreached = assessment.valid_end..assessment.proven_end;
         let is_refused = matches!(seen.opening, NextOpening::OnlyServing(_)) && !seen.is_live();
         if is_refused && !lister.found.iter().any(Finding::is_damage) {
@@ -81,7 +82,8 @@ pub(crate) fn list(seen: &Seen<'_>) -> Vec<Finding> {
     lister.names();
     let mut found = lister.found;
     if seen.changed {
-        let in_flight = "the log changed during the check, so this may have been an unfinished write";
+        let in_flight =
+            "the log changed during the check, so an unfinished write may have caused this finding";
         for finding in found.iter_mut().filter(|finding| finding.is_damage()) {
             (finding.sure, finding.because) = (Certainty::Possible, in_flight);
         }
@@ -96,8 +98,7 @@ struct Lister<'a> {
     seen: &'a Seen<'a>,
     directory: &'a Path,
     found: Vec<Finding>,
-    /// The ids of the segments whose store files are too short. The value for each id is an index
-    /// in `found`. It shows where the finding about this file is.
+    /// Maps the id of each store that is too short to the index of its finding in `found`.
     short: BTreeMap<u64, usize>,
 }
 
@@ -134,15 +135,14 @@ impl<'a> Lister<'a> {
                         self.found.push(
                             Finding::new(Code::ManifestMissing, "the MANIFEST is missing, but there are other files of a log", next)
                                 .in_file(name)
-                                .proven(format!("{file} exists, and Stonelog writes the MANIFEST to disk before \
-                                                 it creates this file")),
+                                .proven(format!("{file} exists, and Stonelog creates it only after the MANIFEST is on disk")),
                         );
                     }
                     None => self.found.push(Finding::new(
                         Code::Unfinished,
                         "the directory contains no MANIFEST and no store",
                         "if the log is new, start the program again: it creates the log. If the log had records, \
-                         do not start the program. First look for the missing files",
+                         look for the missing files, and do not start the program",
                     )),
                 }
             }
@@ -155,7 +155,7 @@ impl<'a> Lister<'a> {
                     Finding::new(
                         Code::ManifestTorn,
                         what,
-                        "nothing: Stonelog writes a new MANIFEST without these bytes when a program opens the log",
+                        "nothing: when a program opens the log, Stonelog rewrites the MANIFEST without these bytes",
                     )
                     .in_file(name)
                     .at(range.start, Some(range.end)),
@@ -241,9 +241,8 @@ impl<'a> Lister<'a> {
         self.found.push(finding);
     }
 
-    /// If a store file is too short, its last records are missing. There is already a finding about
-    /// the length of this file. If `damage` is about the missing records, this function adds them
-    /// to that finding and returns true.
+    /// A store that is too short already has a `SegmentShort` finding. If `damage` describes the
+    /// records that were cut off, adds them to that finding and returns true.
     fn is_told_with_the_length(&mut self, damage: &DamageFound, seal: Option<Seal>) -> bool {
         let short = self.short.get(&damage.id).and_then(|place| self.found.get_mut(*place));
         let (Some(short), Some(seal)) = (short, seal) else { return false };
@@ -276,8 +275,7 @@ impl<'a> Lister<'a> {
         format!("look for disk errors in the system log. Then {}", self.see_the_plan())
     }
 
-    /// Reports each range of unreadable records, unless a finding about missing records already
-    /// includes this range.
+    /// Reports each unreadable byte range, unless another finding already covers it.
     fn unreadable_ranges(&mut self, id: u64, damage: &DamageFound, proven_end: &str) {
         let next = self.see_the_system_log();
         let ranges =
@@ -299,9 +297,9 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Reports damaged base sectors. The base sector and the first frames are written at the same
-    /// time. So if there are frames after a damaged base sector, the sector was durable and was
-    /// damaged later. The MANIFEST contains the same data as the base sector, so no record is lost.
+    /// Reports damaged base sectors. Stonelog writes the base sector together with the first
+    /// frames. So durable frames prove that the base sector was durable too. The MANIFEST contains
+    /// the same data as the base sector, so no record is lost.
     fn bases(&mut self, state: &State, assessment: &Assessment) {
         for segment in &self.seen.findings.segments {
             let StoreFindings::Present { head: Some(head), base: written, .. } = &segment.store else {
@@ -318,7 +316,7 @@ impl<'a> Lister<'a> {
                 }
                 _ => continue,
             };
-            let next = format!("test this disk, because it changed bytes. Then {}", self.see_the_plan());
+            let next = format!("test the disk, because it corrupted data. Then {}", self.see_the_plan());
             let proof = "these bytes were written together with records that were durable";
             self.found.push(
                 Finding::new(Code::Base, what, next)
@@ -329,8 +327,8 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// When Stonelog opened the log earlier, it may have found damaged records. This function
-    /// reports these records, unless other findings already report them.
+    /// Reports the records that the MANIFEST lists as damaged, unless another finding already
+    /// covers them.
     fn declared(&mut self, state: &State) {
         let told = unreadable(&self.found);
         let mut left = state.damaged.clone();
@@ -389,11 +387,11 @@ impl<'a> Lister<'a> {
         {
             let beyond = close.next_offset..assessment.valid_end;
             let what = format!(
-                "the MANIFEST is older than this store. It says that the log ends at offset {}, but the store \
+                "the MANIFEST is older than this store. The MANIFEST says that the log ends at offset {}, but the store \
                  contains later records",
                 close.next_offset
             );
-            let next = "if you restored an old MANIFEST, look for the newest MANIFEST first. Otherwise nothing: \
+            let next = "if you restored an old MANIFEST, look for the newest MANIFEST before you open the log. Otherwise do nothing: \
                         Stonelog adds these records to the log when a program opens it";
             let finding = Finding::new(Code::TailStray, what, next).in_store(place.id);
             self.found.push(finding.at(close.length, None).about(Some(beyond)));
@@ -494,7 +492,7 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Reports whether a program uses the log, and whether the log was not closed.
+    /// Adds the notes `InUse`, `Changed` and `Unclean`, if they apply.
     fn end(&mut self, state: &State, assessment: &Assessment) {
         if let Some(holder) = self.seen.holder {
             let who = holder.pid.map_or("a program".to_string(), |pid| format!("process {pid}"));
@@ -535,14 +533,14 @@ impl<'a> Lister<'a> {
             listing.quarantined.iter().filter(|name| names::id_of_store(name).is_some()).collect();
         if !kept.is_empty() {
             let what = format!("Stonelog moved {} out of the log", output::count(kept.len() as u64, "file"));
-            let next = "nothing. The .json file beside each file gives the reason. Delete the files when you no \
+            let next = "nothing. Each file has a .json note that says why it was moved. Delete the files when you no \
                         longer need them";
             self.found
                 .push(Finding::new(Code::Quarantine, what, next).in_file(format!("{}/", names::QUARANTINE)));
         }
         if !listing.repairs.is_empty() {
             let count = output::count(listing.repairs.len() as u64, "repair");
-            let what = format!("this directory contains the old files of {count}");
+            let what = format!("this directory contains the files replaced by {count}");
             let next = format!(
                 "nothing. Delete repair/ when you no longer need the old files. To undo the last repair, \
                  run: log-repair undo {}",
@@ -579,7 +577,7 @@ impl<'a> Lister<'a> {
     }
 }
 
-/// The path to print for a store file that has a wrong name or is in a wrong directory.
+/// The printable path of a renamed or moved store.
 fn shown(stray: &Stray) -> String {
     output::escaped(stray.path.as_bytes())
 }
@@ -587,13 +585,13 @@ fn shown(stray: &Stray) -> String {
 fn stray(end: u64) -> Finding {
     Finding::new(
         Code::TailStray,
-        format!("the log was closed cleanly at offset {end}, but there are later bytes"),
+        format!("the log was closed cleanly at offset {end}, but extra bytes follow its end"),
         "find out which other program writes to this file",
     )
 }
 
-/// Returns the end of the gap that begins at `position`. The gap ends at the next intact frame. If
-/// there is no such frame, it ends at the end of the data.
+/// Returns the end of the gap that begins at `position`. The gap ends at the next intact frame, or
+/// else at the end of the data.
 fn gap_end(segment: &SegmentFindings, position: u64) -> Option<u64> {
     let scan = segment.scan.as_ref()?;
     let next = scan.runs.partition_point(|run| run.positions.start <= position);

@@ -1,9 +1,9 @@
 //! Computes the state of every byte in every store. All functions are pure.
 //!
 //! The scanner says which frames are intact, and `check` says what is damaged. The map shows each
-//! store file as a bar. A bar is divided into spans, without gaps or overlaps. All bytes of a span
-//! have the same state. If several states apply to a byte, the bar shows the worst state. The
-//! modules `terminal` and `page` fit the bars to the width of the output.
+//! store file as a bar. A bar consists of spans without gaps or overlaps, and each span has one
+//! state. If several states apply to a byte, the bar shows the worst state. The modules `terminal`
+//! and `page` fit the bars to the width of the output.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -111,8 +111,8 @@ pub(crate) struct Bar {
     pub(crate) offsets: Option<Offsets>,
     /// The length of the file, if the file exists.
     pub(crate) file_bytes: Option<u64>,
-    /// The length of the bar in bytes. If a file is missing or too short, this is the length that
-    /// the file should have.
+    /// The length of the bar in bytes. If the file is missing or too short, the bar has the file's
+    /// expected length.
     pub(crate) length: u64,
     /// The position where the segment ends, if the segment is complete.
     pub(crate) sealed_at: Option<u64>,
@@ -176,8 +176,7 @@ fn held(base: u64, scan: &Outcome) -> Option<Offsets> {
     Some(Offsets { start: base, end: offset(base, last.ordinals.end) }).filter(|held| held.start < held.end)
 }
 
-/// A range of bytes, its state, and the offsets of its records. Several layers can contain the same
-/// byte.
+/// A range of bytes, its state, and the offsets of its records. Layers can overlap.
 type Layer = (Range<u64>, State, Option<Offsets>);
 
 /// The positions and offsets where the log begins and ends in one store.
@@ -383,10 +382,9 @@ fn gap_state(missing: Option<Offsets>, limits: &Limits<'_>, unproven: State) -> 
     }
 }
 
-/// The bytes that a finding reports, and the state that the map shows for these bytes.
+/// Converts a finding to a layer of the bar.
 fn painted(finding: &Finding, bar: &Bar, scan: Option<&Outcome>, base: Option<u64>) -> Option<Layer> {
-    /// The map shows a missing frame with at least this many bytes. This is the size of a frame
-    /// header.
+    /// The minimum size of a missing frame on the map: one frame header.
     const LEAST: u64 = 16;
     let state = match (finding.code.severity(), finding.code) {
         (Severity::Damage, _) => State::Damaged,
@@ -411,8 +409,8 @@ fn painted(finding: &Finding, bar: &Bar, scan: Option<&Outcome>, base: Option<u6
     Some((bytes, state, finding.offsets.as_ref().map(Offsets::from)))
 }
 
-/// The bytes that contain these records. If the records are damaged, these are the bytes between
-/// the intact records before and after them.
+/// The byte range of the records in `offsets`. For damaged records, the range is the gap between
+/// their intact neighbours.
 fn holding(offsets: &Range<u64>, scan: Option<&Outcome>, base: Option<u64>, length: u64) -> Range<u64> {
     let (Some(scan), Some(base)) = (scan, base) else { return 0..length };
     let before = scan.runs.iter().rfind(|run| offset(base, run.ordinals.end) <= offsets.start);
@@ -435,8 +433,8 @@ fn flatten(length: u64, mut layers: Vec<Layer>) -> Vec<Span> {
     edges.sort_unstable();
     edges.dedup();
     layers.sort_by_key(|(bytes, ..)| bytes.start);
-    // The layers that have already begun. The layer with the worst state is at the top of the heap.
-    // If this layer has already ended, it is removed.
+    // A heap of the layers that have begun, with the worst state on top. Layers that have ended are
+    // removed lazily, when they reach the top.
     let mut open: std::collections::BinaryHeap<(State, u64, usize)> = std::collections::BinaryHeap::new();
     let mut coming = layers.iter().enumerate().peekable();
     let mut spans: Vec<Span> = Vec::new();

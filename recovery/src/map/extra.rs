@@ -16,9 +16,9 @@ use crate::read_only::StoreSource;
 /// Facts that the map needs and `check` does not collect.
 #[derive(Debug, Default)]
 pub(crate) struct Extra {
-    /// For each segment: the bytes after its end that are not zeros.
+    /// The non-zero bytes after the end of each segment.
     pub(crate) beyond: BTreeMap<u64, Range<u64>>,
-    /// The segment in which the log begins, and the position of its first record.
+    /// The segment id and the position of the log's first record.
     pub(crate) front: Option<(u64, u64)>,
 }
 
@@ -55,8 +55,7 @@ impl Extra {
 }
 
 fn not_zeros(source: &StoreSource, seed: Seed, start: u64) -> Option<Range<u64>> {
-    // After the last record, there can be a mark, which is a frame without a record. This frame
-    // does not count as extra bytes.
+    // A mark (a frame without a record) may follow the last record. Skip the mark.
     let start = match scan::frame_at(source, seed, start, source.length()) {
         Ok(header) if header.kind == Kind::Mark => start.saturating_add(header.frame_bytes()),
         _ => start,

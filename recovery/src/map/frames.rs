@@ -1,4 +1,4 @@
-//! Chooses the records that the web page shows separately.
+//! Chooses the individual records that the web page shows.
 //!
 //! A log can have millions of records, so the page shows only records near damaged places.
 
@@ -26,8 +26,8 @@ pub(crate) struct Shown {
     pub(crate) lag: Option<u32>,
 }
 
-/// Returns at most `most` records of a store. These are the records near damaged places, or the
-/// first records if there is no damage.
+/// Returns at most `most` records of a store. Chooses the records near damage. In a store without
+/// damage, chooses the first records.
 pub(crate) fn frames(disk: &dyn Disk, report: &Report, bar: &Bar, most: usize) -> Vec<Shown> {
     let findings = &report.findings;
     let uuid = match &findings.manifest {

@@ -51,7 +51,8 @@ pub(crate) struct Arguments {
     /// stdout.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "all", "width", "ascii"])]
     html: Option<PathBuf>,
-    /// Shows every segment. By default, many clean segments are shown as one line.
+    /// Shows every segment. By default, the map of a large log merges neighbouring clean segments
+    /// into one line.
     #[arg(long)]
     all: bool,
     /// The width in characters. By default: the width of the terminal, or 100.
@@ -119,12 +120,12 @@ fn planned(report: &Report, disk: &ReadOnlyDisk, directory: &Path) -> Vec<Planne
     let shown = actions.iter().map(|action| {
         let document = ActionDocument::of(action);
         let (position, why) = match action {
-            Action::Seal { length, .. } => (Some(*length), "its intact records end there"),
+            Action::Seal { length, .. } => (Some(*length), "the segment's intact records end there"),
             Action::RewriteStore { .. } => (Some(0), "its records are intact"),
             Action::DeclareLost { .. } => (None, "no intact copy was found"),
             Action::RebuildManifest { found_in: Some(_), .. } => (None, "it describes this log"),
             Action::RebuildManifest { .. } => (None, "the stores contain enough information"),
-            Action::Copy { .. } => (None, "they may not be on disk yet"),
+            Action::Copy { .. } => (None, "the records may not be on disk yet"),
             Action::Drop { why, .. } | Action::TakeOut { why, .. } => (None, *why),
             Action::WriteIndex { .. } => (None, "the index is missing or outdated"),
             Action::WriteManifest { .. } => (None, "it describes the repaired log"),

@@ -1,9 +1,9 @@
 //! Draws the map as a web page. The page is one file, and needs no network.
 //!
-//! The page contains all data from the log in one JSON element. The script shows this data only as
-//! text. So an attacker who writes to the log cannot add code to the page. The content security
-//! policy of the page forbids all network requests. The size of the page is limited, even if the
-//! log is very large.
+//! One JSON element holds all the data of the page. The script shows this data only as text. So an
+//! attacker who writes to the log cannot add code to the page. The content security policy of the
+//! page forbids all network requests. The size of the page is limited, even if the log is very
+//! large.
 
 use serde::Serialize;
 use stonelog::disk::{Disk, OsDisk};
@@ -20,7 +20,7 @@ use crate::output::{self, Span};
 const FOLD_FROM: usize = 1500;
 /// The maximum number of rows.
 const MOST_ROWS: usize = 3000;
-/// The maximum number of records that are shown separately.
+/// The maximum number of individual records on the page.
 const MOST_FRAMES: usize = 12_000;
 /// The maximum total number of spans in all bars.
 const MOST_SPANS: usize = 40_000;
@@ -264,8 +264,8 @@ mod tests {
         let told: Vec<_> = rows.iter().map(|row| row["row"].as_str().unwrap()).collect();
         assert_eq!(told, ["fold", "segment", "fold"]);
         assert_eq!((&rows[0]["segments"], &rows[1]["segment"]), (&70_000.into(), &70_001.into()));
-        // If all segments are damaged, the page shows only some of them. It also shows the number
-        // of the other segments.
+        // If all segments are damaged, the page shows only some of them. The page says how many
+        // segments it left out.
         bars.iter_mut().for_each(|bar| bar.worst = State::Damaged);
         let (html, data) = page(&bars, &[]);
         assert!(html.len() < 4 << 20, "{}", html.len());

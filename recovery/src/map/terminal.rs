@@ -15,7 +15,7 @@ use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 
 /// If a log has more segments than this, neighbouring clean segments become one line.
 const FOLD_FROM: usize = 24;
-/// If there are fewer neighbouring clean segments than this, each of them gets its own line.
+/// The minimum number of neighbouring clean segments to merge into one line.
 const LEAST_FOLD: usize = 3;
 /// The maximum number of bars without `--all`.
 const MOST_BARS: usize = 120;
@@ -102,7 +102,7 @@ pub(super) fn draw(map: &Map<'_>, style: &Style, output: &mut Output) -> io::Res
     }
     if hidden > 0 {
         let more = output::count(hidden as u64, "more line");
-        output.line(styled(FAINT, format!("... and {more}: --all")))?;
+        output.line(styled(FAINT, format!("... and {more} (use --all)")))?;
     }
     output.line("")?;
     legend(map, style.ascii, output)?;

@@ -2,9 +2,8 @@
 //! applied only if the log still has the same digest.
 //!
 //! The digest includes the name, length and bytes of every file that a repair reads or moves. It
-//! does not include LOCK, `quarantine/`, `repair/`, or files that do not belong to the log. BLAKE3
-//! is a cryptographic hash. This is necessary because a plan can be applied days later, by another
-//! person.
+//! does not include LOCK, `quarantine/`, `repair/`, or files that do not belong to the log. Another
+//! person may apply the plan days later, so the digest uses a cryptographic hash (BLAKE3).
 
 use std::io;
 use std::path::Path;
@@ -16,8 +15,7 @@ use crate::Failure;
 
 /// The number of bytes in a normal read.
 const PIECE_BYTES: usize = 1 << 20;
-/// If a normal read fails because some bytes are unreadable, this module reads the same bytes again
-/// in pieces of this size.
+/// The page size. After a read error, this module retries the read page by page.
 const PAGE_BYTES: usize = 4096;
 
 /// The digest in hexadecimal.
@@ -54,9 +52,8 @@ fn counts(name: &str) -> bool {
         || name.ends_with(".index.next")
 }
 
-/// Adds the length of the file to the hash. Then adds the position and the bytes of each page that
-/// does not contain only zeros. Holes in a sparse file contain only zeros, so a copy without holes
-/// has the same digest.
+/// Adds the length of the file to the hash. Then adds the position and the bytes of each page, but
+/// skips all-zero pages. So a sparse file and its non-sparse copy have the same digest.
 fn add(hasher: &mut blake3::Hasher, file: &dyn DiskFile) -> io::Result<()> {
     let length = disk::retry_interrupted(|| file.length())?;
     hasher.update(&length.to_le_bytes());

@@ -48,7 +48,7 @@ const EXAMPLES_REPAIR: &str = "\
 Examples:
   log-repair repair DIR                     only show the plan
   log-repair repair DIR --apply             repair the log, if no record will be lost
-  log-repair repair DIR --search /backup    also look for missing records there
+  log-repair repair DIR --search /backup    also search /backup for missing records
   log-repair repair DIR --apply --accept-loss 120..125
                                             give up these records, and no others
   log-repair repair DIR --apply plan.json --accept-loss-from plan.json
@@ -67,12 +67,12 @@ pub(crate) struct Choices {
     /// option.
     #[arg(long, value_name = "A..B")]
     accept_loss: Vec<OffsetRange>,
-    /// Gives up the records that a file lists. The file is a JSON plan, or has one range A..B on
-    /// each line.
+    /// Gives up the records listed in FILE. The file is a JSON plan, or has one range A..B on each
+    /// line.
     #[arg(long, value_name = "FILE")]
     accept_loss_from: Option<PathBuf>,
-    /// Ignores the MANIFEST and builds a new one from the stores. Use this if the MANIFEST was
-    /// restored from an old backup. A repair always ignores a damaged MANIFEST.
+    /// Ignores the MANIFEST and builds a new one from the stores. Use this option if the MANIFEST
+    /// was restored from an old backup. A repair always ignores a damaged MANIFEST.
     #[arg(long)]
     from_stores: bool,
     #[command(flatten)]
@@ -143,7 +143,7 @@ impl<'a> Task<'a> {
         if self.choices.from_stores { Basis::Stores } else { Basis::Manifest }
     }
 
-    /// If a list is long, only this many entries are printed.
+    /// The maximum number of list items to print.
     fn most_shown(&self) -> usize {
         if self.choices.all { usize::MAX } else { MOST_SHOWN }
     }
@@ -180,8 +180,8 @@ impl<'a> Task<'a> {
     }
 
     fn planned(&self, disk: &dyn Disk, survey: &Survey) -> Result<Planned, Failure> {
-        // If the end of the log is unknown, the operator must name it. The log then ends where the
-        // highest `--accept-loss` range ends.
+        // If the end of the log is unknown, the operator must set the end offset. The highest
+        // `--accept-loss` range supplies that offset.
         let stated_end = self.accepted.iter().map(|range| range.end).max();
         let plan = repair::plan(survey, stated_end)?;
         self.planned_as(plan, disk, survey)
@@ -329,8 +329,7 @@ fn check_fresh(planned: &Planned, path: &Path, directory: &Path) -> Result<(), F
     })
 }
 
-/// The maximum size of a plan file. Only the beginning of a larger file is read, so the plan is
-/// rejected as invalid.
+/// The maximum size of a plan file. A larger file is read only in part, so it fails to parse.
 const MOST_PLAN_BYTES: u64 = 64 << 20;
 
 fn read_whole(path: &Path) -> std::io::Result<Vec<u8>> {

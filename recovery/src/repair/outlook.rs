@@ -17,7 +17,7 @@ pub(crate) struct Outlook {
     /// The cause of the damage, in one sentence.
     pub(crate) cause: String,
     pub(crate) plan: Plan,
-    /// The number of files that the search could not look into.
+    /// The number of compressed or unreadable files that the search skipped.
     pub(crate) unsearched: u64,
 }
 
@@ -63,7 +63,7 @@ impl Outlook {
         }
     }
 
-    /// The findings for a log that looks intact, although the search has found later records.
+    /// Reports the records that the search found after the end of a log that looks intact.
     pub(crate) fn later_records(&self, directory: &Path) -> Vec<Finding> {
         let found = self.plan.recovered.iter().filter(|it| words::is_elsewhere(it));
         let finding = |it: &Recovered| {

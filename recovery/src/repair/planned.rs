@@ -115,9 +115,7 @@ impl Planned {
             }
             () if back > 0 => {
                 let records = output::count(back, "record");
-                format!(
-                    "No repair is needed, but a repair recovers {records} that would otherwise be left out"
-                )
+                format!("A repair is optional: it recovers {records} that the log would otherwise leave out")
             }
             () if left_out > 0 => {
                 let records = output::count(left_out, "intact record");
@@ -128,7 +126,7 @@ impl Planned {
     }
 
     /// The ranges of records that the operator must give up. If the end of the log is unknown, the
-    /// last range is missing until the operator names the end.
+    /// result omits the last range until the operator sets the end offset.
     fn to_accept(&self) -> Vec<Range<u64>> {
         let mut ranges = self.plan.to_accept();
         if self.plan.loss.open_from.is_some() && self.accepted.is_empty() {
@@ -221,10 +219,10 @@ pub(crate) struct RecoveredDocument {
     how: &'static str,
     /// The file in which the records were found.
     file: Option<String>,
-    /// The position in that file, or the position of the corrected byte in the store.
+    /// The position of the records in `file`. For a corrected bit: the position of its byte in the
+    /// store.
     position: Option<u64>,
-    /// The chance of a wrong correction is 1 in `odds`, because other damage can look like a
-    /// flipped bit.
+    /// Other damage can look like a flipped bit. The chance of a wrong correction is 1 in `odds`.
     odds: Option<u64>,
     what: String,
 }

@@ -20,7 +20,7 @@ use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 /// file that contains them.
 const MOST_NAMED: usize = 20;
 /// If a list is too long, this text replaces the rest of the list.
-const MORE: &str = "... and {} more: --all or --json";
+const MORE: &str = "... and {} more (use --all or --json)";
 
 /// How many details are printed.
 #[derive(Debug, Clone, Copy)]
@@ -113,14 +113,12 @@ fn open_loss(planned: &Planned, from: u64) -> String {
     format!(
         "an unknown number of records, from offset {from} on. Find out which record was written last: look at the \
          positions of consumers, at replicas, and at the output of your programs. In the command below, replace B \
-         with the offset after the last record. If you are not sure, use a higher number, which only leaves a \
-         gap. If the number is too low, new records get offsets that were used before"
+         with the offset after the last record. If you are not sure, choose a higher B. If B is too high, the log only skips some offsets. If B is too low, new records reuse old offsets"
     )
 }
 
 /// What to do before giving up records.
-const LOOK_FIRST: &str = "look for a copy of these records first: in backups, in replicas, in lost+found, and on \
-                          disks that are not mounted. To search such a place, add --search PLACE to this command. \
+const LOOK_FIRST: &str = "look for a copy of the lost records in backups, in replicas, in lost+found, and on unmounted disks. To search there, add --search PLACE to this command. \
                           Accept the loss only if you find no copy";
 
 /// Prints the command that applies the plan.
@@ -140,14 +138,16 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
         output.line("Do not repair the log yet. Unpack the skipped files, and make a new plan:")?;
         unpacking.try_for_each(|command| output.command(command))?;
         output.command(&format!("log-repair plan {directory}{options}"))?;
-        return output.line("If you cannot unpack a file, move it to a place that is not searched.");
+        return output.line("If you cannot unpack a file, move it out of the log directory and out of every --search directory.");
     }
     if to_accept.len() > MOST_NAMED {
         let open = to_accept.last().filter(|range| open_from == Some(range.start)).map(accept);
         let open = open.unwrap_or_default();
         output.line("To repair the log, write the plan to a file:")?;
         output.command(&format!("log-repair plan {directory}{options}{open} --json > plan.json"))?;
-        output.line("Read in \"to_accept\" which records will be lost. Then run:")?;
+        output.line(
+            "In plan.json, \"to_accept\" lists the records that will be lost. Review the list, then run:",
+        )?;
         return output.command(&format!(
             "log-repair repair {directory}{options} --apply plan.json --accept-loss-from plan.json"
         ));

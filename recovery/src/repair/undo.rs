@@ -19,8 +19,7 @@ Examples:
   log-repair undo DIR            only show which files would change
   log-repair undo DIR --apply    undo the repair, and restore every file
 
-Undo a repair before a program opens the log for writing. Later, `undo` refuses, because it would delete new \
-records. To undo several repairs, run `undo` several times. The exit code is 1 if a repair was undone.";
+You can undo a repair only until a program opens the log for writing. A later undo would delete new records. To undo several repairs, run `undo` several times. The exit code is 1 if a repair was undone.";
 
 /// Undoes the last repair, and restores every file.
 ///
@@ -85,7 +84,7 @@ fn show(
         output.line(line)?;
     }
     if lines.len() > MOST_SHOWN {
-        output.line(format_args!("  ... and {} more: --json", lines.len() - MOST_SHOWN))?;
+        output.line(format_args!("  ... and {} more (use --json)", lines.len() - MOST_SHOWN))?;
     }
     output.line("")?;
     let directory = names::shell(directory);

@@ -1,4 +1,4 @@
-//! Tells the operator which files the search could not look into, and how to unpack them.
+//! Tells the operator which files the search skipped, and how to unpack them.
 //!
 //! The printed commands unpack files into the log's directory, where the next search finds them.
 //! Invariant: these commands never change or delete the compressed file.
@@ -54,7 +54,8 @@ fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Un
     Some(Unsearched { file: path.display().to_string(), what, command })
 }
 
-/// If the program for unpacking is not installed, the shell leaves an empty file.
+/// Whether `path` is a non-empty file or directory. If the unpacking program is not installed, the
+/// shell still creates an empty file.
 fn has_content(path: &Path) -> bool {
     let length = || OsDisk.open(path, stonelog::disk::OpenMode::Read)?.length();
     OsDisk.list(path).is_ok_and(|entries| !entries.is_empty()) || length().is_ok_and(|length| length > 0)

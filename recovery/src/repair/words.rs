@@ -29,7 +29,7 @@ pub(super) fn happened(plan: &Plan, survey: &Survey, basis: Basis) -> String {
         return output::capital(&clauses.join("; ")) + ".";
     }
     match survey.state() {
-        _ if !plan.recovered.is_empty() => "The last records of the log are not in their place.",
+        _ if !plan.recovered.is_empty() => "The log's last records are in the wrong file or position.",
         Some(state) if !state.damaged.is_empty() => "Damaged records were found earlier.",
         Some(state) if state.closed.is_none() => "The log was not closed, for example because of a crash.",
         _ => "Some files of the log are outdated or missing.",
@@ -111,14 +111,13 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
     for cause in &plan.causes {
         match cause {
             Cause::Flipped { bits, .. } if *bits >= MANY_FLIPS => warnings.push(
-                "so many wrong bits mean that the memory or the disk controller is faulty. Test this machine \
+                "several bits are wrong, so the memory or the disk controller is faulty. Test this machine \
                  before you use it again. Other files that this machine copied can have wrong bits too, even new \
                  backups"
                     .to_string(),
             ),
             Cause::OtherLog { id, uuid } => warnings.push(format!(
-                "{} contains records of log {}. The repair keeps the file in repair/. Copy the file back to that \
-                 log if it is missing there",
+                "{} contains records of log {}. The repair keeps the file in repair/. If the other log lacks this file, copy the file back",
                 names::store(*id),
                 output::uuid(uuid)
             )),
@@ -136,7 +135,7 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
         How::Found(file, position) => {
             format!("{records}: found in {}, from byte {position} on", shown(file.path()))
         }
-        How::Hidden => format!("{records}: found in their own place, after bytes that do not belong there"),
+        How::Hidden => format!("{records}: found at the correct position, after misplaced data"),
         How::Joined(file, position) => {
             format!("{records}: the missing part was found in {}, at byte {position}", shown(file.path()))
         }
@@ -151,7 +150,7 @@ fn shown(path: &Path) -> String {
     output::escaped(path.as_os_str().as_encoded_bytes())
 }
 
-/// Whether the search found these records outside of their own place.
+/// Whether the search found the records, or parts of them, in another file or at another position.
 pub(super) fn is_elsewhere(recovered: &Recovered) -> bool {
     matches!(recovered.how, How::Found(..) | How::Joined(..))
 }

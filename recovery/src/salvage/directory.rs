@@ -113,8 +113,8 @@ fn most_heads(stores: &[StoreFile]) -> Option<[u8; 16]> {
 
 fn missing_stores(found: &Found, stores: &[StoreFile]) -> Vec<String> {
     let Some(state) = found.manifest.state() else { return Vec::new() };
-    // The end of a segment is known if the segment is sealed or the log was closed. In this case,
-    // the report lists the missing records of the segment.
+    // Skip segments with a known end, because the report lists their missing records. The end is
+    // known if the segment is sealed or the log was closed.
     let unbounded = |seal: bool| !seal && state.closed.is_none();
     let named = state.segments.iter().filter(|(_, segment)| unbounded(segment.seal.is_some()));
     named
@@ -215,7 +215,7 @@ fn take_with_seed(
         let name = found.name(file).to_string();
         found
             .unknown
-            .push(format!("{name} has more than {MOST_RUNS} gaps. Records after them were not copied"));
+            .push(format!("{name} has more than {MOST_RUNS} gaps. The salvage stopped at that limit, and did not copy the file's remaining records"));
     }
     let whole = outcome.chain().filter(|run| {
         let only = outcome.tail.is_none() && outcome.unreadable.is_empty() && outcome.runs.len() == 1;

@@ -29,9 +29,8 @@ impl SourceFile {
     }
 }
 
-/// An open file. If a read continues after the end of the file, it returns zeros there, up to a
-/// rounded length. So if a file was cut off inside the padding of a record, the record can still be
-/// read.
+/// An open file. Reads pad the file with zeros, up to a multiple of `ALIGNMENT`. So if a file was
+/// cut off inside the padding of a record, the record can still be read.
 pub(super) struct OpenFile {
     file: Arc<dyn DiskFile>,
     file_length: u64,
@@ -154,7 +153,7 @@ pub(super) struct Found {
     pub(super) quarantined: Vec<Quarantined>,
     /// The ranges of files that the disk could not read.
     pub(super) unreadable: Vec<(usize, Range<u64>)>,
-    /// Descriptions of facts that cannot be determined for this log.
+    /// Messages about what the salvage could not determine.
     pub(super) unknown: Vec<String>,
     /// Other remarks.
     pub(super) notes: Vec<String>,

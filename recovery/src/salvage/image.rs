@@ -1,8 +1,8 @@
 //! Finds records in arbitrary files, such as a disk image or the result of an undelete tool.
 //!
-//! This module finds out which log and which segment the records belong to. If this is uncertain,
-//! the records are written to a separate log. A MANIFEST in such files is ignored, because it may
-//! be old.
+//! This module finds out which log and which segment the records belong to. If the log or the
+//! segment is uncertain, the records go into the unplaced log (`DEST-unplaced`). This module
+//! ignores every MANIFEST, because it may be outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ pub(super) fn files(disk: &dyn Disk, source: &Path, wanted: Option<[u8; 16]>) ->
         let result = carve::carve(&opened, 0..opened.length());
         if let Some(position) = result.stopped_at {
             found.unknown.push(format!(
-                "{name} contains too many pieces. It was searched up to byte {position}. Split the file there, and salvage \
+                "{name} is too fragmented, so the search stopped at byte {position}. Split the file at that byte, and salvage \
                  the second part separately"
             ));
         }
@@ -77,7 +77,7 @@ fn list(disk: &dyn Disk, path: &Path, depth: usize, paths: &mut Vec<PathBuf>) ->
     Ok(())
 }
 
-/// Chooses the log to salvage. This is the `wanted` log, or the log with the most records.
+/// Chooses the log to salvage: `wanted`, or else the log with the most records.
 fn choose_log(carved: &[(usize, Carved)], wanted: Option<[u8; 16]>, found: &mut Found) {
     let names = heads(carved);
     let mut records: BTreeMap<[u8; 16], u64> = BTreeMap::new();
@@ -97,7 +97,7 @@ fn choose_log(carved: &[(usize, Carved)], wanted: Option<[u8; 16]>, found: &mut 
     let others: Vec<&[u8; 16]> = records.keys().filter(|uuid| Some(**uuid) != found.uuid).collect();
     for other in &others {
         found.notes.push(format!(
-            "there are pieces of another log, {0}. Its records are in the unplaced log. To salvage it, run the same \
+            "the source contains parts of another log, {0}. Its records are in the unplaced log. To salvage the other log, run the same \
              command with --uuid {0}",
             crate::output::uuid(other)
         ));
@@ -107,14 +107,13 @@ fn choose_log(carved: &[(usize, Carved)], wanted: Option<[u8; 16]>, found: &mut 
     found.created_millis = of_log.map(|head| head.head.created_millis).min();
 }
 
-/// Finds the log and the segment for each checksum seed. This data comes from the heads of the
-/// stores.
+/// Uses the store heads to map each checksum seed to a log uuid and a segment id.
 fn heads(carved: &[(usize, Carved)]) -> BTreeMap<u32, ([u8; 16], u64)> {
     let heads = carved.iter().flat_map(|(_, carved)| &carved.heads);
     heads.map(|h| (Seed::of_segment(&h.head.uuid, h.head.id).value(), (h.head.uuid, h.head.id))).collect()
 }
 
-/// Finds the segment that each group of consecutive records belongs to.
+/// Assigns each group of consecutive records to its segment.
 fn assign(disk: &dyn Disk, carved: &[(usize, Carved)], found: &mut Found) {
     let names = heads(carved);
     let uuids: BTreeSet<[u8; 16]> = carved
@@ -169,7 +168,8 @@ fn assign(disk: &dyn Disk, carved: &[(usize, Carved)], found: &mut Found) {
     number_by_base(nameless, found);
 }
 
-/// Whether these frames are entries of a MANIFEST. Such entries have the same format as records.
+/// Whether these frames are entries of a MANIFEST. MANIFEST entries and records use the same frame
+/// format.
 fn is_of_a_manifest(
     disk: &dyn Disk,
     run: &CarvedRun,
@@ -186,8 +186,8 @@ fn is_of_a_manifest(
     records.payload().is_ok_and(|payload| Edit::decode(&payload).is_ok())
 }
 
-/// If no head was found, numbers the segments by their first offsets. If the offsets of several
-/// segments fit together, these segments count as one log.
+/// If no head was found, numbers the segments by their first offsets. The segments count as one log
+/// if their offsets do not overlap.
 fn number_by_base(nameless: BTreeMap<u32, Segment>, found: &mut Found) {
     let end =
         |segment: &Segment| segment.pieces.iter().map(|piece| piece.run.ordinals.end).max().unwrap_or(0);
@@ -212,7 +212,7 @@ fn number_by_base(nameless: BTreeMap<u32, Segment>, found: &mut Found) {
     found.ids_are_known = with.is_empty();
     if !with.is_empty() {
         found.notes.push(
-            "all file headers are damaged. The records count as one log, because their offsets fit together"
+            "all file headers are damaged. The offsets do not overlap, so the salvage treats all records as one log"
                 .to_string(),
         );
     }

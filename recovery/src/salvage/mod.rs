@@ -32,18 +32,17 @@ were removed from the log are not copied. Without a MANIFEST, some truncated rec
 values \
 are lost.
 
-With --carve, SRC can be any file or directory, such as a disk image, joined store files, or the result of an \
-undelete tool. Records are found by their content. A record that was cut in two is not found. A single record \
-is found only if other records of its segment are nearby.
+With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the result of an \
+undelete tool. Records are found by their content. The search does not find a fragmented record. It finds a record only if other records of the same segment are nearby.
 
-Records with unknown offsets go into a second log, DEST-unplaced. The file DEST-unplaced.jsonl lists where each \
+Records with unknown offsets go into a second log, DEST-unplaced (the unplaced log). The file DEST-unplaced.jsonl lists where each \
 record was found.
 
 If a salvage is interrupted, DEST has no MANIFEST. Delete DEST and begin again.
 
 Exit codes:
    0  every record is in the new log
-   4  records are missing, or something is unknown. The report says what
+   4  records are missing, or something is unknown. See the report
    8  the command could not run. The message says why
   16  usage error
   32  cancelled";
@@ -193,7 +192,7 @@ fn check_paths(arguments: &Arguments) -> Result<(), Failure> {
         };
         if real.is_dir() && place.is_some_and(|place| place.starts_with(&real)) {
             return said(format!(
-                "{} is inside {}, and a salvage must not change this directory. Choose a directory outside",
+                "{} is inside the source {}. A salvage must not change the source. Choose a directory outside it",
                 names::shell(path),
                 names::shell(source)
             ));

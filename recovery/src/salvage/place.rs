@@ -1,11 +1,10 @@
 //! Decides which offset each record gets, and which records belong to the log. All functions are
 //! pure.
 //!
-//! The first offset of a segment comes from the MANIFEST, from the base sector of the store, or
-//! from the segments before and after it. If the offset cannot be determined, the records are
-//! written to a separate log. The MANIFEST also says which records were removed. Without a
-//! MANIFEST, a segment ends where a later segment begins. The report always counts the records that
-//! are left out.
+//! The first offset of a segment comes from the MANIFEST, the base sector, or the neighbouring
+//! segments. If the offset is unknown, the records go into the unplaced log (`DEST-unplaced`). The
+//! MANIFEST also says which records were removed. Without a MANIFEST, a segment ends where a later
+//! segment begins. The report always counts the records that are left out.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -176,8 +175,7 @@ fn bases(found: &Found, wishes: Wishes, placement: &mut Placement) -> BTreeMap<u
             && said != written
         {
             placement.unknown.push(format!(
-                "segment {id:x} begins at offset {said} in the MANIFEST, but at {written} in its file header. The MANIFEST \
-                 was used"
+                "segment {id:x} begins at offset {said} in the MANIFEST, but at {written} in its file header. The salvage used the offset from the MANIFEST"
             ));
         }
         let last = segment.pieces.iter().map(|piece| piece.run.ordinals.end).max().unwrap_or(0);
@@ -202,15 +200,15 @@ fn bases(found: &Found, wishes: Wishes, placement: &mut Placement) -> BTreeMap<u
     {
         let end = sealed.seal.map_or(0, |seal| seal.next_offset);
         placement.unknown.push(format!(
-            "the MANIFEST says that segment {id:x} ends at offset {end}, but its store is too small for that"
+            "the MANIFEST says that segment {id:x} ends at offset {end}, but its store is too small for so many records"
         ));
     }
     infer(found, wishes, &mut bases, placement);
     bases
 }
 
-/// The first offset of a segment, according to the MANIFEST. `None` if the Seal entry of the
-/// previous segment is impossible.
+/// The first offset of a segment, according to the MANIFEST. `None` if the previous segment is too
+/// small for the records that its Seal entry claims.
 fn said_base(id: u64, state: &State) -> Option<u64> {
     let before = state.segments.range(..id).next_back();
     let segment = state.segments.get(&id).filter(|_| before.is_none_or(|(_, before)| is_possible(before)))?;
@@ -224,15 +222,12 @@ fn is_possible(segment: &SegmentState) -> bool {
     seal.next_offset.saturating_sub(base) <= most
 }
 
-/// Finds the unknown first offsets of segments. For this, uses the segments before and after each
-/// segment.
+/// Infers the unknown first offsets of segments from their neighbours.
 ///
-/// The best case is a group of segments between two segments with known offsets. If these segments
-/// contain exactly the right number of records, nothing is missing, and their offsets are certain.
-/// If only the offset of one neighbour is known, the result is less certain. Records may be missing
-/// at the end of a segment, because lost records can look like reserved zeros. If the MANIFEST
-/// names both segments, this module still uses the offset. In all other cases, the offset is a
-/// guess, and is used only with the option `--guess-offsets`.
+/// The result is certain if the records exactly fill the range between two known offsets. Lost
+/// records at the end of a segment can look like preallocated zeros. So an offset inferred from
+/// only one neighbour is a guess. This function uses a guess only if the MANIFEST lists both
+/// segments, or with `--guess-offsets`.
 fn infer(found: &Found, wishes: Wishes, bases: &mut BTreeMap<u64, u64>, placement: &mut Placement) {
     if !found.ids_are_known {
         return;
@@ -258,8 +253,7 @@ fn infer(found: &Found, wishes: Wishes, bases: &mut BTreeMap<u64, u64>, placemen
     let more = guessed.len() - bases.len();
     if more > 0 {
         placement.unknown.push(format!(
-            "the first offsets of {more} of the segments are unknown. Their neighbours look complete, but that is not \
-             certain. To use them anyway, add --guess-offsets"
+            "the first offsets of {more} of the segments are unknown. The neighbouring segments look complete, but may lack records. To guess the offsets from those segments, add --guess-offsets"
         ));
     }
 }
@@ -298,8 +292,8 @@ fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement:
 }
 
 /// Computes the first offset of a segment from one neighbouring segment. Also returns the id of the
-/// neighbouring segment. The earlier of the two segments must look complete. The later segment must
-/// contain a frame which says that all earlier records were durable.
+/// neighbouring segment. The earlier of the two segments must look complete. The watermark of the
+/// later segment must prove that all records before that segment were durable.
 fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>) -> Option<(u64, u64)> {
     let segment = found.segments.get(&id)?;
     let before = found
@@ -322,8 +316,7 @@ fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>) -> Option<(
     told.filter(|(base, _)| *base <= LARGEST_END / 2)
 }
 
-/// Whether this segment contains a frame which says that all records before the segment were
-/// durable.
+/// Whether the segment's watermark proves that all records before the segment were durable.
 fn attests(segment: &Segment) -> bool {
     segment.watermark.is_some_and(|relative| relative >= 0)
 }
@@ -376,8 +369,8 @@ fn later_base(id: u64, bases: &BTreeMap<u64, u64>) -> Option<u64> {
     bases.range(id.saturating_add(1)..).map(|(_, base)| *base).min()
 }
 
-/// Whether the MANIFEST lacks an entry. This is the case if a newer store contains records and is
-/// not an unfinished copy.
+/// Whether the MANIFEST lacks an entry. An entry is missing if a store with an id above `last_id`
+/// contains records. Unfinished copies do not count.
 pub(super) fn lacks_an_edit(found: &Found, state: &State) -> bool {
     let later = found.segments.range(state.last_id.saturating_add(1)..);
     later.into_iter().any(|(_, segment)| segment.origin != Some(Origin::Copy) && !segment.pieces.is_empty())
@@ -407,8 +400,8 @@ fn proven_end(found: &Found, bases: &BTreeMap<u64, u64>) -> u64 {
         if state.is_some_and(|state| id <= &state.last_id && !state.segments.contains_key(id)) {
             return None;
         }
-        // A Seal entry contains the end of a segment. Later records of the segment were durable,
-        // but do not belong to the log any more.
+        // Limit the watermark to the end offset in the Seal entry. Records after that end were
+        // durable, but no longer belong to the log.
         let seal = state.and_then(|state| state.segments.get(id)).and_then(|named| named.seal);
         let end = bases.get(id)?.checked_add_signed(segment.watermark?)?;
         let later = later_base(*id, bases).filter(|_| state.is_none() && found.ids_are_known);

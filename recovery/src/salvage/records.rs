@@ -69,7 +69,7 @@ impl Records {
         Ok(payload)
     }
 
-    /// The time when the current record was written, in nanoseconds since the Unix epoch.
+    /// The timestamp of the current record, in nanoseconds since the Unix epoch.
     pub(super) fn nanos(&self) -> Option<u64> {
         self.nanos
     }

@@ -18,7 +18,7 @@ use super::write::{self, Conflict, Unplaced, Written};
 use crate::Exit;
 use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, SCHEMA_VERSION, Span, styled};
 
-/// The maximum number of items to print of each list. The JSON output contains all items.
+/// The maximum number of printed items per list. The JSON output contains all items.
 const MOST_SHOWN: usize = 8;
 
 #[derive(Serialize)]
@@ -273,7 +273,7 @@ impl Report {
         list(output, plain, "left out", left_out, MOST_SHOWN)?;
         let inferred = self.inferred_bases.iter().map(|inferred| {
             format!(
-                "segment {:x} begins at offset {}. This follows from segment {:x}",
+                "segment {:x} begins at offset {} (computed from segment {:x})",
                 inferred.segment, inferred.base, inferred.from_segment
             )
         });
@@ -323,7 +323,7 @@ fn list(
     }
     match items.count() {
         0 => Ok(()),
-        more => output.field(style, label, &format!("... and {more} more: --json")),
+        more => output.field(style, label, &format!("... and {more} more (use --json)")),
     }
 }
 

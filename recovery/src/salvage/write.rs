@@ -1,4 +1,5 @@
-//! Writes two new logs: one log for records with known offsets, and one log for all other records.
+//! Writes two new logs: the salvaged log for records with known offsets, and the unplaced log for
+//! all other records.
 //!
 //! If there are several copies of a record, the record is written once. If the copies differ, the
 //! copy from the later segment is written, and the report lists the conflict. This module never
@@ -47,7 +48,7 @@ pub(super) struct Written {
     pub(super) built: Imported,
     pub(super) conflicts: Vec<Conflict>,
     pub(super) conflict_count: u64,
-    /// Records that the search found, but that could not be read when they were copied.
+    /// Messages about read errors during the copy.
     pub(super) failed: Vec<String>,
     pub(super) not_proven: u64,
 }
@@ -134,7 +135,7 @@ struct Merge<'a> {
     failed: Vec<String>,
     conflicts: Vec<Conflict>,
     conflict_count: u64,
-    /// The time when the last record was written.
+    /// The latest record timestamp so far.
     nanos: Option<u64>,
 }
 
@@ -219,12 +220,11 @@ impl<'a> Merge<'a> {
     }
 }
 
-/// One line in the list for the separate log. The line says where some consecutive records were
-/// found.
+/// One line of `DEST-unplaced.jsonl`: the source of a group of consecutive records.
 #[derive(Serialize)]
 struct UnplacedRun<'a> {
     schema_version: u32,
-    /// The new offsets of the records in the separate log.
+    /// The new offsets of the records in the unplaced log.
     offsets: Span,
     file: &'a str,
     position: u64,
@@ -235,8 +235,7 @@ struct UnplacedRun<'a> {
     segment: Option<u64>,
 }
 
-/// The separate log for records with unknown offsets, and a list of the files where they were
-/// found.
+/// The unplaced log, and the `.jsonl` file that lists the source of its records.
 #[derive(Debug)]
 pub(super) struct Unplaced {
     pub(super) directory: PathBuf,
@@ -246,14 +245,15 @@ pub(super) struct Unplaced {
     pub(super) failed: Vec<String>,
 }
 
-/// The path of the separate log for records with unknown offsets, or the path of its list.
+/// Appends `suffix` to `destination`. The result is the path of the unplaced log or of its `.jsonl`
+/// file.
 pub(super) fn unplaced_path(destination: &Path, suffix: &str) -> PathBuf {
     let mut name = destination.file_name().unwrap_or_default().to_os_string();
     name.push(suffix);
     destination.with_file_name(name)
 }
 
-/// Writes the separate log for records with unknown offsets. The records are sorted by file and
+/// Writes the records with unknown offsets to the unplaced log. The records are sorted by file and
 /// position, and get new offsets.
 pub(super) fn unplaced(
     disk: &dyn Disk,

@@ -1,10 +1,10 @@
 //! Checks whether a successful sync really wrote its data.
 //!
-//! On ext4 and xfs, `fdatasync` can return 0 although the data is lost. This happens if the disk
-//! fails to flush its cache during a journal commit that another thread or process started. The
-//! filesystem then stops its journal. Without the journal, the filesystem cannot mark reserved
-//! blocks as written. The program that wrote to these blocks gets no error. But every later change
-//! of metadata returns an error.
+//! On ext4 and xfs, `fdatasync` can return 0 although the data is lost. The loss begins when
+//! another thread or process starts a journal commit. If the disk fails to flush its cache during
+//! that commit, the filesystem aborts its journal. Without the journal, the filesystem cannot mark
+//! reserved blocks as written. The writer of these blocks gets no error, but every later metadata
+//! change fails.
 //!
 //! So after each sync, the log tries to remove an extended attribute from the file LOCK. This
 //! attribute never exists, so the call changes nothing on the disk. But the filesystem needs its
@@ -84,8 +84,8 @@ fn touch(lock: &File) -> Result<(), Errno> {
 /// unknown.
 #[cfg(target_os = "linux")]
 fn is_needed(lock: &OsFile) -> bool {
-    // The type numbers of btrfs and tmpfs, as the system call `statfs` returns them. Both
-    // filesystems need no check: btrfs reports every lost write, and tmpfs has no disk.
+    // The type numbers of btrfs and tmpfs, as the system call `statfs` returns them. Neither
+    // filesystem needs the check: btrfs reports every lost write, and tmpfs has no disk.
     const UNAFFECTED: [u32; 2] = [0x9123_683e, 0x0102_1994];
     // Network filesystems and FUSE. The disk of such a filesystem is usually in another machine.
     // The check would need a message to that machine, and would prove nothing. These are the type
@@ -109,7 +109,7 @@ fn is_needed(lock: &OsFile) -> bool {
     !kind.is_some_and(|kind| UNAFFECTED.contains(&kind) || REMOTE.contains(&kind))
 }
 
-/// This problem is not known on other systems, so these systems need no check.
+/// Only Linux is known to report a failed sync as successful. Other systems need no check.
 #[cfg(not(target_os = "linux"))]
 fn is_needed(_lock: &OsFile) -> bool {
     false

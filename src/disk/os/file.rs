@@ -45,8 +45,8 @@ impl std::os::fd::AsRawFd for OsFile {
 impl DiskFile for OsFile {
     fn length(&self) -> io::Result<u64> {
         let status = self.file.metadata()?;
-        // The status of a block device contains the length 0. So find the length by seeking to the
-        // end. This is safe, because nothing else uses the file's cursor.
+        // `stat` reports length 0 for a block device. So find the length by seeking to the end.
+        // This is safe, because nothing else uses the file's cursor.
         #[cfg(unix)]
         if std::os::unix::fs::FileTypeExt::is_block_device(&status.file_type()) {
             return Ok(rustix::fs::seek(&self.file, rustix::fs::SeekFrom::End(0))?);
@@ -65,8 +65,8 @@ impl DiskFile for OsFile {
     }
 
     /// Uses `O_DIRECT`, because a normal read would keep every page in the page cache, even a page
-    /// of zeros. The kernel writes changed pages to the disk before a direct read, so the read
-    /// returns the same bytes.
+    /// of zeros. The kernel flushes dirty pages before a direct read, so direct and normal reads
+    /// return the same bytes.
     #[cfg(target_os = "linux")]
     fn read_past_cache_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         match self.direct.read(&self.file, buffer, position) {
@@ -123,8 +123,8 @@ impl DiskFile for OsFile {
 
     #[cfg(unix)]
     fn is_deleted(&self) -> io::Result<bool> {
-        // Do not ask for the file's times. After such a question, Linux 6.13 and later update the
-        // inode with the next write, and that makes the next sync slower.
+        // Do not query the file's timestamps. Since Linux 6.13, a timestamp query makes the next
+        // write update the inode. The update slows down the next sync.
         #[cfg(target_os = "linux")]
         {
             use rustix::fs::{AtFlags, StatxFlags, statx};

@@ -29,10 +29,10 @@ fn default_limit() -> usize {
 }
 
 impl OsDisk {
-    /// Sets the maximum number of open files for all logs of this process together. If more files
-    /// are open, the logs close the files that were not used for the longest time. The logs open
-    /// these files again when they need them. The default is a quarter of the files that the
-    /// process may open (`ulimit -n`), but at most 256.
+    /// Sets the maximum number of open files for all logs of this process together. Above the
+    /// limit, the logs close the least recently used files. The logs open these files again when
+    /// they need them. The default is a quarter of the files that the process may open (`ulimit
+    /// -n`), but at most 256.
     ///
     /// In addition, each open log keeps its directory and its `LOCK` open. A file that is in use or
     /// has unsynced changes also stays open, even if this exceeds the limit.
@@ -42,15 +42,15 @@ impl OsDisk {
     }
 
     /// Sets the maximum number of memory maps for all logs of this process together. The default is
-    /// 4,096. A segment needs two maps. If there are more maps, the logs close the segments that
-    /// were not read for the longest time.
+    /// 4,096. A segment needs two maps. Above the limit, the logs close the least recently read
+    /// segments.
     ///
-    /// Records and readers keep the maps that they use, even if this exceeds the limit. If there
-    /// are twice as many maps as the limit, the logs create no new maps, and read the files without
-    /// maps.
+    /// Records and readers keep the maps that they use, even if this exceeds the limit. At twice
+    /// the limit, the logs create no new maps, and use normal file reads.
     ///
-    /// The operating system may also refuse to create a map. The logs then read the file, and close
-    /// half of their maps. This leaves enough address space for the rest of the program.
+    /// The operating system may also refuse to create a map. The logs then read the file without a
+    /// map, and close half of their maps. This leaves enough address space for the rest of the
+    /// program.
     pub fn set_max_maps(maps: usize) {
         maps::set_limit(maps);
     }

@@ -9,8 +9,8 @@
 //! people.
 //!
 //! This module uses the crate fs2, because the standard library's `File::try_lock` needs a newer
-//! compiler. Newer versions of the standard library have methods with the same names as fs2. So the
-//! calls in this module also contain the name of the fs2 trait.
+//! compiler. Newer versions of the standard library have methods with the same names as fs2. So
+//! this module uses fully qualified `fs2::FileExt` calls.
 #![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "the seam meets the system here")]
 
 use std::fs::File;
@@ -82,9 +82,8 @@ impl Drop for OsLock {
     }
 }
 
-/// First tries to lock `directory`, unless it is `None`. Then tries to lock the file LOCK. `open`
-/// opens or creates LOCK. After both are locked, writes the id of this process into LOCK. Then
-/// calls `locked` with the open file.
+/// Tries to lock `directory` (if given), and then the file LOCK. `open` opens or creates LOCK. On
+/// success, writes the process id into LOCK, and calls `locked` with the open file.
 pub(super) fn try_lock(
     directory: Option<&Arc<LogDirectory>>,
     open: impl Fn() -> io::Result<File>,
@@ -119,8 +118,8 @@ fn is_contended(error: &io::Error) -> bool {
     error.kind() == contended.kind() || error.raw_os_error() == contended.raw_os_error()
 }
 
-/// Whether the file has only one name. If the file has several names, it may be another file of a
-/// user, and must not be changed.
+/// Whether the file has only one hard link. With more links, LOCK may be an unrelated user file,
+/// which must not change.
 fn is_only_lock(file: &OsFile) -> bool {
     #[cfg(unix)]
     return file.file.metadata().is_ok_and(|status| std::os::unix::fs::MetadataExt::nlink(&status) <= 1);
@@ -129,8 +128,8 @@ fn is_only_lock(file: &OsFile) -> bool {
 }
 
 /// Writes the id of this process into LOCK. Writes the id first, and shortens the file afterwards.
-/// If the file were emptied first, it would lose its block. On a full disk, the file might not get
-/// a new block.
+/// Emptying the file before the write would free its disk block. On a full disk, the file might not
+/// get a new block.
 fn leave_process_id(file: &OsFile) -> io::Result<()> {
     let line = format!("{}\n", std::process::id());
     write_all_at(file, line.as_bytes(), 0)?;

@@ -4,9 +4,9 @@
 //! if the program changes its current directory, or if the directory is renamed.
 //!
 //! Invariants: this disk follows no symbolic link below the directory, and opens only regular
-//! files. Without these rules, the user of a service could attack root. For example, the user could
-//! replace a file of the log by a link to a system file. When root repairs the log, root would then
-//! change the system file.
+//! files. Without these rules, the user account that runs a service could attack root. For example,
+//! the user could replace a file of the log by a link to a system file. When root repairs the log,
+//! root would then change the system file.
 #![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
 
 use std::ffi::OsStr;
@@ -41,7 +41,7 @@ pub(super) struct Directory {
     /// The absolute path that the directory had when it was opened. Stonelog uses it for messages,
     /// and to check the paths of callers. System calls do not use this path.
     path: PathBuf,
-    /// The owner of the directory, if this is not the user of this process.
+    /// The owner of the directory. `None` if the process runs as that owner.
     stranger: Option<u32>,
     creation: Creation,
     /// Whether the log has warned that this filesystem cannot sync directories.
@@ -53,8 +53,8 @@ pub(super) struct Directory {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Creation {
     pub(super) permissions: Permissions,
-    /// The owner to set on new files. `None` if the process already runs as that user. This happens
-    /// if root works on the log of a service.
+    /// The owner to set on new files. `None` keeps the user of this process. Root needs this field
+    /// when it works on the log of a service.
     pub(super) owner: Option<(Uid, Gid)>,
 }
 
@@ -105,8 +105,8 @@ impl Directory {
         Ok(Entered { disk: Arc::new(Closing::new(Arc::new(disk), open_files)), directory })
     }
 
-    /// Opens the directory that contains `path`. Opens each directory of the path separately.
-    /// Returns the open directory and the last name of `path`.
+    /// Opens the directory that contains `path`. Opens the path one component at a time. Returns
+    /// the open directory and the last component of `path`.
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(Parent<'_>, &'a OsStr)> {
         let below = path.strip_prefix(&self.path).map_err(|_| outside(path))?;
         let mut parent = Parent::Log(self.handle.file.as_fd());
@@ -224,9 +224,8 @@ impl Disk for Directory {
         rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(mode))?;
         if self.creation.owner.is_some() {
             let created = open_directory(parent.as_fd(), name)?;
-            // Another process may have replaced the new directory by another directory. The owner
-            // of a different directory must not change. So change the owner only if this directory
-            // is empty.
+            // Another process may have swapped in an unrelated directory, whose owner must not
+            // change. So change the owner only if the opened directory is empty.
             if Dir::read_from(&created)?.filter_map(Result::ok).count() <= 2 {
                 self.creation.give_away(&created, mode)?;
             }

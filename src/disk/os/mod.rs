@@ -128,8 +128,8 @@ impl Disk for OsDisk {
         })
     }
 
-    /// This function is not tested. Windows cannot sync a directory. NTFS writes changes of names
-    /// to its journal, and a program cannot control their order.
+    /// This function is not tested. Windows cannot sync a directory. NTFS journals directory
+    /// changes, and a program cannot control their order.
     #[cfg(not(unix))]
     fn sync_dir(&self, _path: &Path) -> io::Result<()> {
         Ok(())
@@ -205,7 +205,7 @@ impl Disk for OsDisk {
     fn random(&self) -> u64 {
         // The standard library's hasher gets a random seed from the system, once for each thread.
         // The counter gives each call in a thread a different number. The process id and the time
-        // give a forked child other numbers than its parent.
+        // make the numbers differ between a forked child and its parent.
         static COUNTER: AtomicU64 = AtomicU64::new(0);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut hasher = RandomState::new().build_hasher();

@@ -1,11 +1,11 @@
 //! Reserves space in a file, so that later writes cannot run out of space.
 //!
-//! Invariant: reserving space never writes before the old end of the file, because other threads
-//! may write to that part. `posix_fallocate` breaks this rule on filesystems without fallocate:
-//! ext2, ext3, NFS, and some FUSE filesystems. On these filesystems, glibc reads a byte of every
-//! block and writes it back. This can overwrite new records.
+//! Invariant: reserving space never writes below the old file length, because other threads may
+//! write there. `posix_fallocate` breaks this rule on filesystems without fallocate: ext2, ext3,
+//! NFS, and some FUSE filesystems. On these filesystems, glibc reads a byte of every block and
+//! writes it back. This can overwrite new records.
 //!
-//! So this module calls fallocate directly, without glibc's replacement. If the filesystem does not
+//! So this module calls fallocate directly, without glibc's emulation. If the filesystem does not
 //! support fallocate, the module writes zeros after the old end.
 #![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
 
@@ -19,9 +19,9 @@ const ZERO_BYTES: usize = 64 * 1024;
 
 /// Makes the file at least `length` bytes long, and reserves space for all these bytes.
 ///
-/// Meanwhile, other threads may write below the old length, but must not change the length. After
-/// an error, the file has its old length. But some holes before the old end may have reserved space
-/// after the error.
+/// During the call, other threads may write below the old length, but must not change the length.
+/// After an error, the file has its old length. But the failed call may have allocated space for
+/// some existing holes.
 pub(super) fn reserve(handle: &File, file: &dyn DiskFile, length: u64) -> io::Result<()> {
     if length == 0 {
         return Ok(());
@@ -65,8 +65,8 @@ fn extend_with_zeros(file: &dyn DiskFile, old: u64, length: u64) -> io::Result<(
     if length <= old {
         return Ok(());
     }
-    // Set the length first. If the filesystem does not allow this length, the call fails at once.
-    // Without this call, the zeros could fill the disk before the error occurs.
+    // Set the length before writing the zeros. If the filesystem does not allow this length, the
+    // call fails at once. Without this call, the zeros could fill the disk before the error occurs.
     file.set_length(length)?;
     let zeros = [0; ZERO_BYTES];
     let mut position = old;

@@ -46,8 +46,7 @@ impl Medium {
     fn place_elsewhere(&self, file: u64, position: u64, chance: &mut Chance) -> Option<(u64, u64)> {
         let sector = self.sector();
         let own = position / sector;
-        // The number of sectors that can be chosen. This number does not include the right place of
-        // the write.
+        // The number of candidate sectors, without the write's intended sector.
         let places = |(id, node): (&u64, &Arc<File>)| {
             let sectors = node.durable.length().div_ceil(sector);
             (*id, sectors.saturating_sub(u64::from(*id == file && own < sectors)))

@@ -13,8 +13,8 @@ pub struct Capabilities {
     /// The size of a sector in bytes. The device writes a whole sector or nothing. 0 counts as 1.
     /// Default: 512.
     pub sector_bytes: u64,
-    /// Whether changes of names become durable in the order in which they were made, as with a
-    /// journal. Default: no.
+    /// Whether directory changes become durable in order, like on a journaling filesystem. Default:
+    /// no.
     pub directory_operations_in_order: bool,
     /// Whether syncing a file also makes its name durable. Default: no.
     pub file_sync_persists_entry: bool,
@@ -22,9 +22,9 @@ pub struct Capabilities {
     /// calls, as on the real disk. The first call sets the new length of the file. The next calls
     /// write zeros after the old end. Default: yes.
     pub fallocate: bool,
-    /// Whether a file can have several names. Default: yes.
+    /// Whether the filesystem supports hard links. Default: yes.
     pub hard_links: bool,
-    /// What a file contains in place of new bytes that a power loss removed. Default: zeros.
+    /// What reads return where a power loss removed a file's new bytes. Default: zeros.
     pub unwritten_bytes: UnwrittenBytes,
 }
 
@@ -41,7 +41,7 @@ impl Default for Capabilities {
     }
 }
 
-/// What a file contains in place of new bytes that a power loss removed.
+/// What reads return where a power loss removed a file's new bytes.
 ///
 /// Space that was reserved or extended, and then synced, always reads as zeros.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]

@@ -42,8 +42,7 @@ pub(super) const fn scramble(word: u64) -> u64 {
     word ^ (word >> 31)
 }
 
-/// Computes a hash of a state, step by step. This hash is not secure: an attacker could find two
-/// states with the same hash.
+/// Hashes a state incrementally. The hash is not cryptographic: an attacker could find collisions.
 #[derive(Debug, Clone)]
 pub(super) struct Digest {
     state: u64,

@@ -1,7 +1,7 @@
 //! One change in the cache that is not durable yet.
 //!
-//! Invariant: a change of names contains the new target of each name, so it can be applied without
-//! the earlier changes.
+//! Invariant: a directory change stores the new target of each name. So the disk can apply the
+//! change without the earlier changes.
 
 use std::sync::Arc;
 

@@ -123,8 +123,8 @@ impl Content {
         self.extend(length);
     }
 
-    /// Returns all bytes of the file, or `None` if they do not fit into memory. This can happen
-    /// because a sparse file can have any length.
+    /// Returns all bytes of the file, or `None` if they do not fit into memory. A sparse file can
+    /// be larger than the memory.
     pub(super) fn to_vec(&self) -> Option<Vec<u8>> {
         let length = usize::try_from(self.length).ok()?;
         let mut bytes = Vec::new();

@@ -13,7 +13,7 @@ use super::content::Content;
 use super::medium::Medium;
 
 /// Reads and damages files while no program uses the disk. These calls do not count as steps, and
-/// faults do not affect them. A function that changes a file first syncs the whole disk. The change
+/// faults do not affect them. Before a function changes a file, it syncs the whole disk. The change
 /// itself is durable at once.
 impl SimDisk {
     /// Returns the bytes of a file, as a program would read them. Returns `None` if the file does

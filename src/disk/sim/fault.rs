@@ -28,7 +28,7 @@ pub enum Fault {
         error: FaultError,
     },
     /// The n-th sync of a file returns success, but the disk forgets the file's unsynced changes.
-    /// ext4 does this if a flush fails for another file. After such a sync, every
+    /// ext4 does this if a flush fails for another file. After the false sync, every
     /// [`Operation::ConfirmSync`] fails until the next boot or
     /// [`SimDisk::clear_faults`](super::SimDisk::clear_faults).
     FalseSync {
@@ -187,7 +187,7 @@ impl Faults {
         *self = Self::default();
     }
 
-    /// Counts one call. If several faults are due, the one that was injected first happens.
+    /// Counts one call. If several faults are due, the oldest fault wins.
     pub(super) fn strike(&mut self, operation: Operation, coin: impl FnOnce() -> bool) -> Fate {
         let mut due = None;
         self.armed.retain_mut(|armed| {

@@ -1,8 +1,8 @@
-//! Decides what a file contains after a power loss, if the file had grown before. The file contains
-//! the surviving writes. Between these writes, the file can contain old bytes.
+//! Decides what a file contains if it grows and then the power fails. The file contains the
+//! surviving writes. Between these writes, the file can contain old bytes.
 //!
 //! [`UnwrittenBytes`] selects which old bytes can appear. Invariant: synced data never changes. Old
-//! bytes appear only after the old durable end of the file. Old bytes never appear in a sector
+//! bytes appear only beyond the file's previous durable length. Old bytes never appear in a sector
 //! whose write survived.
 //!
 //! Old bytes can come from deleted files of the same disk. Such bytes are a harder test than random
@@ -140,13 +140,13 @@ impl Growth {
         }
     }
 
-    /// The highest position at which a write may begin. Some filesystems make a file's length and
-    /// bytes durable together. This function is for these filesystems.
+    /// The highest position at which a surviving write may begin. Applies only to
+    /// `UnwrittenBytes::Never`, where length and bytes become durable together.
     fn reach(durable: &Content, position: u64, before: u64) -> u64 {
         if durable.length() >= before { durable.length().max(position) } else { durable.length() }
     }
 
-    /// The files that may have grown, if old bytes can appear in them.
+    /// The files that may have grown. Empty unless the setting is `UnwrittenBytes::Stale`.
     pub(super) fn stale_files(&self) -> Vec<u64> {
         if self.unwritten == UnwrittenBytes::Stale {
             self.files.keys().copied().collect()

@@ -23,11 +23,11 @@ pub enum Loss {
     Everything,
     /// Keeps the first n changes.
     Prefix(usize),
-    /// Loses this change and the directory changes that depend on it. All other changes survive the
+    /// Loses change n and the directory changes that depend on it. All other changes survive the
     /// power loss.
     DropOne(usize),
-    /// Keeps only some sectors of this write. Keeps all other changes. If the change is not a
-    /// write, the effect is the same as with `DropOne`.
+    /// Keeps only some sectors of change n. Keeps all other changes. If change n is not a write,
+    /// acts like `DropOne`.
     TearOne(usize),
     /// Keeps or loses each change at random, with this seed. Some sectors of a write may be kept
     /// while others are lost. If a directory change is kept, all earlier changes that it depends on
@@ -101,7 +101,7 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
     decisions
 }
 
-/// Also keeps the directory changes on which other kept changes depend.
+/// If a kept change depends on a directory change, keeps that directory change too.
 pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabilities: Capabilities) {
     let mut names = BTreeSet::new();
     let mut directories = BTreeSet::new();
@@ -131,7 +131,7 @@ pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabiliti
     }
 }
 
-/// Also drops the directory changes that depend on other dropped changes.
+/// Drops each directory change that depends on a dropped change.
 fn drop_dependents(pending: &[Change], kept: &mut [bool], capabilities: Capabilities) {
     let mut names = BTreeSet::new();
     let mut directories = BTreeSet::new();

@@ -130,7 +130,7 @@ impl Medium {
         self.walk(&components(path))
     }
 
-    /// Finds a name in an existing directory. The name does not have to exist.
+    /// Looks up the last component of `path`. Only the parent directory must exist.
     fn place(&self, path: &Path) -> io::Result<(Name, Option<Entry>)> {
         let mut names = components(path);
         let Some(name) = names.pop() else { return Err(io::ErrorKind::IsADirectory.into()) };

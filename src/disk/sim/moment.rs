@@ -1,7 +1,7 @@
 //! While a test runs, keeps a copy of the disk before each change.
 //!
-//! Invariant: the copy before the n-th change equals the disk after a run that crashed at the n-th
-//! change. So one run is enough to test a crash at every change.
+//! Invariant: the copy before change n has the state that a crash at change n would leave. So one
+//! run is enough to test a crash at every change.
 
 use std::sync::{Arc, Mutex};
 
@@ -21,7 +21,7 @@ pub struct Moment {
 
 impl SimDisk {
     /// With `true`, the disk keeps a copy of itself before every change, and in the middle of every
-    /// write. With `false`, the disk stops this, and deletes the copies.
+    /// write. With `false`, the disk stops copying, and deletes the copies.
     pub fn record_moments(&self, on: bool) {
         self.state().moments = on.then(Vec::new);
     }

@@ -46,8 +46,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether the call can change the disk. A simulated crash can only make a difference at such a
-    /// call. Locking a file also counts as a change, even if another process holds the lock.
+    /// Whether the call can change the disk. A test needs to simulate crashes only at these calls.
+    /// Locking a file also counts as a change, even if another process holds the lock.
     #[must_use]
     pub const fn is_mutation(self) -> bool {
         !matches!(

@@ -59,7 +59,7 @@ pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
 
 /// Writes zeros into the buffer, where the next frames will be encoded. After a write, the buffer
 /// may still be in the cache of another processor core. Fetching all cache lines at once is faster
-/// than fetching them one by one. With these zeros, a small append takes only half of the time.
+/// than fetching them one by one. Writing the zeros halves the time of a small append.
 #[inline]
 pub(super) fn touch_ahead(buffer: &mut Vec<u8>, more: u64) {
     const STEP: usize = 16 << 10;

@@ -1,7 +1,7 @@
 //! A chunk: encoded records that one call writes to a store.
 //!
-//! The time and the durable end are set just before the write. Invariant: each of these changes
-//! also updates the checksum of the frame.
+//! Just before the write, the log sets the timestamp and the durable end in the frames. Invariant:
+//! each change to a frame updates its checksum.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ pub(crate) struct Chunk {
     pub(crate) bytes: Vec<u8>,
     /// The offset of the first record.
     pub(super) first_offset: u64,
-    /// The frames that contain a time. The time is set when the chunk is written.
+    /// The frames that get a timestamp when the chunk is written.
     pub(super) timed: Vec<FrameAt>,
-    /// The last frame of the chunk. When the chunk is written, the newest durable end is written
-    /// into the header of this frame.
+    /// The last frame of the chunk. Just before the write, `restamp` puts the newest durable end
+    /// into this frame's header.
     pub(super) last: Option<FrameAt>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct Chunk {
 pub(super) struct FrameAt {
     pub(super) at: usize,
     pub(super) header: Header,
-    /// The checksum of the payload. After the time is set, the checksum also includes the time.
+    /// The checksum of the payload. After `stamp`, the checksum covers the timestamp too.
     pub(super) checksum: PayloadChecksum,
 }
 
@@ -43,7 +43,7 @@ impl Chunk {
         self.last.as_ref().map_or(0, |last| last.header.ordinal.saturating_add(1))
     }
 
-    /// Sets the time in the frames, just before the chunk is written.
+    /// Sets the timestamp in the frames, just before the chunk is written.
     pub(crate) fn stamp(&mut self, nanos: u64) {
         let seed = self.store.seed();
         for frame in self.timed.drain(..) {
@@ -56,7 +56,7 @@ impl Chunk {
     }
 
     /// Writes the newest durable end into the last frame. Call this after `stamp`, which sets the
-    /// frame's time.
+    /// frame's timestamp.
     pub(crate) fn restamp(&mut self, durable_end: u64) {
         let Some(FrameAt { at, header, checksum }) = &self.last else { return };
         let offset = self.segment.base + u64::from(header.ordinal);

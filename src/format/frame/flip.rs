@@ -1,9 +1,9 @@
 //! Finds the flipped bit in a damaged frame. This is possible only if exactly one bit was flipped.
 //!
-//! CRC-32 is linear. So a flipped bit changes the checksum by a value that depends only on the
-//! bit's distance from the end of the frame. This value is different for every bit. So the
-//! difference between the stored checksum and the computed checksum identifies the bit. The search
-//! needs one table lookup for each byte of the frame.
+//! CRC-32 is linear. So the effect of a flipped bit on the checksum depends only on the bit's
+//! distance from the end of the hashed bytes. Each bit has a different effect. So the difference
+//! between the stored checksum and the computed checksum identifies the bit. The search needs one
+//! table lookup for each byte of the frame.
 //!
 //! Other damage can look like one flipped bit. [`odds`] returns how seldom this happens.
 
@@ -25,8 +25,7 @@ pub(crate) struct Flip {
 }
 
 /// A table for undoing one byte of a CRC-32. The highest byte of the checksum selects the entry. An
-/// entry contains the byte that was shifted out, and the value for that byte in the usual CRC
-/// table.
+/// entry contains the shifted-out byte and its value in the standard CRC table.
 static UNDO: [(u32, u32); 256] = undo();
 
 #[expect(clippy::indexing_slicing, reason = "evaluated when it is compiled, where a wrong index is an error")]
@@ -46,8 +45,7 @@ const fn undo() -> [(u32, u32); 256] {
     table
 }
 
-/// `difference` is the difference between two checksums. Returns the difference that the checksums
-/// had before the last byte was hashed.
+/// `difference` is the XOR of two checksums. Returns their XOR before the last byte was hashed.
 fn earlier(difference: u32) -> u32 {
     let (byte, entry) = UNDO.get((difference >> 24) as usize).copied().unwrap_or((0, 0));
     ((difference ^ entry) << 8) | byte
@@ -85,8 +83,8 @@ pub(crate) fn flipped_bit(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum,
     None
 }
 
-/// Other damage can look like one flipped bit. This happens in one of N damaged frames. Returns N
-/// for frames with a payload of `length` bytes.
+/// Other damage can look like one flipped bit. The chance of a false match is 1 in N. Returns N for
+/// frames with a payload of `length` bytes.
 pub(crate) fn odds(length: u32) -> u64 {
     (1 << 32) / (8 * frame_bytes(length))
 }

@@ -1,6 +1,6 @@
 //! Computes checksums of the prefixes of a file. A prefix is a part that begins at the start of the
-//! file. From the checksums of two prefixes, the scanner computes the checksum of the bytes that
-//! only the longer prefix contains.
+//! file. The scanner computes the checksum of the bytes `a..b` from the checksums of the prefixes
+//! `..a` and `..b`.
 //!
 //! So the time for checking a payload does not depend on its length. An attacker can write bytes
 //! that look like many long frames. Without prefix checksums, the scanner would hash the same bytes
@@ -16,8 +16,8 @@ use crate::format::frame;
 
 /// Tables that show how the checksum of a prefix changes the checksum of a longer prefix.
 ///
-/// Table n is for a prefix that is 2^n bytes longer. The library crc32fast has the function
-/// `combine` for the same purpose, but this function is ten times slower.
+/// Table n is for a prefix that is 2^n bytes longer. `combine` in crc32fast does the same job, but
+/// is ten times slower.
 struct Shifts {
     powers: Vec<[[u32; 256]; 4]>,
 }
@@ -93,7 +93,7 @@ impl Prefixes {
             if position + stride > range.end {
                 return Some(Prefixes { range, stride, checksums });
             }
-            // The length of a piece is a multiple of the stride, so each piece is read only once.
+            // The read size is a multiple of the stride, so each byte is read only once.
             if !probe.holds_all(position, stride) {
                 let bytes = (PROBE_BYTES as u64).min(range.end - position);
                 probe.bytes(position, usize::try_from(bytes).ok()?)?;

@@ -12,7 +12,7 @@ use crate::format::frame::{self, HEADER_BYTES, Header, PayloadChecksum, Seed};
 const UNREADABLE_STEP: usize = 4096;
 const MOST_UNREADABLE: usize = 1 << 12;
 
-/// Whether a window reads more bytes than requested.
+/// Whether a window reads ahead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ahead {
     Yes,
@@ -162,7 +162,7 @@ impl<'a, S: Source + ?Sized> Window<'a, S> {
         self.checksum_from(0, start, length).map(PayloadChecksum::from_value)
     }
 
-    /// Continues `checksum` over `length` bytes at `start`, piece by piece.
+    /// Updates `checksum` with the `length` bytes at `start`. Reads them in chunks.
     pub(crate) fn checksum_from(&mut self, checksum: u32, start: u64, length: u64) -> Option<u32> {
         let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
         let mut done = 0;

@@ -20,8 +20,8 @@ use super::{NO_FRAME, UNIT_BYTES, unit_of};
 use crate::sync;
 use chunks::Chunks;
 
-/// This value means that a form has no end yet, because the index still uses this form for new
-/// records. No record has this ordinal.
+/// The value of `fixed` or `narrow` while the index still adds records in that form. No record has
+/// this ordinal.
 const ENDLESS: u32 = u32::MAX;
 const BLOCK: usize = super::BLOCK_RECORDS as usize;
 
@@ -38,11 +38,10 @@ pub(crate) struct MemoryIndex {
     first: AtomicU32,
     /// The distance from one unit to the next, modulo 2^32.
     stride: AtomicU32,
-    /// The number of records in the fixed form. The first record after the fixed form has number 0
-    /// in `blocks`.
+    /// The number of records in the fixed form. The next record is record 0 of `blocks`.
     fixed: AtomicU32,
     blocks: Chunks<Block, BLOCK>,
-    /// The number of records in `blocks`. The first record after `blocks` has number 0 in `wide`.
+    /// The number of records in `blocks`. The next record is record 0 of `wide`.
     narrow: AtomicU32,
     wide: Chunks<AtomicU32, 1>,
     /// The number of all records. New records become visible when this number increases.

@@ -278,8 +278,8 @@ proptest! {
         prop_assert_eq!(again, encoded(&positions, 1 << 35));
     }
 
-    /// An index file that an attacker has made never causes a panic. Such a file also never gives a
-    /// position after the end of the store.
+    /// A malicious index file never causes a panic, and never gives a position beyond the end of
+    /// the store.
     #[test]
     fn hostile_files_are_harmless(
         fields in any::<(u32, u64, u32, u32, u64, u32, u32)>(),

@@ -85,7 +85,7 @@ impl Head {
 pub struct Base {
     /// The offset of the first record.
     pub offset: u64,
-    /// The epoch of the log in which the first records were written.
+    /// The log's epoch when the first records were written.
     pub epoch: u64,
 }
 
@@ -110,9 +110,8 @@ pub(crate) fn parse_base(bytes: &[u8], seed: Seed) -> Option<Base> {
     (holds && offset <= names::LARGEST_END).then_some(Base { offset, epoch })
 }
 
-/// Reads the base sector of a store whose segment is unknown. Returns the base. Also returns the
-/// seed, which is computed from the checksum. If there are frames with the same seed, the seed is
-/// right.
+/// Reads the base sector of a store whose segment is unknown. Returns the base, and a seed computed
+/// from the checksum. The seed is right if frames have the same seed.
 pub(crate) fn parse_base_unseeded(bytes: &[u8]) -> Option<(Base, Seed)> {
     let (body, checksum) = bytes.first_chunk::<BASE_BYTES>()?.split_last_chunk::<4>()?;
     let seed = Seed::of_checksum(body, u32::from_le_bytes(*checksum));

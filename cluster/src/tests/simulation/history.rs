@@ -29,8 +29,8 @@ struct State {
     positions: Vec<Call>,
     /// Maps each position of the consumer to the next position.
     moves: BTreeMap<Option<u64>, u64>,
-    /// The last position that a client passed to other clients. The number is the end of the log
-    /// that this client had seen.
+    /// The last position that a client passed to other clients. The `u64` is the end offset that
+    /// this client had seen.
     passed_on: Option<(Position, u64)>,
     /// The highest offset that was passed to `truncate_front`.
     truncated: u64,
@@ -254,7 +254,7 @@ fn place(
     Err(format!("{:?}: the result was {:?}, but the offsets are {found:?}", append.records, append.outcome))
 }
 
-/// Checks that each call saw the changes of all calls that ended before it started.
+/// Checks the real-time order: if call A ended before call B started, B must see the changes of A.
 fn in_order(mut calls: Vec<Call>) -> Result<(), String> {
     let mut ended = calls.clone();
     ended.sort_by_key(|call| call.end);

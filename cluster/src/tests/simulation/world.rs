@@ -19,7 +19,7 @@ use crate::{Config, Error, Node, ReplicatedLog};
 
 /// The log that the clients use.
 const LOG: &str = "orders";
-/// While a test waits for an event, it checks again after this pause.
+/// The polling interval while a test waits for an event.
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct World {
@@ -186,7 +186,7 @@ impl World {
     }
 
     /// Whether all nodes, with their current disks, can vote in every log. The test may destroy
-    /// another disk only in this case.
+    /// another disk only if all nodes can vote.
     pub(super) fn all_vote(&self) -> bool {
         let nodes: Vec<Arc<Node>> = self.machines.iter().filter_map(Machine::node).collect();
         let wanted: BTreeSet<u64> = nodes.iter().map(|node| node.host.shared.peers.raft()).collect();

@@ -12,8 +12,7 @@ const FIRST_CHUNK_BITS: u32 = 8;
 /// With this many chunks, the array has room for 2^32 records.
 pub(super) const CHUNKS: usize = 89;
 
-/// Returns the number of the chunk that contains a record, and the index of the record in this
-/// chunk.
+/// Returns a record's chunk number, and its index in that chunk.
 #[inline]
 pub(super) fn place_of(record: u32) -> (usize, usize) {
     // Add the length of the first four chunks, so that the upper bits of the sum identify the
@@ -29,7 +28,7 @@ pub(super) fn place_of(record: u32) -> (usize, usize) {
     (usize::try_from(chunk).unwrap_or(usize::MAX), usize::try_from(place).unwrap_or(usize::MAX))
 }
 
-/// Returns the number of records for which a chunk has room.
+/// Returns the capacity of a chunk, in records.
 pub(super) fn records_of(chunk: usize) -> usize {
     1 << FIRST_CHUNK_BITS << (chunk >> CHUNKS_OF_A_LENGTH_BITS)
 }

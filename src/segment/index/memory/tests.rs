@@ -250,7 +250,7 @@ fn readers_below_a_cut_notice_nothing() {
             });
         }
         for round in 0..20_000 {
-            // In each round, another record is the first one that does not fit into the fixed form.
+            // In each round, the fixed form ends at a different record.
             for ordinal in KEPT..KEPT + round % 5 {
                 index.push(at(128 + 4 * ordinal)).unwrap();
             }
