@@ -111,8 +111,8 @@ pub enum Error {
     Truncated {
         /// The reader's position.
         offset: u64,
-        /// The offset at which a new reader can start. It is the end of the log after the
-        /// truncation, or the log's first offset if that is higher.
+        /// Where a new reader can start: the maximum of the truncation offset and the log's first
+        /// offset.
         end: u64,
     },
 
@@ -131,7 +131,8 @@ pub enum Error {
 
     /// The next record would not get the offset that `append_at` expected. Nothing was appended.
     #[error(
-        "append_at expected offset {expected}, but the next record gets {next}. Nothing was appended. Read the new records, then try again at {next}"
+        "append_at expected offset {expected}, but the next record gets {next}. Nothing was appended. \
+         Read the new records, then try again at {next}"
     )]
     UnexpectedOffset {
         /// The expected offset.
@@ -405,8 +406,8 @@ fn advice(error: &io::Error) -> &'static str {
 }
 
 impl Error {
-    /// Creates an error from an error of the operating system. For an operation that needs space on
-    /// the disk, use [`Error::io_or_no_space`].
+    /// Wraps an `io::Error`. For an operation that needs space on the disk, use
+    /// [`Error::io_or_no_space`].
     pub(crate) fn io(action: &'static str, path: &Path, position: Option<u64>, source: io::Error) -> Error {
         Error::Io { action, path: path.to_path_buf(), position, source: Arc::new(source) }
     }
@@ -462,8 +463,8 @@ impl From<Damage> for Error {
     }
 }
 
-/// The new `io::Error` has the same kind as the error of the operating system. The method `get_ref`
-/// of the new error returns the [`Error`].
+/// `Error::Io` keeps the `ErrorKind` of its source. Other variants get a matching kind, or `Other`.
+/// `io::Error::get_ref` returns the original [`Error`].
 impl From<Error> for io::Error {
     fn from(error: Error) -> io::Error {
         io::Error::new(error.kind(), error)

@@ -105,9 +105,9 @@ impl Follower {
         self.reader.next_record(end)
     }
 
-    /// Returns an error if the start offset is after the end of the log. This can happen if the log
-    /// was truncated after the caller got the offset. Without this check, the follower would skip
-    /// the new records between the end and the offset.
+    /// Returns an error if the start offset is after the end of the log. For example, a truncation
+    /// can make the caller's offset stale. Without this check, the follower would skip new records
+    /// below its start offset.
     fn begin(&mut self) -> Result<()> {
         let (core, offset) = (self.reader.core()?, self.offset());
         if offset > core.offsets().end {

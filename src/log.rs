@@ -166,8 +166,8 @@ impl Log {
     /// Reads the record at `offset`.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if no durable record has this offset. Other errors are
-    /// [`Error::Damaged`], [`Error::Lost`], and [`Error::Io`].
+    /// [`Error::OutOfRange`] if no visible record has this offset. By default, only durable records
+    /// are visible. Other errors are [`Error::Damaged`], [`Error::Lost`], and [`Error::Io`].
     #[inline]
     pub fn read(&self, offset: u64) -> Result<Record> {
         let payload = self.core()?.read(offset)?;
@@ -274,8 +274,8 @@ impl Log {
     /// Skips damaged and lost records. Returns the first offset at or after `offset` whose record
     /// may be readable. Returns the end of the log if there is none.
     pub fn readable_from(&self, offset: u64) -> u64 {
-        // Load the end before the view, so that the view contains the segment of every visible
-        // record.
+        // Load `visible_end` before the view, so that the view contains the segment of every
+        // visible record.
         let end = self.handle.core.visible_end();
         self.handle.core.view.load().readable_from(offset, end)
     }
@@ -286,8 +286,9 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::OutOfRange`] if `offset` is after the end (see [`Log::reset_to`]).
-    /// [`Error::HeldBack`] if a consumer holds the records. Other errors are [`Error::Poisoned`],
-    /// [`Error::NoSpace`], [`Error::Io`], [`Error::Closed`], and [`Error::ReadOnly`].
+    /// [`Error::HeldBack`] if `Consumer::hold` protects the records. Other errors are
+    /// [`Error::Poisoned`], [`Error::NoSpace`], [`Error::Io`], [`Error::Closed`], and
+    /// [`Error::ReadOnly`].
     pub fn truncate_front(&self, offset: u64) -> Result<()> {
         self.change(Change::truncate_front(offset))
     }
@@ -305,7 +306,7 @@ impl Log {
         removed
     }
 
-    /// Reads all complete segments slowly, and returns the damage that it finds. If you run a scrub
+    /// Reads all sealed segments at a limited rate, and reports any damage. If you run a scrub
     /// regularly, you find damage while you still have good backups or replicas.
     ///
     /// ```
@@ -323,7 +324,7 @@ impl Log {
     }
 
     /// Removes the record at `end` and all records after it. The change is durable when this call
-    /// returns. The next record gets the offset `end`. Readers that are already after `end` get
+    /// returns. The next record gets the offset `end`. Readers whose offset is above `end` get
     /// [`Error::Truncated`].
     ///
     /// # Errors
@@ -403,8 +404,8 @@ impl Log {
         Ok(self.core()?.values.get(key))
     }
 
-    /// Returns the names of the durable values. Includes only names that begin with `prefix`. The
-    /// names are sorted, and are read from memory.
+    /// Returns the sorted keys that begin with `prefix`. Includes only durable values, and does no
+    /// I/O.
     ///
     /// # Errors
     /// [`Error::Forked`].
@@ -526,7 +527,7 @@ impl Log {
 
     /// Makes all records and values durable, and closes the log. A closed log needs no recovery
     /// when it is opened again. A closed log accepts no more appends, but other handles and readers
-    /// can still read it. You can call this method more than once.
+    /// can still read it. This method is idempotent.
     ///
     /// After this call, the files stay open until the last clone of the `Log` is dropped. Until
     /// then, deleted files still use space on the disk.

@@ -44,8 +44,7 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// A log that is open read-only reports no metrics, because it would overwrite the metrics of
-    /// the process that writes to the log.
+    /// A read-only log reports no metrics, because they would overwrite the writer's metrics.
     pub(crate) fn of(directory: &Path, is_writer: bool) -> Metrics {
         let log = (ON && is_writer).then(|| directory.display().to_string());
         Metrics {

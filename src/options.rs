@@ -132,8 +132,8 @@ impl Options {
         self
     }
 
-    /// Sets whether reads verify checksums. Even without checksums, a read checks the record's
-    /// ordinal, and that the record ends within the file.
+    /// Sets whether reads verify checksums. A read always checks the record's ordinal and the file
+    /// bounds.
     pub fn verify_reads(mut self, verify: bool) -> Options {
         self.verify_reads = verify;
         self

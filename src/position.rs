@@ -130,12 +130,11 @@ pub struct InvalidPosition {
 pub enum Misfit {
     /// The position belongs to another log.
     OtherLog,
-    /// After the position was saved, `truncate_back` removed records before the position.
+    /// A later `truncate_back` removed records below the saved offset.
     CutBack {
         /// The records below this offset did not change.
         end: u64,
-        /// The offset at which to continue. It is `end`, or the log's first offset if that is
-        /// higher.
+        /// Where to continue: the maximum of `end` and the log's first offset.
         next: u64,
     },
     /// The log does not know the epoch of the position. Either the position belongs to a copy of

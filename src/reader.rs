@@ -101,8 +101,8 @@ pub struct Reader {
 impl Reader {
     pub(crate) fn new(core: CoreRef, from: u64) -> Reader {
         // Load `epoch` before `truncations`, so that `epoch` is never too new. With an epoch that
-        // is too new, `Log::resume` could accept a wrong position. With an old epoch, it can only
-        // reject a valid position.
+        // is too new, `Log::resume` could accept a wrong position. With an old epoch, `Log::resume`
+        // at worst rejects a valid position.
         let epoch = core.view.load().history.current().id;
         let truncations = core.truncations.epoch();
         Reader { next: from, limit: 0, truncations, epoch, walk: None, current: None, core }

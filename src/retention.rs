@@ -87,23 +87,24 @@ impl Retention {
         self
     }
 
-    /// A consumer can hold expired records only within the newest `bytes` bytes of the log. Set
-    /// this limit or [`max_held_age`](Retention::max_held_age). Otherwise, a stopped consumer can
-    /// hold records until the disk is full. See [`Consumer::hold`](crate::Consumer::hold).
+    /// Sets the log size above which expired records are deleted even if a consumer still needs
+    /// them. Set this limit or [`max_held_age`](Retention::max_held_age). Otherwise, a stopped
+    /// consumer can hold records until the disk is full. See
+    /// [`Consumer::hold`](crate::Consumer::hold).
     #[must_use]
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
         self.held.bytes = Some(bytes);
         self
     }
 
-    /// A consumer can hold expired records only until they reach this age.
+    /// Sets the age after which expired records are deleted even if a consumer still needs them.
     #[must_use]
     pub fn max_held_age(mut self, age: Duration) -> Retention {
         self.held.age = Some(age);
         self
     }
 
-    /// Returns an error if a limit for held records is lower than the usual limit.
+    /// Returns an error if a limit in `held` is lower than the same limit in `usual`.
     pub(crate) fn check(&self) -> Result<()> {
         let (usual, held) = (&self.usual, &self.held);
         let is_less =

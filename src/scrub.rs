@@ -1,8 +1,8 @@
-//! Reads complete segments slowly, to find damage before a reader needs the records.
+//! Reads sealed segments at a limited rate, to find damage before a reader needs the records.
 //!
-//! If possible, a scrub does not read from the page cache. The cache may contain correct bytes
-//! while the disk contains wrong bytes. Invariants: a scrub never reports records that were
-//! truncated or marked as lost. A scrub does not stop at the first damage in a segment.
+//! A scrub bypasses the page cache if possible, because the cache can hide damage on the disk.
+//! Invariants: a scrub never reports records that were truncated or marked as lost. A scrub does
+//! not stop at the first damage in a segment.
 
 use std::collections::VecDeque;
 use std::io;

@@ -23,8 +23,8 @@ use crate::ticket::{Ticket, poll_group};
 /// See [`Log::submit`](crate::Log::submit).
 ///
 /// To wait, use `.await` on any runtime, or call [`Submit::wait`], which blocks. Both ways return
-/// the [`Ticket`]. You need not wait if the log had room during the call, because it has already
-/// accepted the records.
+/// the [`Ticket`]. If the log had room during `submit`, the records are already accepted, and
+/// waiting is optional.
 #[derive(Debug)]
 #[must_use = "without waiting, records for which there was no room are not accepted"]
 pub struct Submit {

@@ -23,7 +23,8 @@
 //! - All atomic operations are sequentially consistent. So shuttle cannot find errors that occur
 //!   only with a weaker memory ordering.
 //!
-//! `shuttle` is a cfg flag, because any crate could switch on a cargo feature for the whole build.
+//! `shuttle` is a cfg flag. If it were a cargo feature, any crate could enable it for the whole
+//! build.
 
 /// Whether this build runs under shuttle. Under shuttle, buffers and segments are so small that a
 /// few records fill them. So shuttle has fewer thread schedules to explore.
@@ -46,8 +47,8 @@ pub(crate) mod thread {
     pub(crate) use std::thread::{Builder, Thread, ThreadId, current, park, park_timeout, sleep, yield_now};
 }
 
-/// Scoped threads. The function that starts scoped threads waits until these threads end. These
-/// threads always come from the standard library, because simulated disks do not use them.
+/// Scoped threads. They come from the standard library even under shuttle, because simulated disks
+/// do not use them.
 pub(crate) mod scoped {
     pub(crate) use std::thread::{Builder, available_parallelism, scope};
 }

@@ -42,7 +42,7 @@ impl<T> Ticket<T> {
         self.core.is_ours() && matches!(self.group.outcome(), Some(Ok(())))
     }
 
-    /// Waits until the work is durable. This works in every durability mode.
+    /// Waits until the work is durable, in any durability mode.
     ///
     /// # Errors
     /// If the work failed, returns the reason.

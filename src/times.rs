@@ -67,8 +67,9 @@ impl Log {
     }
 
     /// Returns the time when the record at `offset` was written. See [`Log::offset_at`]. Returns
-    /// `None` if the time is unknown. The time is unknown while the record is still in memory. The
-    /// time is also unknown if `log-repair salvage` found the record without its timestamp.
+    /// `None` if the time is unknown. The time is unknown until the log writes the record to its
+    /// file. The time is also unknown if `log-repair salvage` found the record without its
+    /// timestamp.
     ///
     /// # Errors
     /// [`Error::OutOfRange`](crate::Error::OutOfRange), [`Error::Io`](crate::Error::Io).

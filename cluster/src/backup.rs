@@ -2,8 +2,7 @@
 //!
 //! Invariants: The copied log contains every entry that the copied checkpoint covers. The copied
 //! snapshot covers all entries before the first entry of the copied log. The node's identity is
-//! copied last. If the first backup is interrupted, the copy has no identity, and does not look
-//! like a complete data directory.
+//! copied last. So an interrupted first backup does not look like a complete data directory.
 
 use std::io;
 use std::path::Path;
@@ -51,8 +50,7 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
     };
     let path = Path::new("logs").join(log);
     for _ in 0..MOST_ATTEMPTS {
-        // If the backup is interrupted between two steps, the copy is in the same state as a node's
-        // directory after a crash.
+        // An interrupted backup looks like the directory of a crashed node.
         let checkpoint = file(directory, "checkpoint").load()?;
         let snapshot = file(directory, "snapshot").load()?;
         if let Some(bytes) = &snapshot {

@@ -77,8 +77,8 @@ impl Config {
 
     /// The addresses of the other nodes. The list can include this node's own address.
     ///
-    /// If one of these nodes already belongs to a cluster, this node joins that cluster. Otherwise,
-    /// this node waits until all these nodes are running. Then they create a new cluster together.
+    /// If a peer already belongs to a cluster, this node joins that cluster. Otherwise, this node
+    /// waits until all peers are running, and creates a new cluster with them.
     pub fn peers<A: ToString>(mut self, addresses: impl IntoIterator<Item = A>) -> Config {
         self.peers = addresses.into_iter().map(|address| address.to_string()).collect();
         self
@@ -96,8 +96,8 @@ impl Config {
     /// authority.
     ///
     /// All arguments are in PEM format. `authority` is the certificate of the authority.
-    /// `certificate` is the certificate of this node. It must be valid for the host name that other
-    /// nodes use to connect to this node. `key` is the private key of this node.
+    /// `certificate` is the certificate of this node. It must be valid for this node's advertised
+    /// host name. `key` is the private key of this node.
     ///
     /// # Errors
     /// [`Error::Config`] if an argument is invalid.
@@ -177,8 +177,8 @@ impl Config {
             election_timeout_max: election.saturating_mul(3) / 2,
             heartbeat_interval: election / 5,
             install_snapshot_timeout: 30_000,
-            // openraft must not create snapshots by itself, because entries are removed only when
-            // the front of the log is truncated.
+            // Disable openraft's automatic snapshots. Only a front truncation may remove old
+            // entries.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: 0,
             // A leader can send entries to followers, and then lose these entries in a crash. So

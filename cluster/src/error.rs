@@ -59,8 +59,7 @@ pub enum Error {
         log: String,
     },
 
-    /// Nothing was appended, because the next offset differs from the offset that the append
-    /// expected.
+    /// The log's next offset is not the expected offset. Nothing was appended.
     #[error(
         "the next offset is {next}, not {expected}, so nothing was appended. Read the new records, then decide"
     )]
@@ -71,7 +70,7 @@ pub enum Error {
         next: u64,
     },
 
-    /// No committed record has this offset on this node.
+    /// This node has no committed record at `offset`.
     #[error("there is no record at offset {offset}: this node has the committed records {first}..{next}")]
     OutOfRange {
         /// The requested offset.
@@ -157,8 +156,8 @@ impl Unresolved {
     ///
     /// # Errors
     /// [`Error::OutcomeUnknown`] if the outcome is still unknown. The cluster remembers the appends
-    /// of the last 4,096 producers. For an older producer, every retry returns this error. In this
-    /// case, you must look for the records in the log.
+    /// of the last 4,096 producers (each log handle has one). For an older producer, every retry
+    /// returns this error. In this case, you must look for the records in the log.
     pub async fn retry(&self) -> Result<Range<u64>> {
         self.0.retry().await
     }

@@ -22,7 +22,7 @@ impl Io {
         }
     }
 
-    /// With a simulated disk, waits as long as a sync would take. If the node crashes during this
+    /// With a simulated disk, sleeps for the duration of a sync. If the node crashes during this
     /// time, it loses the unsynced data. With a real disk, does nothing.
     pub(crate) async fn latency(self) {
         if let Io::Inline = self {

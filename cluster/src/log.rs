@@ -65,8 +65,8 @@ impl AppendOptions {
     }
 }
 
-/// Identifies the state of a log at the time when a caller read it. You can convert this value to
-/// text, and pass it to another node. See [`ReplicatedLog::position`].
+/// A token for the log state that a caller has seen. You can convert this value to text, and pass
+/// it to another node. See [`ReplicatedLog::position`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(u64);
 
@@ -317,7 +317,7 @@ impl ReplicatedLog {
         Unresolved::new(Unanswered { log: self.clone(), write: write.clone() })
     }
 
-    /// Runs an operation that can be repeated safely.
+    /// Runs an idempotent operation.
     pub(crate) async fn operate(&self, operation: Operation, deadline: Instant) -> Result<Outcome> {
         self.shared.node.operate(self.name(), operation, deadline).await
     }
@@ -331,7 +331,7 @@ impl ReplicatedLog {
         *seen = seen.start.max(offsets.start)..seen.end.max(offsets.end);
     }
 
-    /// Waits until this node has applied all earlier operations of this handle.
+    /// Waits until this node has reached the offsets that this handle has already seen.
     async fn caught_up(&self) -> Result<(Arc<Group>, Progress)> {
         let seen = lock(&self.shared.seen).clone();
         let reached = |now: &Progress| now.first_offset >= seen.start && now.next_offset >= seen.end;
@@ -384,9 +384,9 @@ impl ReplicatedLog {
         Ok(now.offsets())
     }
 
-    /// The position of the state that this handle sees now. Pass this position to another node, and
-    /// call [`ReplicatedLog::catch_up`] on that node. After that, reads on that node never show an
-    /// older state.
+    /// Returns a token for the log state that this handle sees now. Pass the token to
+    /// [`ReplicatedLog::catch_up`] on another node. Later reads on that node never show an older
+    /// state.
     ///
     /// # Errors
     /// The same errors as [`ReplicatedLog::offsets`].
@@ -489,8 +489,8 @@ struct Open<'a> {
 }
 
 impl Open<'_> {
-    /// Makes later writes use a new producer. This write may never get an answer, and would then
-    /// block the old producer.
+    /// Makes later writes use a new producer. If this write never gets an answer, it blocks the old
+    /// producer.
     fn abandon(self) {
         let mut session = lock(&self.shared.session);
         if session.producer == Some(self.producer) {

@@ -99,7 +99,7 @@ impl Node {
         &self.host.address
     }
 
-    /// The state of this node, of its logs, and of their members. The result may be stale.
+    /// The state of this node, its logs, and the members of each log. The result may be stale.
     pub fn status(&self) -> Status {
         crate::status::status(&self.host)
     }

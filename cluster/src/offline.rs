@@ -36,8 +36,8 @@ pub struct DumpedRecord {
     /// The record.
     pub record: Record,
     /// Whether the files in this directory prove that the record is committed. After a crash, there
-    /// is no proof for the records of the last entry. These records may be committed, but only the
-    /// other nodes know that.
+    /// is no proof for the records of the last entry. Only the other nodes know whether those
+    /// records are committed.
     pub committed: bool,
 }
 
@@ -50,8 +50,8 @@ pub struct Position {
     /// The term of the log's last entry. If several nodes survive, choose the node with the highest
     /// term, even if it has fewer entries.
     pub term: u64,
-    /// The number of the log's last entry. If several nodes have the same term, choose the node
-    /// with the highest number.
+    /// The Raft index of the log's last entry. If several nodes have the same term, choose the node
+    /// with the highest index.
     pub entry: u64,
     /// The files in this directory prove that all records below this offset are committed.
     pub committed_offset: u64,
@@ -214,8 +214,7 @@ pub fn start_alone(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<
     })?;
     let mut identity = Identity::decode(bytes).map_err(damaged).map_err(&failed)?;
     let old = identity.raft;
-    // Use a new identity, so that the lost nodes cannot connect to this new cluster if they start
-    // again.
+    // The lost nodes may start again. A new identity stops them from connecting to the new cluster.
     identity.raft = disk.random().max(1);
     identity.cluster = Some(u128::from(disk.random()) << 64 | u128::from(disk.random()));
     identity.founding = 0;

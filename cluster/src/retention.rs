@@ -25,7 +25,7 @@ use crate::error::{Error, Result};
 pub struct Retention {
     /// Records that exceed these limits are deleted.
     pub(crate) usual: Limits,
-    /// Records that exceed these limits are deleted even if a consumer holds them.
+    /// Records that exceed these limits are deleted even if a consumer still needs them.
     pub(crate) held: Limits,
 }
 
@@ -63,15 +63,15 @@ impl Retention {
         self
     }
 
-    /// Like [`max_bytes`](Retention::max_bytes), for records that a consumer holds. Set this limit
-    /// or [`max_held_age`](Retention::max_held_age). Otherwise, a stopped consumer can fill the
-    /// disks.
+    /// Like [`max_bytes`](Retention::max_bytes), for records that a consumer still needs. Set this
+    /// limit or [`max_held_age`](Retention::max_held_age). Otherwise, a stopped consumer can fill
+    /// the disks.
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
         self.held.bytes = Some(bytes);
         self
     }
 
-    /// Like [`max_age`](Retention::max_age), for records that a consumer holds.
+    /// Like [`max_age`](Retention::max_age), for records that a consumer still needs.
     pub fn max_held_age(mut self, age: Duration) -> Retention {
         self.held.age = Some(age);
         self

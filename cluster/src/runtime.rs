@@ -30,7 +30,7 @@ pub(crate) struct Tasks {
     running: Mutex<Vec<AbortHandle>>,
     /// The wakers of the tasks that will continue after a pause. `None` if the node is not paused.
     stopped: Mutex<Option<Vec<Waker>>>,
-    /// The maximum additional time of a sync on the node's disk, in microseconds.
+    /// The maximum extra delay per sync, in microseconds.
     slow_disk: AtomicU64,
 }
 

@@ -88,10 +88,11 @@ pub(crate) struct Report {
     pub(crate) outlook: Option<Outlook>,
 }
 
-/// Checks the log in `directory`. If the log is damaged, also searches the files and directories in
-/// `search` for missing records.
+/// Checks the log in `directory`. If records may be missing, searches for them in `directory` and
+/// in the `--search` paths.
 pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> Result<Report, Failure> {
     repair::refuse_unfinished(&ReadOnlyDisk::of(directory), directory)?;
+    library::refuse_occupied(&ReadOnlyDisk::of(directory), directory)?;
     let progress = Progress::of_directory(directory, 1, progress);
     let places = search.places(&progress)?;
     let disk = progress.read_only_disk(directory);
@@ -136,7 +137,7 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
                 .push(finding.only(findings::Certainty::Possible, "the search cannot read compressed files"));
         }
         if !later.is_empty() {
-            report.list.retain(|finding| finding.code != Code::TailTorn);
+            report.list.retain(|finding| !matches!(finding.code, Code::TailTorn | Code::Unclean));
             report.list.splice(..0, later);
             (report.lost, report.outlook) = (findings::unreadable(&report.list), Some(outlook));
         }
@@ -160,7 +161,8 @@ fn look_once(directory: &Path, disk: &ReadOnlyDisk, holder: Option<Holder>) -> R
     }
     if is_no_log(&findings) && strays.is_empty() {
         return Err(Failure::Said(format!(
-            "{0} contains no log. Choose the directory that contains MANIFEST. To search for records in a disk image or in renamed stores, run: log-repair salvage {0} --carve --out DEST",
+            "{0} contains no log. Choose the directory that contains MANIFEST. To search for records in a \
+             disk image or in renamed stores, run: log-repair salvage {0} --carve --out DEST",
             names::shell(directory)
         )));
     }
@@ -195,7 +197,11 @@ fn elsewhere(disk: &dyn Disk, findings: &Findings) -> Result<(), Failure> {
         )));
     }
     match library::traces(disk, directory) {
-        None => Ok(()),
+        None if repair::packed(disk, directory).is_empty() => Ok(()),
+        None => Err(Failure::Damaged(format!(
+            "{shown} contains no MANIFEST and no store, but it contains compressed files. To see how to unpack \
+             them, run: log-repair plan {shown}"
+        ))),
         Some(file) => Err(Failure::Damaged(format!(
             "{shown} contains no MANIFEST and no store, but {} contains parts of a log. To copy the records into \
              a new log, run: log-repair salvage {shown} --carve --out DEST",
@@ -230,8 +236,9 @@ fn state_of(findings: &Findings) -> State {
     }
 }
 
-/// Finds the store files of this log that have a wrong name or are in a subdirectory. If the log is
-/// healthy, this function does not search and returns an empty list.
+/// Finds the store files of this log that have a wrong name or are in a subdirectory. Returns an
+/// empty list without a search if the MANIFEST is intact, no store is missing, and all file names
+/// are valid.
 pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
     let listing = &findings.listing;
     let uuid = match &findings.manifest {
@@ -415,7 +422,7 @@ impl Report {
     pub(crate) fn next_opening(&self) -> String {
         let damaged = self.worst() == Some(Severity::Damage);
         if damaged && matches!(self.opening, NextOpening::Opens(_)) {
-            return "Opening the log does not read the damaged bytes, so a program can still open it without an error."
+            return "A program can still open the log, because Stonelog does not read the damaged bytes at startup."
                 .to_string();
         }
         if damaged && matches!(self.opening, NextOpening::Begins) {
@@ -493,8 +500,8 @@ fn show_finding(
     found: &[String],
     next: Option<&str>,
 ) -> io::Result<()> {
-    /// `check` prints at most this many lines about the records that a repair can restore.
-    /// `log-repair plan` prints all of them.
+    /// The maximum number of `repair` lines per finding. `log-repair plan --all` lists all
+    /// recoverable records.
     const MOST_FOUND: usize = 5;
     let style = match finding.code.severity() {
         Severity::Damage => BAD,
@@ -555,7 +562,7 @@ impl OutlookDocument<'_> {
         OutlookDocument::of_some(outlook, usize::MAX)
     }
 
-    /// Creates the document. Each list in it has at most `most` entries.
+    /// Creates the JSON document. `most` is the maximum length of each list.
     pub(crate) fn of_some(outlook: &Outlook, most: usize) -> OutlookDocument<'_> {
         OutlookDocument {
             cause: &outlook.cause,

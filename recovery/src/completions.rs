@@ -1,4 +1,4 @@
-//! `completions`: scripts that complete this tool's command line in a shell.
+//! `completions`: prints shell completion scripts.
 //!
 //! The scripts are generated from the definition of the command line. So they always contain all
 //! commands and options.

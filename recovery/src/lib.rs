@@ -181,7 +181,7 @@ struct Directory {
     path: PathBuf,
 }
 
-/// The option that names more places to search.
+/// The `--search` option.
 #[derive(Debug, Default, clap::Args)]
 struct Search {
     /// An extra directory tree, file or disk image to search for missing records. The command only
@@ -203,7 +203,9 @@ impl Search {
         for path in &self.search {
             if !OsDisk.exists(path).unwrap_or(false) {
                 let path = names::shell(path);
-                return Err(Failure::Said(format!("{path} does not exist. Choose another place to search")));
+                return Err(Failure::Said(format!(
+                    "{path} does not exist. Choose another path for --search"
+                )));
             }
             progress.expect(path);
             places.add(Arc::new(progress.read_only_disk(path)), path);
@@ -217,7 +219,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, streams: Streams) -> u
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
-            // If writing this message fails too, there is no way to report the error.
+            // Ignore a write error, because there is no way to report it.
             let _ = streams.explain(&error);
             return if error.use_stderr() { USAGE } else { 0 };
         }

@@ -22,8 +22,8 @@ pub(crate) struct Holder {
     pub(crate) pid: Option<u32>,
 }
 
-/// Finds the program that holds the lock of the log in `directory`. Returns `None` if there is no
-/// such program, or if the system does not show it.
+/// Finds the program that holds the lock of the log in `directory`. Returns `None` if the log is
+/// not locked, or if `/proc/locks` does not show the lock.
 pub(crate) fn holder(directory: &Path) -> Option<Holder> {
     // Use a separate disk object, so that these reads are not counted as reads of the log.
     let disk = &ReadOnlyDisk::of(directory);
@@ -35,10 +35,10 @@ pub(crate) fn holder(directory: &Path) -> Option<Holder> {
     find(&String::from_utf8_lossy(&locks), inode(&path), said)
 }
 
-/// Finds the lock holder in `/proc/locks`. A line must match both the inode of the lock file and
-/// the process id in that file. An inode is unique only on one device, and a process may lock
-/// several logs. On btrfs and overlays, `/proc/locks` and `stat` report different device numbers,
-/// so this function ignores the device.
+/// Finds the lock holder in `/proc/locks`. An inode is unique only on one device, and a process may
+/// lock several logs. So a line must match both the lock file's inode and the process id in the
+/// lock file. On btrfs and overlayfs, `/proc/locks` and `stat` report different device numbers, so
+/// this function ignores the device.
 fn find(locks: &str, inode: Option<u64>, said: Option<u32>) -> Option<Holder> {
     // 1: FLOCK  ADVISORY  WRITE 16225 fe:00:10010655 0 EOF
     locks.lines().find_map(|line| {

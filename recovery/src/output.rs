@@ -1,4 +1,4 @@
-//! Prints all output of this tool. Handles streams, colours, line breaks, and the format of values.
+//! Prints all output of this tool. Handles streams, colours, line wrapping, and value formatting.
 //!
 //! Only this module writes to stdout and stderr. A write error on stdout always reaches the caller,
 //! so a closed pipe ends the command. For safety, the module escapes bytes from a log before it
@@ -456,8 +456,8 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// Escapes the control characters in a JSON document. serde has already escaped the control
-/// characters below U+0020. The other control characters can occur only in strings.
+/// Escapes the control characters that serde leaves in a JSON document (those above U+001F). They
+/// occur only inside strings, so the JSON stays valid.
 fn json(text: &str) -> Cow<'_, str> {
     let is_hidden = |character: char| character >= ' ' && names::is_hidden(character);
     if !text.chars().any(is_hidden) {
@@ -475,8 +475,8 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            // Backslashes are escaped too. Otherwise, a reader could confuse them with escape
-            // sequences. Quotes are not escaped.
+            // Escape backslashes, so that they do not look like escape sequences. Do not escape
+            // quotes.
             if matches!(character, '\'' | '"') {
                 text.push(character)
             } else {

@@ -1,6 +1,6 @@
 //! A read-only disk, and `StoreSource`, which reads a store for the scanner.
 //!
-//! [`ReadOnlyDisk`] passes reads on to the operating system and refuses everything else: creating,
+//! [`ReadOnlyDisk`] forwards reads to the operating system and refuses everything else: creating,
 //! writing, renaming, removing, locking and mapping. So a command that only reads cannot change a
 //! log, even if the library has a bug.
 //!
@@ -52,7 +52,7 @@ impl ReadOnlyDisk {
         self.bytes_read.load(Ordering::Relaxed)
     }
 
-    /// Calls `read` with the disk that contains `path`, and with the path on that disk.
+    /// Resolves `path` to a disk and a path on that disk. Passes both to `read`.
     fn at<T>(&self, path: &Path, read: impl Fn(&dyn Disk, &Path) -> io::Result<T>) -> io::Result<T> {
         match (&self.log, path.strip_prefix(&self.named)) {
             (Some(log), Ok(below)) => read(log.disk.as_ref(), &log.directory.join(below)),
@@ -189,8 +189,8 @@ impl DiskFile for ReadOnlyFile {
         refused()
     }
 
-    /// This disk has no memory maps. If a disk fails, reading a memory map kills the process, but
-    /// `read_at` returns an error.
+    /// Never maps the file, because an I/O error in a memory map kills the process. `read_at`
+    /// returns the error instead.
     fn map(&self, _length: u64) -> io::Result<Option<Map>> {
         Ok(None)
     }

@@ -122,7 +122,8 @@ fn describe(segment: &SegmentFindings, state: &State, assessment: &Assessment) -
         (None, Some(run), _) => {
             (base.map(|base| base.saturating_add(u64::from(run.whole_ordinal))), Some(run.whole_position))
         }
-        // The active store of a closed log is not read, because the Close entry contains its end.
+        // In a closed log, the Close entry says where the active store ends. So `stat` does not
+        // scan that store.
         (None, None, Some(close)) if first_unsealed && close.length > 0 => {
             (Some(close.next_offset), Some(close.length))
         }
@@ -197,7 +198,7 @@ impl Written {
     }
 }
 
-/// Finds the last recovery or truncation that left a trace: a segment with copied records, or a
+/// Finds the last known recovery or truncation. The evidence is a segment with copied records, or a
 /// file in quarantine/.
 fn last_recovery(disk: &ReadOnlyDisk, findings: &Findings, state: &State) -> Option<LastRecovery> {
     let copies = findings.segments.iter().filter_map(|segment| {
@@ -308,7 +309,7 @@ fn durable(json: &Json) -> String {
     match json.valid_end.saturating_sub(json.proven_end) {
         0 => proven,
         1 => format!("{proven}. One more record is intact, but may never have been acknowledged"),
-        more => format!("{proven}. {more} more records are intact, but may never have been acknowledged"),
+        more => format!("{proven}. Another {more} records are intact, but may never have been acknowledged"),
     }
 }
 

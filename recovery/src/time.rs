@@ -1,6 +1,6 @@
 //! Parses times on the command line, such as `2026-01-31T12:00:00Z`, `2026-01-31`, or `2h ago`.
 //!
-//! Invariant: a time without a zone is in UTC, as in all output.
+//! Invariant: a time without a time zone is in UTC. All output uses UTC too.
 
 #![expect(clippy::disallowed_types, reason = "a time on the command line is not a clock")]
 

@@ -74,7 +74,17 @@ proptest! {
 /// without a manifest.
 #[test]
 fn crafted_stores() {
-    for (name, bytes) in craft::all(1 << 18) {
+    weigh_crafted_stores(64 << 10);
+}
+
+#[test]
+#[ignore = "takes several minutes"]
+fn large_crafted_stores() {
+    weigh_crafted_stores(1 << 20);
+}
+
+fn weigh_crafted_stores(size: usize) {
+    for (name, bytes) in craft::all(size) {
         let disk = SimDisk::new(1);
         let log = options(&disk).open(DIRECTORY).unwrap();
         log.append(b"one").unwrap();

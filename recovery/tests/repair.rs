@@ -466,3 +466,14 @@ fn check_reports_damage_if_the_log_cannot_be_opened() {
     assert_eq!(bench.run("repair", &["--apply"]).code, 1);
     assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 10);
 }
+
+#[test]
+fn a_store_with_the_name_of_the_lock_file_is_not_overwritten() {
+    let bench = support::Bench::closed(200);
+    fs::rename(bench.find(0).0, bench.path("LOCK")).unwrap();
+    let refused = bench.run("repair", &["--apply"]);
+    assert!(refused.stderr.contains("LOCK.found"), "{refused:?}");
+    fs::rename(bench.path("LOCK"), bench.path("LOCK.found")).unwrap();
+    assert_eq!(bench.run("repair", &["--apply"]).code, 1);
+    assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 200);
+}

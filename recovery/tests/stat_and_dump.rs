@@ -93,7 +93,7 @@ fn stat_shows_a_log_at_a_glance() {
     assert_eq!(ends.last(), Some(&300), "{stat:#}");
     let text = bench.run("stat", &[]);
     assert!(text.stdout.contains("closed cleanly") && text.stdout.contains("vote (5 bytes)"), "{text:?}");
-    assert!(text.stdout.contains("billing at offset 290, 10 records left"), "{text:?}");
+    assert!(text.stdout.contains("billing at offset 290, 10 records to read"), "{text:?}");
 
     let log = bench.open();
     let open = bench.run("stat", &[]);

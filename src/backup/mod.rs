@@ -74,7 +74,8 @@ pub(crate) fn run(
     }
 }
 
-/// Takes snapshots of a log. If the log changes too much during the copy, takes a new snapshot.
+/// The current snapshot of a log. If a store changes during the backup, `again` takes a new
+/// snapshot.
 pub(crate) struct Looks<'a, L> {
     source: &'a Place,
     look: L,
@@ -93,7 +94,8 @@ impl<'a, L: Fn() -> Result<Snapshot>> Looks<'a, L> {
     ///
     /// # Errors
     /// [`Error::Damaged`] if the segment's state is the same in both snapshots. In that case, only
-    /// damage explains why the store differs.
+    /// damage explains why the store differs. The same error occurs after `MOST_LOOKS` new
+    /// snapshots.
     pub(crate) fn again(&mut self, id: u64, what: &str) -> Result<()> {
         let before = std::mem::replace(&mut self.snapshot, (self.look)()?);
         self.left = self.left.saturating_sub(1);

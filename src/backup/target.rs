@@ -3,10 +3,10 @@
 //! The first backup in a directory creates a file that marks the backup as unfinished. The first
 //! backup writes the MANIFEST after all other files.
 //!
-//! A later backup begins by marking the new segment ids as used in the old MANIFEST. Next, it adds
-//! the new files. If somebody opens the old backup, Stonelog ignores the files with these ids. When
-//! all new files are complete, a new MANIFEST replaces the old MANIFEST. At the end, the backup
-//! removes the files that are not in the new MANIFEST.
+//! A later backup begins by reserving the new segment ids in the old MANIFEST. Next, the backup
+//! adds the new files. If a program opens the old backup, Stonelog ignores the files with the
+//! reserved ids. When all new files are complete, a new MANIFEST replaces the old MANIFEST. At the
+//! end, the backup removes the files that are not in the new MANIFEST.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -153,8 +153,8 @@ impl Target {
         Ok(())
     }
 
-    /// Removes the files that are not in the new MANIFEST. If this fails, the next backup removes
-    /// these files.
+    /// Removes the files that are not in the new MANIFEST. After a failure, the next backup removes
+    /// the remaining files.
     fn tidy(&self, state: &State) {
         let disk = self.place.disk.as_ref();
         let listing = match recovery::list(disk, &self.place.directory) {
@@ -167,7 +167,7 @@ impl Target {
         let unfinished = listing.temporary.iter().filter(|name| *name != manifest::NEXT_NAME).cloned();
         let names: Vec<String> = stores.chain(indexes).chain(unfinished).collect();
         let removed = names.iter().try_for_each(|name| remove_if_present(disk, &self.place.path(name)));
-        // Without this sync, the removed files can exist again after a power cut.
+        // Without this sync, a power cut could bring the removed files back.
         let synced = if names.is_empty() { Ok(()) } else { disk::sync_dir(disk, &self.place.directory) };
         if let Err(error) = removed.and(synced.map_err(|e| Error::failed_sync(&self.place.directory, e))) {
             tracing::warn!(%error, "old files could not be deleted from the backup yet");

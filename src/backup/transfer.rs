@@ -1,8 +1,9 @@
-//! Adds one segment to a backup. If possible, the backup gets a hard link, and otherwise a copy.
+//! Adds one segment to a backup. The backup hard-links the store if possible, and copies it
+//! otherwise.
 //!
 //! Invariants: a store file gets its final name in the backup only after its bytes are durable. The
-//! backup reads and checks a copied file before renaming it. A file of the earlier backup is
-//! replaced only by a file that begins with the same bytes.
+//! backup reads and checks a copied file before renaming it. If a new file replaces a file of the
+//! earlier backup, both files begin with the same bytes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -138,8 +139,8 @@ impl Part<'_> {
 pub(super) struct Transfer<'a> {
     pub(super) source: &'a Place,
     pub(super) part: Part<'a>,
-    /// Whether the log still appends to this segment. Such a segment must be copied, because a hard
-    /// link would also contain the new records.
+    /// Whether the log still appends to this segment. A growing segment must be copied, because a
+    /// hard link would expose later records in the backup.
     pub(super) is_growing: bool,
 }
 
@@ -153,8 +154,8 @@ struct File<'a> {
 }
 
 impl Transfer<'_> {
-    /// Copies or links the store and its index. `on_bytes` is called with the number of copied
-    /// bytes.
+    /// Copies or links the store, and links or builds its index. `on_bytes` is called with the
+    /// number of copied bytes.
     pub(super) fn run(&self, on_bytes: impl FnMut(u64)) -> Result<[Had; 2], Trouble> {
         let part = &self.part;
         let (from, to) = (self.source.path(&names::store(part.id)), part.store());
@@ -212,8 +213,8 @@ impl Transfer<'_> {
         Ok(length >= self.part.sealed.length)
     }
 
-    /// Copies or links the index of a store that is already in the backup. If the log has no index
-    /// for the segment, builds the index.
+    /// Adds the index for a store that is already in the backup. Hard-links the log's index if
+    /// possible, and builds a new index otherwise.
     fn index(&self) -> Result<Had, Trouble> {
         let part = &self.part;
         if part.has_index(part.place) {
@@ -249,8 +250,8 @@ impl Transfer<'_> {
                 };
             }
         }
-        // Check that the linked file is the same file as the open file. A hard link is made by
-        // path, and after a rename the path may point to another file.
+        // Check that the new link points to `file.original`. A hard link is made by path, and after
+        // a rename the path may point to another file.
         let identity = |linked: Arc<dyn DiskFile>| linked.identity();
         let linked =
             disk::retry_interrupted(|| disk.open(&file.temporary, OpenMode::Read).and_then(identity));

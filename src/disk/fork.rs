@@ -21,8 +21,7 @@ pub(super) use self::other::Unshared;
 #[cfg(unix)]
 pub(super) use self::unix::Unshared;
 
-/// After a fork, the child adds 1 to this number. So the parent and the child have different
-/// numbers.
+/// A forked child increments this counter, so its value differs from the parent's.
 static GENERATION: AtomicU32 = AtomicU32::new(0);
 
 /// The process that opened a log.

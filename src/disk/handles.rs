@@ -4,9 +4,9 @@
 //! files. [`Closing`] wraps a disk. The files of a `Closing` disk share a [`Pool`]. If too many
 //! files are open, the pool closes the files that were not used recently.
 //!
-//! Invariants: a file with unsynced changes stays open. A sync through a new handle could return
-//! success although data is lost. A file also stays open while a caller holds it. When the pool
-//! reopens a file, it checks that the file's identity has not changed.
+//! Invariants: a file with unsynced changes stays open, because a sync through a new handle could
+//! hide lost data. A file also stays open between `hold` and `release`. When the pool reopens a
+//! file, it checks that the file's identity has not changed.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,8 +22,8 @@ use super::{
 #[derive(Debug)]
 pub struct Pool {
     limit: AtomicUsize,
-    /// The files, ordered by their last open or idle check. Some of these files may no longer be in
-    /// use.
+    /// The open files. A file goes to the back when the pool opens it or finds it busy. Some files
+    /// may already be dropped.
     open: Mutex<VecDeque<Weak<ClosingFile>>>,
 }
 
@@ -259,7 +259,8 @@ impl ClosingFile {
         })
     }
 
-    /// Closes the file if it is idle: unused since the last call, not held, and fully synced.
+    /// Closes the file if it is idle. An idle file is fully synced, has no `hold`, and was not used
+    /// since the last check.
     fn close_if_idle(&self) -> Option<Arc<dyn DiskFile>> {
         if self.used.swap(false, Ordering::Relaxed) {
             return None;

@@ -1,8 +1,7 @@
 //! A memory map of a file. Only the bytes below its *published end* can be read.
 //!
 //! Invariants: bytes below the published end never change. The file never becomes shorter than the
-//! published end. The published end never decreases. A map exists at least as long as the slices of
-//! its bytes.
+//! published end. The published end never decreases. A map outlives its slices.
 //!
 //! The log still writes to the bytes beyond the published end. So this module never creates a slice
 //! over the whole file. In Rust, a slice over bytes that change is undefined behaviour, even if

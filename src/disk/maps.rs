@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError, TryLockError, Weak};
 use super::fork::PerProcess;
 use super::{DiskFile, Map, retry_interrupted};
 
-/// The default limit. A segment and its index need two maps, so this limit is enough for 2,048
-/// segments. With the default size, these segments contain 128 GiB.
+/// The default limit. Each segment needs two maps: store and index. So the limit covers 2,048
+/// segments (128 GiB at the default segment size).
 const DEFAULT_LIMIT: usize = 4096;
 
 static COUNT: AtomicUsize = AtomicUsize::new(0);
@@ -27,7 +27,7 @@ pub(crate) trait Owner: Send + Sync {
     fn close_unread(&self);
 }
 
-/// While this value exists, it counts as one map.
+/// A guard that adds 1 to the map count until it is dropped.
 #[derive(Debug)]
 pub(super) struct Counted(());
 
@@ -86,13 +86,13 @@ pub(crate) fn map(file: &dyn DiskFile, length: u64) -> io::Result<Option<Map>> {
     }
 }
 
-/// Closes maps until this process has at most `wanted` maps. First closes the maps that were not
+/// Closes maps until this process has at most `wanted` maps. Starts with the maps that were not
 /// read recently.
 fn give_back(wanted: usize) {
     let owners: Vec<Arc<dyn Owner>> = match OWNERS.get(Arc::default).try_lock() {
         Ok(owners) => owners.iter().filter_map(Weak::upgrade).collect(),
         Err(TryLockError::Poisoned(owners)) => owners.into_inner().iter().filter_map(Weak::upgrade).collect(),
-        // Another thread holds the list. A later call tries again.
+        // Another thread has locked `OWNERS`. A later call tries again.
         Err(TryLockError::WouldBlock) => return,
     };
     // The first round closes the files that were not read since the last call. The first round also

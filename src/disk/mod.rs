@@ -65,8 +65,8 @@ pub struct Entered {
 pub struct Identity {
     /// The device that contains the directory.
     pub device: u64,
-    /// The directory's number on the device. After the directory is deleted, another directory can
-    /// get the same number.
+    /// The directory's inode number. After the directory is deleted, another directory can get the
+    /// same number.
     pub number: u64,
     /// When the directory was created, in nanoseconds since the Unix epoch.
     pub created: u128,
@@ -193,8 +193,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Opens or creates a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Tries to take the exclusive lock on the file `path`, without waiting. Creates the file if
-    /// necessary, and writes this process's id into it.
+    /// Tries to lock the file `path` exclusively, without waiting. Creates the file if necessary,
+    /// and writes this process's id into it.
     fn lock(&self, path: &Path) -> io::Result<LockAttempt>;
 
     /// The time in milliseconds since the Unix epoch.
@@ -287,7 +287,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         Ok(())
     }
 
-    /// Ends the effect of one call of [`hold`](Self::hold).
+    /// Undoes one call of [`hold`](Self::hold).
     fn release(&self) {}
 }
 
@@ -296,7 +296,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
 pub struct FileIdentity {
     /// The device or filesystem.
     pub device: u64,
-    /// The file's number on the device.
+    /// The file's inode number.
     pub inode: u64,
 }
 

@@ -44,9 +44,8 @@ pub(super) fn on_fork(
 }
 
 /// Closes a file, but keeps its descriptor `number` in use. After this call, the descriptor refers
-/// to the root directory. Nothing can be read, written, or locked through it. A free descriptor
-/// could be reused for another file. The descriptor's old owner would later close that file by
-/// mistake.
+/// to the root directory. Nothing can be read, written, or locked through it. If the descriptor
+/// were freed, another file could reuse it. The old owner would then close the wrong file.
 ///
 /// Call this only in a forked child. The function is async-signal-safe. The handle's owner must not
 /// use the handle again.
@@ -58,8 +57,8 @@ pub(super) fn make_harmless(number: usize) {
     #[cfg(not(target_os = "linux"))]
     const FLAGS: libc::c_int = libc::O_RDONLY | libc::O_CLOEXEC;
     // SAFETY: these calls take numbers and a constant string, and change no memory of this program.
-    // The number belongs to a log that was opened before the fork. In the child, this log rejects
-    // every call (`Origin`), so no code depends on the number.
+    // The descriptor belongs to a log that was opened before the fork. In the child, this log
+    // rejects every call (`Origin`), so no code uses the descriptor.
     unsafe {
         let mut harmless = libc::open(c"/".as_ptr(), FLAGS);
         if harmless < 0 {

@@ -82,7 +82,7 @@ const TICK_MILLIS: u64 = 10;
 ///
 /// Each change is *pending* at first: reads see the change, but a power loss can remove it.
 /// [`DiskFile::sync`] makes a file's bytes and length durable, and [`Disk::sync_dir`] makes a
-/// directory's names durable. A rename into another directory becomes durable when that directory
+/// directory's names durable. A rename across directories becomes durable when the target directory
 /// is synced.
 ///
 /// The disk has at most 4 GiB. [`SimDisk::set_capacity`] can lower this limit.
@@ -213,13 +213,13 @@ impl SimDisk {
         state.boot();
     }
 
-    /// The number of pending changes. [`Loss`] refers to the changes by number.
+    /// The number of pending changes. [`Loss`] selects changes by index.
     #[must_use]
     pub fn pending(&self) -> usize {
         self.state().medium.pending()
     }
 
-    /// Plans a crash at the n-th call that can change the disk. 1 is the next such call. See
+    /// Plans a crash at the n-th mutating call from now, counted from 1. See
     /// [`Operation::is_mutation`]. The crashing call and all later calls fail with "simulated
     /// crash". To start the machine again, call [`process_crash`](Self::process_crash) or
     /// [`power_loss`](Self::power_loss). Both functions also cancel a planned crash, and so does
@@ -240,14 +240,13 @@ impl SimDisk {
         self.state().crashed
     }
 
-    /// The number of I/O calls so far, including those before earlier crashes. Calls on a crashed
-    /// disk do not count.
+    /// The total number of I/O calls, across all boots. Calls on a crashed disk do not count.
     #[must_use]
     pub fn steps(&self) -> u64 {
         self.state().steps
     }
 
-    /// The number of calls so far that could change the disk. See [`Operation::is_mutation`].
+    /// The number of mutating calls so far. See [`Operation::is_mutation`].
     #[must_use]
     pub fn mutations(&self) -> u64 {
         self.state().mutations
@@ -360,8 +359,7 @@ impl fmt::Debug for SimDisk {
     }
 }
 
-/// A call, as it appears in the trace. All fields are borrowed, so that nothing is copied if no
-/// trace is recorded.
+/// Describes a call for the trace. The paths are borrowed, to avoid copies when tracing is off.
 struct Call<'a> {
     operation: Operation,
     path: &'a Path,
@@ -377,7 +375,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The result of a call, and its entry in the trace.
+/// The result of a call, with the `count` and `hash` for its `TraceEntry`.
 struct Done<T> {
     value: T,
     count: u64,
@@ -513,7 +511,7 @@ impl State {
     }
 }
 
-/// A path, as it appears in the trace.
+/// Formats a path for the trace.
 fn shown(path: &Path) -> String {
     let names = components(path);
     if names.is_empty() { String::from("/") } else { names.join("/") }

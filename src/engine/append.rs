@@ -68,8 +68,8 @@ impl Core {
     /// Waits until the log has room for a batch. Then gives each record its offset, and encodes the
     /// records.
     ///
-    /// If the caller will wait for the group, `take` clones the group. Other callers skip the
-    /// clone, because it costs as much time as locking the tail.
+    /// A caller that will wait for the commit clones the `Group` in `take`. Other callers skip the
+    /// clone, because it is as slow as locking the tail.
     pub(crate) fn accept<G>(
         &self,
         batch: &[Hashed<'_>],
@@ -150,8 +150,8 @@ impl Core {
         }
     }
 
-    /// If the disk is full, deletes the files of dropped segments, and then expired records. If
-    /// this frees space, returns `Ok`, and the caller must try again.
+    /// If the disk is full, deletes the files of dropped segments, and then expired records. `Ok`
+    /// after a deletion means that the caller must retry.
     fn or_remove_files(&self, outcome: Result<()>) -> Result<()> {
         match outcome {
             Err(error)
@@ -167,8 +167,8 @@ impl Core {
     #[inline]
     pub(crate) fn read(&self, offset: u64) -> Result<crate::segment::store::Payload> {
         loop {
-            // Load the end before the view, so that the view contains the segment of every visible
-            // record.
+            // Load `visible_end` before the view, so that the view contains the segment of every
+            // visible record.
             let end = self.visible_end();
             let view = self.view.load();
             match self.read_from(&view, offset, end) {
@@ -208,8 +208,8 @@ impl Core {
         if offsets.contains(&offset) { error } else { Error::OutOfRange { offset, offsets } }
     }
 
-    /// Writes encoded records to the file. This is needed if the options allow readers to see
-    /// records before they are durable.
+    /// Writes encoded records to the file. Readers need this write if `readers_see_appended` is
+    /// set.
     pub(crate) fn write_for_readers(&self) -> Result<()> {
         match self.options.durability {
             Durability::Always => self.commit_now(),

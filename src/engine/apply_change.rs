@@ -79,8 +79,8 @@ impl Core {
         if self.values.is_idle() { self.sync_records() } else { self.wait_for_values(&self.values.group()) }
     }
 
-    /// Returns a group that gets its result when all earlier records and values are durable. Also
-    /// returns the kind of work that sets this result.
+    /// Returns a `Group` and the `Work` that completes it. The group succeeds when all earlier
+    /// records and values are durable.
     pub(crate) fn start_sync(&self) -> Result<(Arc<Group>, Work)> {
         self.values.take_lost().map_or(Ok(()), Err)?;
         if !self.values.is_idle() {
@@ -98,8 +98,7 @@ impl Core {
         }
     }
 
-    /// Returns the group of the records that were appended last, or `None` if all records are
-    /// durable.
+    /// Returns the `Group` of the next commit, or `None` if all records are durable.
     pub(crate) fn records_to_sync(&self) -> Result<Option<Arc<Group>>> {
         let tail = lock(&self.tail);
         // Hold the tail's lock during `check_poison`. Without the lock, another thread could poison
@@ -185,8 +184,7 @@ impl Writing<'_> {
     pub(crate) fn release(mut self) {
         self.done = true;
         self.stage = None;
-        // A thread may have started to wait while this thread wrote values. Wake that thread,
-        // because it must now write its own values.
+        // If another thread started to wait during the write, wake it to write the next batch.
         if let Some(leader) = self.core.values.group().next_leader() {
             leader.wake();
         }

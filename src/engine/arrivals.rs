@@ -7,11 +7,11 @@
 //! expected thread appends its record and leads the commit.
 //!
 //! Invariants: this module decides only when a commit starts, not which records the commit
-//! contains. A thread waits for other threads at most 1 ms, and at most twice as long as the last
-//! commit took.
+//! contains. The maximum delay is twice the duration of the last commit, capped at 1 ms.
 //!
-//! [`Plan`] decides how many threads a commit waits for, and does not use a clock. [`Arrivals`]
-//! counts the threads that start to wait for a commit, and measures the time.
+//! [`Plan`] decides how many threads a commit waits for, and does not use a clock. A thread
+//! *arrives* when it starts to wait for a commit. [`Arrivals`] counts the arrivals and measures the
+//! time.
 
 #![expect(
     clippy::disallowed_types,
@@ -28,7 +28,7 @@ use crate::sync::time::Instant;
 
 /// The longest time that a thread waits for other threads.
 const LONGEST: Duration = Duration::from_millis(1);
-/// The maximum backoff: how many commits skip the wait after the expected threads failed to arrive.
+/// The maximum backoff (`Plan::penalty`), in commits.
 const MOST_SKIPPED: u32 = 64;
 /// A commit waits for at most this many threads. Waking more threads takes about as long as a sync.
 /// So it is faster to sync while the other threads wake up.
@@ -42,18 +42,17 @@ struct Plan {
     /// The next commit starts when the total number of arrived threads reaches this value. 0 means
     /// that the commit starts at once.
     expected: u64,
-    /// The backoff: how many commits skip the wait after the expected threads failed to arrive. A
-    /// failed wait doubles the backoff, and a successful wait halves it.
+    /// The backoff. If too few threads arrive, the wait fails, and this many commits start without
+    /// a delay. A failed wait doubles the backoff, and a successful wait halves it.
     penalty: u32,
     /// The number of commits that remain in the current backoff.
     skipped: u32,
 }
 
 impl Plan {
-    /// Returns the plan for the next commit. `taken` is the number of threads that had arrived when
-    /// the last commit took its records. `arrived` is the current number of arrived threads. The
-    /// threads of the last commit are still asleep, and the plan expects all of them to append
-    /// again.
+    /// Returns the plan for the next commit. `taken` is the arrival count at the start of the last
+    /// commit. `arrived` is the current count. The threads of the last commit are still asleep, and
+    /// the plan expects all of them to append again.
     fn next(self, taken: u64, arrived: u64) -> Plan {
         let came = taken.saturating_sub(self.taken);
         let wanted = self.expected.saturating_sub(self.taken);

@@ -1,9 +1,9 @@
 //! The background work of one log.
 //!
 //! There are four tasks. `commit` commits records if no thread waits for them. `values` writes
-//! named values. `keep` seals, prepares, and removes segments. `write` writes encoded records,
-//! while other threads encode new ones. The threads of [`threads`](crate::engine::threads) run these
-//! tasks. A simulated disk has no background threads, so callers do the work at random times.
+//! named values. `keep` seals, prepares, and removes segments. `write` writes encoded records in
+//! parallel with appends. The shared [`threads`](crate::engine::threads) run these tasks. A
+//! simulated disk has no background threads, so callers do the work at random times.
 //!
 //! Invariant: a task may run at any time, even after the log was closed. In a closed log, a task
 //! has nothing to do.
@@ -83,8 +83,8 @@ pub(crate) fn run(core: &Arc<Core>, job: impl FnOnce() -> Result<()> + Send + 's
     group
 }
 
-/// Returns the task that provides the threads for jobs. A read-only log has no background tasks, so
-/// it gets the threads lazily, for its first job.
+/// Returns the task whose thread pool runs jobs. A read-only log gets the thread pool lazily, at
+/// its first job.
 fn jobs(core: &Core) -> &Task {
     core.tasks.jobs.get_or_init(|| {
         let has_threads = core.manifest.is_some() || core.background == Background::Inline;

@@ -54,9 +54,8 @@ impl Core {
         self.wait_or_lead(group, Some(&self.arrivals), || self.try_lead())
     }
 
-    /// Waits until the result of `group` is set. This thread first waits briefly for the other
-    /// threads in `arrivals`. Then it calls `try_lead`, which makes it the leader unless there
-    /// already is one.
+    /// Waits until the result of `group` is set. This thread waits briefly for the other threads in
+    /// `arrivals`. Then it tries to become the leader with `try_lead`.
     #[inline]
     pub(crate) fn wait_or_lead(
         &self,
@@ -138,8 +137,8 @@ impl Core {
             let end = self.write_out(&mut stage, taken, wakes)?;
             stage.zero_ahead();
             stage.syncing_bytes = std::mem::take(&mut stage.unsynced_bytes);
-            // Leave the groups in `stage` until the result of the sync is known. If this thread
-            // panics, another thread poisons the log, and finds the groups there.
+            // Leave the groups in `stage` until the result of the sync is known. After a panic,
+            // `poison` must find the groups in `stage` to give them the error.
             (std::mem::take(&mut stage.dirty), stage.written_groups.len(), end, arrivals)
         };
         let unsynced = match dirty.len() {
@@ -256,7 +255,8 @@ impl Core {
                 && stage.dirty.is_empty()
                 && tail.is_active(&chunk.store)
         };
-        // The tail was not locked while the zeros were written, so check again.
+        // The tail is unlocked while `cut` writes the zeros. So check `cuts_group_only` before and
+        // after `cut`.
         let disk = self.place.disk.as_ref();
         let is_cut = cuts_group_only(&lock(&self.tail))
             && chunk.store.cut(disk, chunk.position, chunk.bytes.len()).is_ok();
@@ -312,9 +312,9 @@ impl Core {
         self.write_bounded(|tail| tail.is_full(bytes))
     }
 
-    /// Call this when there are enough encoded records for one write. Usually, a background task
-    /// writes the records. If the frames are `large`, this thread writes them itself, unless
-    /// another thread is already writing.
+    /// Call this when the buffers reach `WRITE_EVERY_BYTES`. Usually, a background task writes the
+    /// records. If the frames are `large`, this thread writes them itself, unless another thread is
+    /// already writing.
     pub(crate) fn write_piece(&self, large: bool) -> Result<()> {
         if !large {
             self.tasks.write.demand();
@@ -327,7 +327,7 @@ impl Core {
         self.write_ahead()
     }
 
-    /// Writes encoded records if there are enough for one write.
+    /// Writes encoded records if the buffers have reached `WRITE_EVERY_BYTES`.
     pub(crate) fn write_ahead(&self) -> Result<()> {
         self.write_bounded(Tail::has_piece)
     }
@@ -397,13 +397,13 @@ impl Core {
         }
     }
 
-    /// First writes all encoded records, but does not sync them. Then runs `change`. Meanwhile, no
-    /// other thread can encode, write, or sync records. `change` must call [`Core::sync_written`]
-    /// to sync the records that it does not remove. If `change` succeeds, all waiting callers get
-    /// the result `Ok`, even if their records were removed.
+    /// Writes all encoded records without a sync, and then runs `change`. Meanwhile, no other
+    /// thread can encode, write, or sync records. `change` must call [`Core::sync_written`] to sync
+    /// the records that it does not remove. If `change` succeeds, all waiting callers get the
+    /// result `Ok`, even if their records were removed.
     ///
     /// The caller must hold the manifest's lock. Appends wait until the caller releases this lock.
-    /// If an error occurs, and it is unknown what was written, the log is poisoned.
+    /// An error that leaves the files in an unknown state poisons the log.
     pub(crate) fn while_written<T>(
         &self,
         change: impl FnOnce(&mut WriteStage) -> Result<T, Failure>,
@@ -416,7 +416,7 @@ impl Core {
             let taken = lock(&self.tail).take(true, &mut stage.emptied);
             self.write_out(&mut stage, taken, &mut wakes)
         });
-        // The tail is not locked here, so a task can submit records without waiting for the disk.
+        // Keep the tail unlocked during `change`, so that `submit` never blocks on disk I/O.
         let outcome = written.map_err(Failure::Refused).and_then(|_| change(&mut stage));
         if outcome.is_ok() {
             stage.dirty.clear();

@@ -90,7 +90,7 @@ pub(crate) struct Core {
     pub(crate) may_expire: AtomicBool,
     /// The records below this offset had expired at the last check.
     pub(crate) expired_end: AtomicU64,
-    /// The background work that makes room for submitted records, if it is running.
+    /// The `Group` of the latest background job that makes room for submitted records.
     pub(crate) room: Mutex<Option<Arc<Group>>>,
     poison: OnceLock<Arc<Error>>,
     pub(crate) tasks: Tasks,
@@ -157,8 +157,8 @@ impl fmt::Debug for Core {
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Ignore whether the mutex is poisoned. If a thread panicked while it held this lock, the log
-    // itself is poisoned. The callers check whether the log is poisoned.
+    // Ignore mutex poisoning. A panic under this lock also poisons the log, and callers check the
+    // log's state.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -263,8 +263,8 @@ impl Core {
         }
     }
 
-    /// Poisons the log, and remembers the first fatal error. After this, no append is acknowledged,
-    /// and all waiting appends fail. The caller must hold the lock `write_stage`.
+    /// Poisons the log, and remembers the first fatal error. All waiting and later appends fail.
+    /// The caller must hold the lock `write_stage`.
     pub(crate) fn poison(&self, stage: &mut WriteStage, error: Error, wakes: &mut Wakes) -> Error {
         tracing::error!(directory = %self.place.directory.display(), %error, "the log is poisoned");
         let cause = if mutant::on(Mutant::PoisonForgotten) {

@@ -27,7 +27,7 @@ pub(crate) struct Followers {
 #[derive(Debug, Clone)]
 pub(crate) struct Fetch {
     pub(crate) start: u64,
-    /// The end of the records that were read so far.
+    /// The offset after the last prefetched record.
     pub(crate) reached: Arc<AtomicU64>,
     /// This group gets the result when the background read ends.
     pub(crate) group: Arc<Group>,
@@ -68,8 +68,8 @@ impl Followers {
         list.waiters.insert(place, waiter);
         self.note_lowest(&list);
         drop(list);
-        // This fence works together with the fence in `reached`. Either the commit sees this
-        // follower, or this follower sees the new durable end.
+        // This fence pairs with the fence in `reached`. Either the commit sees this follower, or
+        // this follower sees the new durable end.
         fence(Ordering::SeqCst);
         place
     }
@@ -95,8 +95,7 @@ impl Followers {
         if self.lowest.load(Ordering::Relaxed) >= end { Vec::new() } else { self.take_below(end) }
     }
 
-    /// Removes and returns all followers. This is needed after a truncation, and while the log is
-    /// being closed.
+    /// Removes and returns all followers. The log wakes them when it is truncated or closed.
     pub(crate) fn all(&self) -> Vec<Waiter> {
         self.take_below(NOBODY)
     }

@@ -1,7 +1,6 @@
 //! A group: the result of one commit, and the threads and tasks that wait for this result.
 //!
-//! Invariant: the result is set only once. Every waiter that registered before the result was set
-//! gets this result.
+//! Invariant: the result is set only once. Every registered waiter gets the result.
 //!
 //! Waking a thread takes some microseconds. So the leader wakes all tasks, but only two of the
 //! threads. Each of these threads wakes two more threads ([`Waiting`]).

@@ -62,9 +62,8 @@ impl Core {
         Ok(())
     }
 
-    /// The ballast is space that is reserved for the next manifest. Without this space, a full disk
-    /// could prevent the log from being opened again. If there is no ballast, this function deletes
-    /// the files of dropped segments at once. Then it reserves the space again.
+    /// Restores missing *ballast*: the space reserved for the next manifest. Deletes the files of
+    /// dropped segments to make room. Without ballast, reopening the log could fail on a full disk.
     pub(crate) fn keep_ballast(&self, manifest: &mut ManifestFile) {
         if !manifest.has_ballast() && self.removal.remove_all(&self.place) {
             manifest.restock();
@@ -224,7 +223,7 @@ impl Core {
         Ok(sealed)
     }
 
-    /// Call this after the edits are durable. After this call, readers use the index on the disk.
+    /// Switches readers to the index files. The Seal edits must already be durable.
     fn finish_seals(&self, sealed: Vec<(Rolled, Seal)>) {
         if !sealed.is_empty() {
             self.report_consumers();

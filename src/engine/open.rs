@@ -236,8 +236,8 @@ fn recover(
     Ok((core, plan.recovery))
 }
 
-/// Starts a new epoch if the log is a backup. The epoch begins at the first offset where the backup
-/// can differ from the original.
+/// Starts a new epoch if the log is a backup. The epoch begins where the backup can diverge from
+/// the original.
 fn begin_epoch_of_copy(options: &Options, plan: &mut Plan) {
     if let Some(end) = plan.state.copied.take()
         && !mutant::on(Mutant::BackupEpochKept)

@@ -5,9 +5,9 @@
 //! segment are valid only if this segment begins where the previous segment ends.
 //!
 //! After a commit, the writer writes a mark after the last record, unless another commit follows at
-//! once. So a reader needs only one read to detect new records: it reads at the position of the
-//! next record. After a crash, it may be unknown whether some records were durable. The writer then
-//! copies these records into a new store, and replaces the MANIFEST.
+//! once. So one read at the position of the next frame detects new records. After a crash, it may
+//! be unknown whether some records were durable. The writer then copies these records into a new
+//! store, and replaces the MANIFEST.
 
 use std::sync::Arc;
 
@@ -68,8 +68,8 @@ impl Files {
         Ok(Files { state, generation, length, growing, spare: None })
     }
 
-    /// Reads new frames from all unsealed segments. Returns `true` if a new segment has records
-    /// now.
+    /// Reads new frames from all unsealed segments. Returns `true` if it added a segment to
+    /// `growing`.
     pub(crate) fn read_records(&mut self, place: &Arc<Place>) -> Result<bool> {
         if self.state.closed.is_some() {
             return Ok(false);

@@ -42,8 +42,8 @@ impl Core {
         }
     }
 
-    /// Refreshes the log if another process may write to it. Without a refresh, a file that the
-    /// other process has deleted would look like damage.
+    /// Refreshes a read-only log, but only if an earlier refresh has set `live.files`. Without a
+    /// refresh, a file that the writer has deleted would look like damage.
     pub(crate) fn refresh_known(&self) {
         if self.live.as_ref().is_some_and(|live| lock(&live.files).is_some()) {
             // Ignore this error, because the reader already has a more precise error.
@@ -69,8 +69,8 @@ impl Core {
         files.prove(end);
         let cut = Some(self.cut_by(files, end)).filter(|cut| *cut < before && !mutant::on(Mutant::CutUntold));
         if let Some(cut) = cut {
-            // First lower the end offsets. Then remember the truncation. The process that writes to
-            // the log uses the same order.
+            // Lower the end offsets before calling `truncations.note`. The writer uses the same
+            // order.
             for lowered in [&self.written_end, &self.next_offset, &self.durable_end] {
                 lowered.fetch_min(cut, Ordering::AcqRel);
             }
@@ -102,7 +102,7 @@ impl Core {
     /// Returns the lowest offset whose record may have changed since the last refresh.
     fn cut_by(&self, files: &Files, end: u64) -> u64 {
         let epoch = self.view.load().history.current().id;
-        // If the end moved back but there is no new epoch, somebody replaced the files with an
+        // If the end offset decreased without a new epoch, somebody replaced the files with an
         // older copy.
         files.state.history.holds_to(epoch).unwrap_or(files.state.front).min(end)
     }

@@ -2,8 +2,8 @@
 //!
 //! The filesystem needs about ten milliseconds to free 64 MiB. So a background task deletes the
 //! files, and no caller waits. Invariants: a file is queued only after a durable edit has removed
-//! it from the manifest. After a crash, the next open deletes the remaining files. If the disk is
-//! full, a call deletes all waiting files before it returns an error.
+//! it from the manifest. After a crash, the next open deletes the remaining files. The log deletes
+//! all queued files before it reports a full disk.
 
 use std::sync::Arc;
 
@@ -31,8 +31,8 @@ impl Removal {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).ids.extend(ids);
     }
 
-    /// Adds open files that were already deleted from the directory. `files` must contain the last
-    /// open handles, so that closing them frees the space.
+    /// Adds files that are unlinked but still open. `files` must contain the last open handles, so
+    /// that closing them frees the space.
     pub(crate) fn add_unlinked(&self, files: Vec<Arc<dyn DiskFile>>) {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).unlinked.extend(files);
     }
@@ -63,8 +63,8 @@ impl Removal {
         !waiting.ids.is_empty() || !waiting.unlinked.is_empty()
     }
 
-    /// Waits until no other thread deletes files. Then closes the deleted files, because they use
-    /// space until they are closed. The next open of the log deletes the remaining files.
+    /// Waits until no other thread deletes files. Then closes the unlinked files to free their
+    /// space. The next open of the log deletes the remaining files.
     pub(crate) fn end(&self) {
         let _removing = self.removing.lock().unwrap_or_else(PoisonError::into_inner);
         let waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));

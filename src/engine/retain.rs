@@ -1,8 +1,8 @@
 //! Deletes records that exceed the limits of the log's [`Retention`](crate::retention::Retention).
 //!
 //! Invariants: expired records are deleted by truncating the front of the log. So after a crash,
-//! either all expired records are deleted or none. A record that a consumer holds is deleted only
-//! if it exceeds the limits for held records.
+//! either all expired records are deleted or none. `Consumer::hold` protects a record until the
+//! record exceeds `Retention::held`.
 
 use std::ops::Range;
 
@@ -60,8 +60,8 @@ impl Core {
         Ok(by_records.max(by_age).max(by_bytes).min(end))
     }
 
-    /// Returns the first offset that remains if the oldest segments are deleted to fit the log into
-    /// `most` bytes.
+    /// Returns the first offset to keep, so that the log fits into `most` bytes. Counts whole
+    /// segments.
     fn first_within(&self, most: u64) -> u64 {
         let view = self.view.load();
         let mut bytes: u64 = view.segments.iter().map(|segment| segment.bytes()).sum();
@@ -76,8 +76,8 @@ impl Core {
         first
     }
 
-    /// Returns the end of the records that may be deleted. This is `expired`, or a lower offset if
-    /// a consumer holds records. A hold does not protect records that exceed `Retention::held`.
+    /// Returns the first offset to keep: `expired`, or a lower offset if a consumer holds records.
+    /// A hold does not protect records that exceed `Retention::held`.
     fn held_back(&self, expired: u64) -> Result<u64> {
         let Some((position, consumer)) = self.holds().into_iter().min() else { return Ok(expired) };
         if position >= expired || mutant::on(Mutant::RetainPastHold) {
@@ -93,8 +93,8 @@ impl Core {
         Ok(most)
     }
 
-    /// Deletes expired records at once, because the disk is full. Returns whether this freed any
-    /// space.
+    /// Deletes expired records at once, because the disk is full. Returns whether any space was
+    /// freed.
     pub(crate) fn remove_expired(&self) -> bool {
         let removed =
             self.options.retention.usual.any() && self.retain().is_ok_and(|removed| !removed.is_empty());

@@ -35,12 +35,11 @@ use chunk::FrameAt;
 
 /// When this many encoded bytes are buffered, the log writes them without waiting for a commit.
 const WRITE_EVERY_BYTES: u64 = if EXPLORED { 128 } else { 1 << 20 };
-/// The limit for encoded bytes that are not written yet. A batch that is larger than this limit is
-/// accepted only if no other encoded bytes are waiting. The limit excludes a running write, so the
-/// total memory can be twice as large.
+/// The limit for buffered bytes. The tail accepts a larger batch only if the buffers are empty. The
+/// limit excludes a running write, so the total memory can be twice as large.
 pub(crate) const MOST_PENDING_BYTES: u64 = if EXPLORED { 256 } else { 3 << 19 };
-/// If this many full segments wait to be sealed, the log does not start a new segment yet. So a log
-/// has at most eight unsealed segments.
+/// If this many full segments wait to be sealed, the log starts no new segment. With the active and
+/// spare segments, a log has at most eight unsealed segments.
 pub(crate) const MOST_ROLLED: usize = 4;
 /// The number of spare segments for a log that will soon need a new segment.
 const MOST_SPARES: usize = 3;
@@ -212,7 +211,7 @@ impl Tail {
         (self.accepted_records, self.accepted_bytes)
     }
 
-    /// Whether there are enough encoded bytes for one write.
+    /// Whether the buffers have reached `WRITE_EVERY_BYTES`.
     pub(crate) fn has_piece(&self) -> bool {
         self.pending_bytes >= WRITE_EVERY_BYTES
     }
@@ -250,7 +249,8 @@ impl Tail {
         )
     }
 
-    /// Whether there are enough spare segments, and `rolled` has room for another segment.
+    /// Whether the log has `needed` spare segments, room in `rolled`, and reserved space for the
+    /// next manifest.
     pub(crate) fn has_spares(&self, needed: usize) -> bool {
         self.spares.len() >= needed && self.rolled.len() < MOST_ROLLED && self.has_ballast
     }
@@ -264,9 +264,9 @@ impl Tail {
         }
     }
 
-    /// Checks whether the log has room for a batch. The batch has `bytes` bytes and `records`
-    /// records. If the active segment is full, activates the next segment. `on_roll` makes the new
-    /// segment visible to readers.
+    /// Checks whether the log has room for a batch. `bytes` is the batch size, and `records` is the
+    /// record count. If the active segment is full, activates the next segment. `on_roll` makes the
+    /// new segment visible to readers.
     ///
     /// # Errors
     /// [`Error::InvalidOption`] if the log has reached the largest possible offset.
@@ -392,8 +392,8 @@ impl Tail {
         self.active = Some(Active { segment, store, position: FIRST_FRAME });
     }
 
-    /// Encodes a batch. The frames need `bytes` bytes. The caller must have checked that the batch
-    /// fits.
+    /// Encodes a batch. `bytes` is the total size of its frames. The caller must have checked that
+    /// the batch fits.
     #[inline]
     pub(crate) fn encode(&mut self, batch: &[Hashed<'_>], bytes: u64, durable_end: u64) -> Range<u64> {
         let first = self.next_offset;

@@ -5,7 +5,7 @@
 //! workers, and replaces workers that are stuck in a disk call.
 //!
 //! Invariants: a task never runs twice at the same time. If a task is requested while it runs, it
-//! runs once more. Only workers wait for disks or for the code of callers.
+//! runs once more. The supervisor runs a task only if it cannot start a worker.
 //!
 //! See docs/decisions/0022-shared-threads.md.
 #![allow(
@@ -164,7 +164,7 @@ impl Pool {
     }
 }
 
-/// Returns the pool of this process, and creates it if necessary. A forked child also creates a new
+/// Returns the thread pool of this process, which is created lazily. A forked child creates its own
 /// pool, because it does not have its parent's threads. This function never waits for a lock,
 /// because in a forked child a lock may stay locked for ever.
 #[cfg(not(shuttle))]
@@ -271,8 +271,8 @@ impl State {
         hired
     }
 
-    /// The time of the supervisor's next check. This is the next deadline, or an earlier time if
-    /// tasks wait.
+    /// Returns when the supervisor must wake up: at the next deadline, or earlier if tasks are
+    /// queued.
     fn look_again(&self, now: Instant) -> Option<Instant> {
         let deadline = self.deadlines.first_key_value().map(|((deadline, _), _)| *deadline);
         let soon = if self.unserved() > 0 { now.checked_add(PATIENCE) } else { None };

@@ -30,8 +30,8 @@ use crate::sync::atomic::Ordering;
 
 /// `truncate_back` joins the small segments at the end of the log if there are at least this many.
 const MANY_SMALL: usize = 4;
-/// The last segments are small if their total size exceeds neither this limit nor a quarter of
-/// `segment_bytes`.
+/// The maximum total size of the small segments that `truncate_back` joins. If `segment_bytes / 4`
+/// is lower, that limit applies.
 const MOST_JOINED_BYTES: u64 = 8 << 20;
 
 /// The last segments of the log after `truncate_back`.
@@ -67,8 +67,8 @@ impl Core {
         }
     }
 
-    /// Returns (first held offset, name) for each consumer that holds records. A consumer that has
-    /// not committed yet holds all records.
+    /// Returns (first uncommitted offset, name) for each consumer that has set `Consumer::hold`. A
+    /// consumer that has not committed yet holds all records.
     pub(crate) fn holds(&self) -> Vec<(u64, String)> {
         let view = self.view.load();
         let holding = self.values.consumers().into_iter().filter(|consumer| consumer.holds);
@@ -157,8 +157,8 @@ impl Core {
         Ok(())
     }
 
-    /// Call this after the edits are durable. A background task then deletes the files and prepares
-    /// missing spare segments.
+    /// Lets a background task delete the `dropped` segments and prepare missing spare segments. The
+    /// manifest edits must already be durable.
     fn let_go(&self, manifest: &mut Guard<'_>, dropped: &[u64]) {
         self.removal.add(dropped);
         manifest.restock();
@@ -295,7 +295,7 @@ impl Core {
         Ok(kept)
     }
 
-    /// Returns the new end of a segment if the log is truncated to `end`.
+    /// Returns a segment's end offset and length after a truncation to `end`.
     fn shape(&self, segment: &Arc<Segment>, end: u64) -> Result<Rolled> {
         let whole = match segment.sealed {
             Some(SealedEnd { next_offset, length }) => Some((next_offset, length)),

@@ -30,7 +30,7 @@ pub(crate) struct WriteStage {
     /// Whether the log has already warned that the clock went back.
     pub(crate) is_behind: bool,
     /// Whether a write is in progress. If a thread takes the lock and finds `true`, the previous
-    /// thread panicked during a write. Some of its records are then missing in the file.
+    /// thread panicked during a write. The file then lacks some records of that write.
     pub(crate) writing: bool,
 }
 

@@ -128,13 +128,13 @@ impl View {
     }
 }
 
-/// Remembers the truncations that removed records from the end of the log. With this information, a
-/// reader finds out whether records before its position were removed.
+/// Remembers the truncations that removed records from the end of the log. Readers use the list to
+/// detect a truncation below their position.
 #[derive(Debug, Default)]
 pub(crate) struct Truncations {
     epoch: AtomicU64,
     /// One pair for each truncation: (sequence number, new end offset). The pairs are sorted by end
-    /// offset. A new truncation replaces all earlier truncations with the same or a higher end.
+    /// offset. A new pair replaces all pairs whose end offset is equal or higher.
     ends: Mutex<Vec<(u64, u64)>>,
 }
 
@@ -157,8 +157,7 @@ impl Truncations {
         ends.push((epoch, end));
         if ends.len() > MOST_REMEMBERED {
             // Merging keeps the newer sequence number and the lower end offset. So no reader misses
-            // a truncation. But a reader may get an error about a truncation that did not remove
-            // any of its records.
+            // a truncation. But an unaffected reader may get a spurious `Truncated` error.
             let lowest = ends.remove(0);
             if let Some(next) = ends.first_mut() {
                 next.1 = lowest.1;

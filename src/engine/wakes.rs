@@ -105,8 +105,8 @@ impl Holders {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// If this thread must not wake the task now, keeps the task for later. Otherwise returns the
-    /// task.
+    /// Defers `waiter` if this thread holds `manifest` or `values.stage`. Otherwise returns
+    /// `waiter`.
     fn put_off(&self, waiter: Waiter) -> Option<Waiter> {
         let (mut state, me) = (self.lock(), thread::current().id());
         if !state.threads.contains(&me) {

@@ -1,4 +1,4 @@
-//! Checks whether another process has written new records, while followers wait for them.
+//! Polls the files for new records from another process, on behalf of waiting followers.
 //!
 //! Each read-only log with followers has one thread for these checks. Invariant: while a follower
 //! waits, a thread checks the files.
@@ -22,7 +22,7 @@ const SHORTEST: Duration = Duration::from_micros(100);
 /// The longest pause between two checks. With this pause, followers see a new record after 2 ms on
 /// average.
 const LONGEST: Duration = Duration::from_millis(4);
-/// The thread ends if no follower has waited during this many checks.
+/// The thread ends after this many consecutive checks without a waiting follower.
 const LOOKS_ALONE: u32 = 250;
 /// If this many checks in a row fail, the followers get the error. A single failed check is not an
 /// error, because a file may have changed during the check.

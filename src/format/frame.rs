@@ -26,7 +26,7 @@ pub const ALIGNMENT: u64 = 8;
 pub const MAX_PAYLOAD_BYTES: u32 = (1 << 28) - 1;
 /// The length in bytes of the timestamp at the end of a payload.
 pub const TIME_BYTES: u32 = 8;
-/// If a record's ordinal is a multiple of this number, its frame contains a timestamp. A search by
+/// A frame contains a timestamp if its record's ordinal is a multiple of this constant. A search by
 /// time uses these timestamps. The largest records are an exception: they have no space for a
 /// timestamp.
 pub const TIMED_EVERY: u32 = 256;
@@ -79,12 +79,12 @@ impl Kind {
 pub struct Lag(u32);
 
 impl Lag {
-    /// The number is unknown, or does not fit into the header.
+    /// The lag is unknown, or does not fit into the header.
     pub const NONE: Lag = Lag(LAG_NONE);
     /// Every record before the frame was durable.
     pub const ZERO: Lag = Lag(0);
 
-    /// Creates the value for a frame at `offset`. The records below `durable_end` are durable.
+    /// Computes the lag of a frame at `offset`. The records below `durable_end` are durable.
     pub fn between(offset: u64, durable_end: u64) -> Lag {
         match offset.checked_sub(durable_end).map(u32::try_from) {
             Some(Ok(lag)) if lag != LAG_NONE => Lag(lag),
@@ -193,7 +193,7 @@ pub struct Header {
     pub timed: bool,
     /// The payload's length in bytes. The length includes the timestamp, but not the padding.
     pub length: u32,
-    /// The number of the record in its file. A frame without a record has the number of the next
+    /// The record's ordinal in its file. A frame without a record has the ordinal of the next
     /// record.
     pub ordinal: u32,
     /// The number of earlier records that were not durable when the frame was written.
@@ -243,13 +243,13 @@ impl PayloadChecksum {
         HASHER.of(payload)
     }
 
-    /// Creates the value from a checksum that another function has already computed.
+    /// Wraps a precomputed checksum.
     pub const fn from_value(value: u32) -> PayloadChecksum {
         PayloadChecksum(value)
     }
 
-    /// Returns the checksum of the whole frame. The three numbers are the header fields that follow
-    /// the checksum.
+    /// Returns the checksum of the whole frame. `word`, `ordinal`, and `lag` are the header fields
+    /// that follow the checksum.
     #[inline]
     fn seal(self, [word, ordinal, lag]: [u32; 3], seed: Seed) -> u32 {
         tail::continued(self.0, [word, ordinal, lag, seed.0])

@@ -7,13 +7,13 @@ use std::path::Path;
 /// The highest valid segment id.
 pub const MAX_ID: u64 = 1 << 62;
 /// The highest valid offset. The first offset of a log is at most 2^62, and a log has fewer than
-/// 2^61 records. This limit prevents an overflow when a number of records is added to an offset.
+/// 2^61 records. With this limit, an offset plus a record count cannot overflow.
 pub const LARGEST_END: u64 = 3 << 61;
 /// The name of the lock file. A program locks this file before it changes the log.
 pub const LOCK: &str = "LOCK";
-/// The directory to which recovery moves files that are no longer part of the log.
+/// Recovery moves files into this directory when they are no longer part of the log.
 pub const QUARANTINE: &str = "quarantine";
-/// The directory to which a repair moves the files that it replaces.
+/// A repair moves replaced files into this directory.
 pub const REPAIR: &str = "repair";
 /// The name of the file that marks an unfinished first backup. The file contains the log's uuid.
 pub const UNFINISHED_BACKUP: &str = "BACKUP.unfinished";

@@ -3,8 +3,7 @@
 //!
 //! The scanner reads one frame after another. After a gap, the scanner searches for the next frame.
 //! The scanner only reports frames and gaps. `recovery::verdict` decides whether a gap is damage.
-//! Invariant: the scanner needs only limited time and memory, even for a file that an attacker has
-//! made.
+//! Invariant: the scanner's time and memory are bounded, even for a malicious file.
 //!
 //! To distinguish a crash from damage, the scanner must search for frames after a gap. A crash
 //! alone can damage only records that were never acknowledged. A later frame may state that the
@@ -58,7 +57,7 @@ pub trait Source {
         self.read(position, buffer)
     }
 
-    /// Returns a position at or after `position`. All bytes between the two positions are zero.
+    /// Skips bytes that are known to be zero, starting at `position`. Returns the new position.
     fn next_data(&self, position: u64) -> u64 {
         position
     }
@@ -86,7 +85,7 @@ pub struct Extent {
     pub seed: Seed,
     /// The position of the first frame.
     pub start: u64,
-    /// The position where the scan ends. This position is not after the end of the file.
+    /// The position where the scan ends. It is at most the length of the file.
     pub end: u64,
     /// The offset of the first record in the file, if it is known. The scan uses this offset to
     /// reject frames with impossible values.
@@ -147,15 +146,15 @@ pub struct Outcome {
     pub runs: Vec<Run>,
     /// The highest [`Watermark`] in the intact frames.
     pub watermark: Option<Watermark>,
-    /// The position and the defect at the end of the first run, or `None` if the first run reaches
-    /// the end of the scanned bytes.
+    /// The position and the defect at the end of the first `Run`. `None` if that run reaches
+    /// `Extent::ordinal_end`.
     pub broken: Option<Broken>,
-    /// The range of non-zero bytes after the last complete batch of the first run.
+    /// The range of non-zero bytes after the last complete batch of the first `Run`.
     pub tail: Option<Range<u64>>,
     /// Ranges that the disk could not read.
     pub unreadable: Vec<Range<u64>>,
-    /// The number of bytes that the scanner hashed. For files of up to 64 MiB, this number is at
-    /// most a few times the number of scanned bytes.
+    /// The number of bytes that the scanner hashed. For files of up to 64 MiB, it is at most a
+    /// small multiple of the scanned size.
     pub hashed_bytes: u64,
 }
 
@@ -411,9 +410,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
     /// Finds the next intact frame after the position `gap`. The frame of record `ordinal` should
     /// be at `gap`, but is missing or damaged.
     fn search(&mut self, gap: u64, ordinal: u32) -> Option<(u64, Header)> {
-        // First try the position at which the broken frame should end. Accept a frame at this
-        // position only if exactly one record is missing. Then the jump cannot skip an intact
-        // frame.
+        // First try the position at which the broken frame should end. Accept a frame there only if
+        // it has the next ordinal. This check ensures that the search skips no intact frame.
         if let Some(next) = ordinal.checked_add(1)
             && let Ok(broken) = self.window.header(gap)
         {

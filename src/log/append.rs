@@ -59,9 +59,9 @@ impl Log {
         self.core()?.append(&hashed, bytes, Some(expected))
     }
 
-    /// Appends one record without waiting for the disk. This works in every durability mode. The
-    /// returned [`Submit`] waits until the log has room for the record. Usually, the log has room
-    /// at once. The `Submit` then returns a [`Ticket`], which shows when the record is durable.
+    /// Appends one record without waiting for the disk, in any durability mode. The returned
+    /// [`Submit`] waits until the log has room for the record. Usually, the log has room at once.
+    /// The `Submit` then returns a [`Ticket`], which shows when the record is durable.
     ///
     /// To keep the records in order, wait for each [`Submit`] before you submit the next record.
     ///

@@ -12,8 +12,8 @@ use crate::position::Position;
 const POSITION: &str = "consumer/";
 /// The key prefix for a hold. A hold makes the log keep a consumer's uncommitted records.
 const HOLD: &str = "hold/";
-/// The maximum length of a consumer's name. The prefix and the name together must not be longer
-/// than 255 bytes.
+/// The maximum length of a consumer's name. The key, which is a prefix plus the name, must fit into
+/// 255 bytes.
 pub(crate) const MAX_NAME_BYTES: usize = 200;
 
 /// A consumer of a log.

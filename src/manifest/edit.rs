@@ -19,16 +19,17 @@ pub const MAX_META_BYTES: usize = 4 << 20;
 /// The maximum length of the value of an [`Edit::Meta`], in bytes.
 pub const MAX_META_VALUE_BYTES: usize = 64 << 10;
 
-/// The records that were copied into a new segment before the manifest listed it.
+/// The records that were already durable when the segment's Create edit was written. They were
+/// copied into the segment, or date from before the log was last closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Born {
-    /// The offset after the last copied record.
+    /// The offset after the last durable record.
     pub durable_end: u64,
-    /// The position after the last copied frame.
+    /// The position after the last durable frame.
     pub length: u64,
 }
 
-/// The end of a complete segment.
+/// The end of a sealed segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seal {
     /// The offset after the segment's last record.
@@ -64,7 +65,7 @@ pub enum Edit {
         uuid: [u8; 16],
         /// The time when the log was created, in milliseconds since the Unix epoch.
         created_millis: u64,
-        /// The first offset of the log at the time when the log was created.
+        /// The offset at which the log originally began.
         first_offset: u64,
         /// The highest segment id that was ever used. An id is never used twice.
         last_id: u64,
@@ -76,11 +77,10 @@ pub enum Edit {
         /// The offset of the segment's first record. `None` if the segment begins at the end of the
         /// previous segment.
         base: Option<u64>,
-        /// The records that were copied into the segment before this edit, if there are any.
+        /// The segment's records that were durable before this edit, if there are any.
         born: Option<Born>,
     },
-    /// Marks a segment as complete. If the segment is already complete, this edit makes the segment
-    /// shorter.
+    /// Seals a segment, so that it gets no more records. A second Seal edit shortens the segment.
     Seal {
         /// The id of the segment.
         id: u64,
@@ -312,7 +312,7 @@ pub(crate) fn check_meta_size(key: &str, value: Option<&[u8]>) -> Result<(), Err
     within("metadata value", value.map_or(0, <[u8]>::len), MAX_META_VALUE_BYTES)
 }
 
-/// Returns an error if the total size of all named values would be too large with the new value.
+/// Returns an error if `value` would raise the total size of all named values above the limit.
 pub(crate) fn check_meta_total(
     meta: &BTreeMap<String, Vec<u8>>,
     key: &str,

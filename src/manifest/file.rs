@@ -25,8 +25,8 @@ use crate::mutant::{self, Mutant};
 
 /// The file name of the manifest.
 pub const FILE_NAME: &str = "MANIFEST";
-/// The file name of a new manifest before it replaces the old manifest. While no new manifest is
-/// being written, this file only reserves disk space for the next one.
+/// The file name of a new manifest before it replaces the old manifest. At all other times, the
+/// file only reserves disk space for the next manifest.
 pub const NEXT_NAME: &str = "MANIFEST.next";
 /// The format version that this build writes and reads.
 pub(crate) const FORMAT_VERSION: u32 = 1;
@@ -97,8 +97,8 @@ pub(crate) fn read_from(disk: &dyn Disk, directory: &Path, name: &str) -> Result
     interpret(directory, &bytes)
 }
 
-/// Whether the MANIFEST still has this generation, and has no new edits after the position
-/// `length`. This check needs only two small reads.
+/// Whether the MANIFEST still has the given `generation`, and no edits after position `length`.
+/// This check needs only two small reads.
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.
@@ -335,8 +335,8 @@ impl Encoded {
 /// Encodes a new MANIFEST for this state.
 ///
 /// # Errors
-/// Returns an error if Stonelog would not be able to read the new MANIFEST. The cause is an
-/// inconsistent state, computed from damaged files.
+/// Returns an error if the new MANIFEST would be unreadable. A state that was computed from damaged
+/// files can cause this error.
 pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result<Encoded> {
     let edits = state.edits();
     check_readable(directory, &edits).map_err(Failure::into_error)?;
@@ -349,8 +349,8 @@ pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result
     if position > MAX_FILE_BYTES {
         return Err(Error::TooLarge { what: "manifest", bytes: position, limit: MAX_FILE_BYTES });
     }
-    // Reserve as much space for new edits as the state itself needs, so that a new MANIFEST is
-    // seldom necessary.
+    // Reserve at least the size of the encoded state for new edits, so that the MANIFEST is rarely
+    // rewritten.
     let reserved = (position + position.max(ROOM_BYTES)).min(MAX_FILE_BYTES);
     Ok(Encoded { batch, position, reserved, edits: u32::try_from(edits.len()).unwrap_or(u32::MAX) })
 }
@@ -526,14 +526,14 @@ impl ManifestFile {
         Ok(())
     }
 
-    /// Returns the error for edits that contradict the state. This error never occurs if Stonelog
-    /// is correct, because the edits are made from the current state.
+    /// Returns the error for edits that contradict the state. Stonelog derives the edits from the
+    /// current state, so this error means a bug.
     fn contradicted(&self, why: &str) -> Failure {
         let source = std::io::Error::other(format!("an edit contradicts the state: {why}"));
         Failure::Unknown(Error::io("changing", &self.path, Some(self.position), source))
     }
 
-    /// Appends the encoded `edits`, and syncs them.
+    /// Appends and syncs `bytes`. `edits` is the number of edits in `bytes`.
     fn write(&mut self, bytes: &[u8], edits: u32) -> Result<(), Failure> {
         // Open the file before the write. If no file handle is free, the call fails without
         // changing anything.
@@ -557,7 +557,7 @@ impl ManifestFile {
         let generation = self.generation.saturating_add(1);
         let fresh = ManifestFile::create(self.disk.clone(), &self.directory, state, generation);
         *self = fresh.inspect_err(|_| {
-            // Even a failed attempt to write a new manifest uses up the ballast.
+            // Even a failed attempt uses up the space that `MANIFEST.next` reserved.
             self.ballast = 0;
             self.restock();
         })?;
@@ -579,12 +579,12 @@ impl ManifestFile {
         Hold::on(&self.file).map_err(|error| Failure::Refused(Error::io("opening", &self.path, None, error)))
     }
 
-    /// If possible, reserves disk space for the next manifest. The file `MANIFEST.next` holds this
-    /// space. With this space, the log can be opened and truncated even if the disk is full.
+    /// Tries to preallocate `MANIFEST.next` for the next manifest. With that space, the log can be
+    /// opened and truncated on a full disk.
     pub(crate) fn restock(&mut self) {
         let next = self.directory.join(NEXT_NAME);
-        // Reserve twice the length of this manifest, or the minimum if the disk does not have that
-        // much space.
+        // Reserve twice the length of this manifest. If the disk lacks the space, reserve
+        // `least_ballast()` bytes.
         let lay = |wanted: u64| {
             disk::retry_interrupted(|| match self.disk.open(&next, OpenMode::ReadWrite) {
                 Ok(file) if file.length()? >= wanted => file.length(),

@@ -11,8 +11,8 @@ pub(super) struct Head {
     pub(super) version: u32,
     pub(super) uuid: [u8; 16],
     pub(super) generation: u64,
-    /// The length that the file had when it became the MANIFEST. The file never becomes shorter
-    /// than this.
+    /// The length that the file had when it became the MANIFEST. The file never shrinks below this
+    /// length.
     pub(super) length: u64,
 }
 

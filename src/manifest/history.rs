@@ -1,8 +1,8 @@
 //! The epochs of a log, which show whether a saved position is still valid.
 //!
-//! Removing records from the end of the log starts a new epoch, because new records reuse their
-//! offsets. Invariant: an invalid position never becomes valid again, even if the log has forgotten
-//! old epochs.
+//! After a truncation at the end of the log, new records reuse the removed offsets. So the
+//! truncation starts a new epoch. Invariant: an invalid position never becomes valid again, even if
+//! the log has forgotten old epochs.
 
 use crate::position::{Misfit, Position};
 
@@ -38,7 +38,8 @@ impl History {
         self.later.last().copied().unwrap_or(self.first)
     }
 
-    /// Starts an epoch. If there are too many epochs, forgets the oldest epoch.
+    /// Starts an epoch. If there are too many epochs, forgets the oldest one in `later`. The log's
+    /// first epoch is always kept.
     pub fn push(&mut self, epoch: Epoch) {
         self.later.push(epoch);
         if self.later.len() > MOST_EPOCHS {
@@ -54,8 +55,8 @@ impl History {
         &self.later
     }
 
-    /// Whether `id` may be an epoch of this log. If the log may have forgotten old epochs, this is
-    /// always `true`.
+    /// Whether `id` may be an epoch of this log. Always `true` if the history is full, because old
+    /// epochs may have been dropped.
     pub fn may_know(&self, id: u64) -> bool {
         self.holds_to(id).is_some() || self.later.len() >= MOST_EPOCHS
     }
@@ -88,8 +89,9 @@ impl History {
     }
 
     /// Returns the offset of the first record that a reader has not read yet. `position` is the
-    /// saved position of the reader. If there is no valid position, returns the first offset of the
-    /// log.
+    /// saved position of the reader. If the log was truncated below `position`, returns the offset
+    /// at which the reader must continue. For a missing or otherwise invalid position, returns
+    /// `front`.
     pub fn unseen_from(&self, uuid: &[u8; 16], position: Option<Position>, front: u64) -> u64 {
         match position.map(|position| self.check(uuid, position, front).map(|()| position.offset)) {
             Some(Ok(offset)) => offset.max(front),

@@ -14,7 +14,7 @@ use crate::mutant::{self, Mutant};
 
 /// Opens a log directory. New files in this directory get the same owner and the same mode as the
 /// MANIFEST. If there is no MANIFEST, the owner and the mode come from a store file. So a service
-/// can still open its log after the user root has created files in the directory.
+/// can still open its log after `root` has created files in the directory.
 pub(crate) fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Entered> {
     let mut entered = disk::enter(disk, directory)
         .map_err(|error| Error::io("opening directory", directory, None, error))?;
@@ -89,15 +89,15 @@ fn create(disk: &dyn Disk, directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The directories whose parents this process has already synced. So a process that creates many
-/// logs in one directory syncs the parents only once.
+/// A cache of the directories whose ancestors this process has synced. With the cache, creating
+/// many logs in one directory syncs the ancestors only once.
 static REACHED: Reached = Reached(Mutex::new(BTreeSet::new()));
 
 struct Reached(Mutex<BTreeSet<Identity>>);
 
 impl Reached {
-    /// The maximum number of directories to remember. If there are more directories, the process
-    /// forgets all of them, and later syncs their parents again.
+    /// The maximum number of directories to remember. A full cache is cleared, which only causes
+    /// repeated syncs.
     const MOST: usize = 1024;
 
     /// Uses `try_lock`, because waiting could deadlock in a child process after a fork.

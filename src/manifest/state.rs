@@ -94,7 +94,7 @@ impl OffsetRanges {
 pub struct SegmentState {
     /// The first offset, if the manifest contains it.
     pub base: Option<u64>,
-    /// The records that were copied into the segment before the segment was in the manifest.
+    /// The records that were already durable when the segment's Create edit was written.
     pub born: Option<Born>,
     /// The end of a sealed segment.
     pub seal: Option<Seal>,
@@ -107,13 +107,13 @@ pub struct State {
     pub uuid: [u8; 16],
     /// The time when the log was created, in milliseconds since the Unix epoch.
     pub created_millis: u64,
-    /// The first offset of the log at the time when the log was created.
+    /// The offset at which the log originally began.
     pub first_offset: u64,
     /// The highest segment id that was ever used.
     pub last_id: u64,
     /// The offset of the first record that no truncation has removed.
     pub front: u64,
-    /// The segments, sorted by id. The segments have the same order in the log.
+    /// The segments, sorted by id. Id order is also offset order.
     pub segments: BTreeMap<u64, SegmentState>,
     /// The removed segments whose store files must be moved to `quarantine/`.
     pub quarantined: BTreeSet<u64>,
@@ -125,8 +125,8 @@ pub struct State {
     pub meta: BTreeMap<String, Vec<u8>>,
     /// The log's epochs.
     pub history: History,
-    /// The records below this offset were durable in the original log. This is `None` if the log is
-    /// not a copy, or if the copy was already opened for writing.
+    /// For a copy of a log: the records below this offset were durable in the original. `None` if
+    /// the log is not a copy, or if the copy was already opened for writing.
     pub copied: Option<u64>,
     /// The Close edit, if it is the last edit.
     pub closed: Option<Close>,
@@ -136,7 +136,7 @@ pub struct State {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("entry {edit}: {why}")]
 pub struct Contradiction {
-    /// The number of the edit in the file. The first edit has number 0.
+    /// The zero-based index of the edit in the file.
     pub edit: u64,
     /// A description of the contradiction.
     pub why: &'static str,
@@ -343,8 +343,8 @@ impl State {
             edits.push(Edit::Create { id: *id, base: segment.base, born: segment.born });
             edits.extend(segment.seal.map(|seal| Edit::Seal { id: *id, seal }));
         }
-        // Write the Lost edits first, because a Lost edit removes its range from the damaged
-        // ranges.
+        // A Lost edit removes its range from `damaged`, so write the Lost edits before the Damaged
+        // edits.
         edits.extend(self.lost.iter().map(|offsets| Edit::Lost { offsets }));
         edits.extend(self.damaged.iter().map(|offsets| Edit::Damaged { offsets }));
         edits.extend(

@@ -18,12 +18,12 @@ const TITLE: &str = "stonelog backup, version ";
 /// The maximum size of the object. The object contains a MANIFEST of at most 64 MiB.
 pub(super) const MOST_BYTES: u64 = 128 << 20;
 
-/// Returns the name of the object with this number.
+/// Returns the catalog name for the backup id `number`.
 pub(super) fn name(number: u64) -> String {
     format!("{number:016x}")
 }
 
-/// Returns the number in the name of an object.
+/// Parses the backup id in a catalog name.
 pub(super) fn number_in(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok().filter(|number| name(*number) == text)
 }

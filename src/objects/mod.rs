@@ -1,10 +1,9 @@
 //! Backups of a log in object storage, such as S3.
 //!
 //! [`catalog`] defines the *catalog*: the object that describes a backup. [`save`] uploads a
-//! backup, and [`restore`] downloads it. Invariants: an object never changes. The catalog is
-//! written last, and only if no other catalog has the same number. So an interrupted upload does
-//! not change any earlier backup. If two processes make a backup at the same time, one of them gets
-//! an error.
+//! backup, and [`restore`] downloads it. Invariants: no object is ever changed, and the catalog is
+//! written last. So an interrupted upload does not change any earlier backup. If two processes make
+//! a backup at the same time, one of them gets an error.
 
 mod catalog;
 mod restore;
@@ -109,7 +108,7 @@ impl ObjectBackups {
     }
 
     /// Restores the newest backup into a new directory. If `end` is set, restores only the records
-    /// below `end`, from the newest backup that contains them.
+    /// below `end`, and uses the newest backup that contains them.
     ///
     /// This method checks every object and every record. After an error, call the method again to
     /// continue.
@@ -157,7 +156,7 @@ impl ObjectBackups {
         Ok(listed.objects.into_iter().filter_map(named).collect())
     }
 
-    /// Returns the numbers of all backups, in ascending order.
+    /// Returns the ids of all backups, in ascending order.
     async fn numbers(&self) -> Result<Vec<u64>> {
         Ok(self.list("backups").await?.keys().filter_map(|name| catalog::number_in(name)).collect())
     }

@@ -1,8 +1,8 @@
 //! Downloads a backup into a new log directory.
 //!
-//! The files are written in the same order as in a local backup. The order is: a marker file for
-//! the unfinished log, the stores, and the MANIFEST. So if a restore is interrupted, the directory
-//! never looks like a complete log. The next restore continues with the files in this directory.
+//! A restore writes files in the same order as a local backup: the "unfinished" marker file, the
+//! stores, and the MANIFEST. So if a restore is interrupted, the directory never looks like a
+//! complete log. The next restore reuses the completed stores.
 
 use std::path::Path as FilePath;
 

@@ -182,8 +182,8 @@ impl Upload<'_> {
         sent
     }
 
-    /// Uploads the catalog. Returns an error if another process has already uploaded a catalog with
-    /// this number.
+    /// Uploads the catalog. Returns an error if another process has already uploaded a catalog for
+    /// backup `number`.
     async fn catalog(&self, number: u64, catalog: &Catalog) -> Result<()> {
         let (backups, path) = (self.backups, self.backups.catalog_path(number));
         let bytes = catalog.encode()?;

@@ -22,14 +22,14 @@ use crate::segment::bulk_writer::SegmentWriter;
 use crate::segment::index::MemoryIndex;
 use crate::segment::store::{self, Base, FIRST_FRAME, Origin, Store};
 
-/// The maximum number of files in `quarantine/`. If there are more files, recovery removes the
-/// oldest stores first.
+/// The maximum number of stores in `quarantine/`. Above this limit, recovery removes the oldest
+/// stores.
 pub(crate) const QUARANTINE_FILES: usize = 64;
-/// The maximum number of bytes in `quarantine/`. If there are more bytes, recovery removes the
-/// oldest stores first.
+/// The maximum total size of the stores in `quarantine/`. Above this limit, recovery removes the
+/// oldest stores, but never the newest one.
 pub(crate) const QUARANTINE_BYTES: u64 = 1 << 30;
-/// The maximum number of deleted store files that stay open. Usually, recovery deletes fewer files,
-/// and a process has enough free file handles for them.
+/// The maximum number of deleted store files that stay open. The limit covers a typical recovery,
+/// and does not exhaust the file handles of a typical process.
 const MOST_UNLINKED: usize = 16;
 
 /// A complete and durable copy of records.
@@ -76,8 +76,7 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     for moved in &plan.quarantine {
         match quarantine(disk.as_ref(), directory, moved) {
             // Leave the store in the log's directory. The manifest still says that this store must
-            // move to `quarantine/`. So the store is moved when the log is opened again and the
-            // disk has space.
+            // move to `quarantine/`. So a later open moves the store, once the disk has space.
             Err(error) if error.is_no_space() => {
                 tracing::warn!(%error, "the disk is full, so a file could not be moved to quarantine yet")
             }
@@ -87,8 +86,8 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     let mut unlinked = Vec::new();
     for name in &plan.remove {
         let path = directory.join(name);
-        // If no space is reserved for the next manifest, close the deleted files at once. This
-        // frees their space for the next recovery.
+        // If no space is reserved for the next manifest, close the deleted files at once. Closing
+        // them frees their space for the next recovery.
         if manifest.has_ballast() && unlinked.len() < MOST_UNLINKED && names::id_of_store(name).is_some() {
             // Delete the file even if it cannot be opened.
             unlinked.extend(disk.open(&path, OpenMode::Read).ok());
@@ -106,9 +105,8 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     Ok(Applied { manifest, copied, unlinked })
 }
 
-/// Removes the unused space at the end of a store, and syncs the store. Without this sync, the
-/// store could have its old length again after a power cut. No later recovery would shorten the
-/// store.
+/// Removes the unused space at the end of a store, and syncs the store. Without the sync, a power
+/// cut could restore the old length. No later recovery would shorten the store.
 fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<()> {
     let path = directory.join(names::store(shortened.id));
     let cut = disk::retry_interrupted(|| {
@@ -272,7 +270,7 @@ impl PieceBytes<'_> {
         };
         if position < self.start || wanted > held {
             let take = length.max(READ_BYTES).min(self.end.saturating_sub(position));
-            // This size is limited by the frame's header, and by the length of the file.
+            // The buffer holds `READ_BYTES` or one larger frame, and never extends beyond `end`.
             self.buffer.resize(usize::try_from(take).unwrap_or(usize::MAX), 0);
             self.start = position;
             disk::read_exact_at(self.file.as_ref(), &mut self.buffer, position)
@@ -284,7 +282,7 @@ impl PieceBytes<'_> {
     }
 }
 
-/// Moves a store to `quarantine/`, and writes the reason into a file next to it.
+/// Moves a store to `quarantine/`, and writes the reason into a JSON file there.
 fn quarantine(disk: &dyn Disk, directory: &Path, moved: &Moved) -> Result<()> {
     let aside = directory.join(names::QUARANTINE);
     match disk::retry_interrupted(|| disk.create_dir(&aside)) {

@@ -15,8 +15,8 @@ pub enum Verdict {
     /// There are bytes after the last valid record, but nothing proves that they belong to
     /// acknowledged records. Recovery removes these bytes from the log, and reports them.
     Tear,
-    /// Acknowledged records are damaged or missing. By default, such a log cannot be opened.
-    /// Recovery removes nothing from such a log.
+    /// Acknowledged records are damaged or missing. By default, Stonelog refuses to open the log,
+    /// and removes nothing from it.
     Damage,
 }
 
@@ -32,7 +32,7 @@ pub enum Proof {
     },
     /// A Close edit in the manifest.
     Close,
-    /// A Create edit in the manifest. Records had been copied into the segment before this edit.
+    /// A Create edit in the manifest. Its `born` field states which records were already durable.
     Born {
         /// The id of the segment.
         id: u64,
@@ -46,7 +46,7 @@ pub enum Proof {
     },
     /// The manifest lists some records as damaged or lost. These records had been acknowledged.
     Declared,
-    /// The base sector of an unfinished store, which an interrupted recovery has created.
+    /// The base sector of an unfinished copy from an interrupted recovery.
     LeftoverCopy {
         /// The store's id.
         id: u64,
@@ -104,8 +104,8 @@ pub struct Assessment {
     pub close_holds: bool,
     /// Whether the number of lost records is known.
     pub loss_is_bounded: bool,
-    /// The segment id and the position of the proven end. `None` if the last proven record is not
-    /// intact.
+    /// The location of the proven end: a segment id and a position in that segment's store. `None`
+    /// if the last proven record is not intact.
     pub proven_position: Option<(u64, u64)>,
 }
 
@@ -119,10 +119,10 @@ pub struct Placed {
     /// The first offset of the next segment, if it is known. All records of this segment have lower
     /// offsets.
     pub limit: Option<u64>,
-    /// The position of the record at `limit`, if the store contains it. The records from `limit` on
-    /// now belong to the next segment.
+    /// The position of the record at `limit`, if the store contains it. The records at or after
+    /// `limit` belong to the next segment.
     pub limit_position: Option<u64>,
-    /// The intact frames. Frames in the same run follow each other without a gap.
+    /// The intact frames, grouped into runs. A run is a sequence of frames without a gap.
     pub runs: Vec<Run>,
     /// The range of non-zero bytes after the last complete batch.
     pub tail: Option<Range<u64>>,

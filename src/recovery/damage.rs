@@ -1,8 +1,7 @@
 //! Finds out which records are missing, and describes the damage. All functions are pure.
 //!
-//! [`gaps`] compares the records that should exist with the runs of intact frames. Each record
-//! without an intact frame belongs to exactly one gap. [`verdict`](super::verdict) decides whether
-//! a gap is damage.
+//! [`gaps`] compares the expected records with the intact frames. Each record without an intact
+//! frame belongs to exactly one gap. [`verdict`](super::verdict) decides whether a gap is damage.
 
 use std::ops::Range;
 

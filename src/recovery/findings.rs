@@ -150,8 +150,8 @@ pub struct UnnamedStore {
     /// The offset of the store's first record, if the store's base sector is intact. The base
     /// sector is read only if `id` is higher than the manifest's last id.
     pub base: Option<u64>,
-    /// Whether the store contains a valid frame of this log. This is checked only if `id` is higher
-    /// than the manifest's last id.
+    /// Whether the store contains a valid frame of this log. The inspection looks for frames only
+    /// if `id` is higher than the manifest's last id.
     pub has_frames: bool,
     /// Whether a frame proves that records of this store were durable. If so, a manifest once
     /// listed the store. The inspection looks for this proof only if `id` is higher than the

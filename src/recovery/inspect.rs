@@ -53,8 +53,8 @@ pub fn inspect(disk: &dyn Disk, directory: &Path, depth: Depth) -> Result<Findin
 /// Inspects the log in `directory`, but uses `manifest` as its manifest.
 ///
 /// # Errors
-/// Returns an error if a newer version of Stonelog wrote a store, or if the proven end cannot be
-/// read.
+/// Returns an error if a newer version of Stonelog wrote a store, or if the store that contains the
+/// proven end cannot be opened.
 pub(crate) fn inspect_as(
     disk: &dyn Disk,
     directory: &Path,
@@ -259,9 +259,9 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// Reads missing base sectors a second time. The inspection reads a base sector before the
-    /// frames, and another process can write the sector in between. Without the second read, the
-    /// sector would look damaged.
+    /// Reads missing base sectors a second time. Another process can write a base sector after the
+    /// first read, but before the scan of the frames. Without the second read, the sector would
+    /// look damaged.
     fn look_for_bases(&self, segments: &mut [SegmentFindings]) -> Result<()> {
         let holds =
             |segment: &SegmentFindings| segment.scan.as_ref().is_some_and(|scan| !scan.runs.is_empty());
@@ -377,8 +377,7 @@ impl Inspector<'_> {
         Ok(unnamed)
     }
 
-    /// Returns two answers: whether a store contains frames, and whether these frames prove that
-    /// records of the store were durable.
+    /// Returns `(has_frames, in_service)` for a store. See `UnnamedStore` for their meaning.
     fn frames(&self, id: u64) -> Result<(bool, bool)> {
         let Some((file, length)) = self.open(id)? else { return Ok((true, true)) };
         let extent =
@@ -408,8 +407,8 @@ pub(crate) fn find_positions(
     Ok(())
 }
 
-/// Returns the segment that contains the proven end, and the position of this end. Returns `None`
-/// if the last proven record is not intact.
+/// Returns the segment id and the file position of the proven end. Returns `None` if the last
+/// proven record is not intact.
 fn proven_position(
     disk: &dyn Disk,
     directory: &Path,
@@ -470,8 +469,8 @@ pub(crate) fn sectors(disk: &dyn Disk, directory: &Path, id: u64, seed: Seed) ->
     let (file, length) = match open(disk, directory, id) {
         Ok(opened) => opened,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(StoreFindings::Missing),
-        // The system refused to open the file, for example because of missing permissions. This is
-        // not damage.
+        // The system refused to open the file, for example because of missing permissions. A
+        // refusal is not damage.
         Err(error) if disk::is_refusal(&error) => {
             return Err(Error::io("opening", &directory.join(names::store(id)), None, error));
         }

@@ -1,8 +1,8 @@
 //! Calls a function for many files, on several threads.
 //!
-//! The results have the same order as the files. Segments have different sizes, so each thread
-//! takes the next file as soon as it has finished the previous file. [`Background::Inline`] uses no
-//! additional threads, so that tests are deterministic.
+//! The results have the same order as the files. Files differ in size, so each thread takes the
+//! next file as soon as it is idle. [`Background::Inline`] uses no additional threads, so that
+//! tests are deterministic.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -3,8 +3,8 @@
 //!
 //! The plan says which segments are sealed, copied, dropped, or moved to `quarantine/`. Records
 //! below the proven end are never removed. Intact records above the proven end may not be durable
-//! yet, so recovery copies them. Other bytes stay in their file, or the file moves to
-//! `quarantine/`. After a crash, Stonelog writes new records only to new files.
+//! yet, so recovery copies them. Recovery keeps all other bytes in their file, but may move the
+//! file to `quarantine/`. After a crash, Stonelog writes new records only to new files.
 
 use std::ops::Range;
 
@@ -19,8 +19,8 @@ use crate::mutant::{self, Mutant};
 use crate::options::DamagePolicy;
 use crate::segment::store::{FIRST_FRAME, Origin};
 
-/// A segment of at most this size is copied completely. Without this rule, a log on a machine that
-/// often loses power would get many tiny segments.
+/// A segment of at most this size is copied completely. Otherwise, frequent power cuts would create
+/// many tiny segments.
 pub(crate) const COPY_WHOLE_BYTES: u64 = 1 << 20;
 
 /// What recovery must do with a log directory.
@@ -30,8 +30,8 @@ pub enum Planned {
     Begin,
     /// Recover the log, and then open it.
     Proceed(Box<Plan>),
-    /// Open the log read-only, and change nothing. The number of lost records is unknown, so it is
-    /// unknown which offset the next record must get.
+    /// Open the log read-only, and change nothing. The number of lost records is unknown, so the
+    /// next offset is unknown too.
     ReadsOnly(Box<Damage>),
 }
 
@@ -92,7 +92,7 @@ pub struct Plan {
     /// Unfinished copies from an interrupted recovery. If the disk is full, the recovery shortens
     /// these files to free space.
     pub leftover_copies: Vec<u64>,
-    /// The stores whose unused space is removed after the new manifest is durable.
+    /// The stores to shorten after the new manifest is durable. They lose only unused space.
     pub shorten: Vec<Shortened>,
     /// The stores that are moved after the new manifest is durable.
     pub quarantine: Vec<Moved>,
@@ -187,16 +187,16 @@ fn begin(findings: &Findings) -> Result<Planned> {
 /// all known ids. Its content must show that a manifest once listed the store.
 ///
 /// Usually, a store gets frames only after a manifest lists it, so any frame is proof. A store with
-/// copied records is the exception: it gets frames before it is listed. In that case, a frame must
-/// prove that the store's own records were durable.
+/// copied records is the exception: it gets frames before it is listed. For a copy, a frame must
+/// prove that records in the copy were durable.
 fn proves_a_lost_edit(store: &UnnamedStore, state: &State) -> bool {
     let may_be_copy = store.head.is_none_or(|head| head.origin == Origin::Copy && head.uuid == state.uuid);
     let was_named = store.in_service || (store.has_frames && !may_be_copy);
     store.id > state.last_id && was_named && !mutant::on(Mutant::UnnamedStoreRemoved)
 }
 
-/// Returns the error for a manifest that has lost an edit. No policy allows a program to open such
-/// a log.
+/// Returns the error for a manifest that has lost an edit. No `DamagePolicy` allows opening the log
+/// in that state.
 pub(crate) fn lost_edit(findings: &Findings, state: &State) -> Option<Damage> {
     let store = findings.unnamed.iter().find(|store| proves_a_lost_edit(store, state))?;
     Some(Damage {
@@ -344,8 +344,8 @@ impl Planner<'_> {
         self.declare_damage(plan);
     }
 
-    /// After a crash, seals the segments with proven records. Copies the intact records after the
-    /// proven records, and drops the remaining bytes.
+    /// Plans the recovery after a crash. Seals the segments up to the proven end. Copies the intact
+    /// records above the proven end, and drops the remaining bytes.
     fn recover(&self, plan: &mut Plan) {
         let proven = self.assessment.proven_end;
         let end = reach_beyond(self.assessment, proven);
@@ -359,7 +359,7 @@ impl Planner<'_> {
         // Ignore records after a gap, even if the missing records were truncated.
         let pieces = if end > self.old.front { self.pieces(from, end) } else { Vec::new() };
         let covered = pieces.last().map_or(from, |piece| piece.end);
-        // Truncated records are not copied.
+        // Skip the copy if all its records were truncated.
         let served = if covered > from.max(self.old.front) {
             plan.copy = Some(Copy { id: self.fresh_id(), base: from, end: covered, pieces });
             plan.recovery.copied = from..covered;
@@ -377,8 +377,8 @@ impl Planner<'_> {
         plan.recovery.next_offset = served.max(self.old.front);
     }
 
-    /// Whether a segment is copied completely, because it is small and intact. The old segment is
-    /// then removed from the log.
+    /// Whether to copy the whole segment. The segment must be small and intact. The copy replaces
+    /// the old segment.
     fn copied_whole(&self, place: &Placed) -> bool {
         let intact =
             self.assessment.verdict != Verdict::Damage && place.tail.is_none() && place.runs.len() == 1;
@@ -440,8 +440,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Finds the segment's last record below the offset `end`. Returns the position after this
-    /// record.
+    /// Returns the position after the segment's last record below offset `end`.
     fn sealed_length(&self, segment: &SegmentFindings, place: Option<&Placed>, end: u64) -> u64 {
         let file = segment.store.length().unwrap_or(0);
         let Some(place) = place else { return FIRST_FRAME.min(file) };
@@ -454,8 +453,8 @@ impl Planner<'_> {
         if let Some(position) = place.limit_position.filter(|_| place.limit == Some(end)) {
             return position;
         }
-        // The last complete batch ends at this position, and later frames belong to an incomplete
-        // batch.
+        // If the last complete batch ends at offset `end`, seal after it. Any later frames belong
+        // to an incomplete batch.
         let whole = place.runs.iter().rfind(|run| {
             place.base.saturating_add(u64::from(run.whole_ordinal)) == end
                 && run.whole_ordinal > run.ordinals.start

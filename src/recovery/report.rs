@@ -23,8 +23,7 @@ pub struct CutTail {
 pub struct Recovery {
     /// Whether the log is new, because the directory contained no log.
     pub begun: bool,
-    /// Whether the log was closed after its last use. If this is `true`, the frames were not
-    /// scanned.
+    /// Whether the log was closed after its last use. If so, Stonelog did not scan the frames.
     pub clean: bool,
     /// The condition of the log.
     pub verdict: Verdict,
@@ -42,8 +41,7 @@ pub struct Recovery {
     pub copied: Range<u64>,
     /// Bytes that were removed from the log, because nothing proves that they were acknowledged.
     pub cut: Vec<CutTail>,
-    /// Files that were removed. These are the files of unfinished changes, and stores whose records
-    /// were copied.
+    /// The removed files: leftovers of unfinished changes, and stores whose records were copied.
     pub removed: Vec<String>,
     /// Files that were moved to `quarantine/`.
     pub quarantined: Vec<String>,

@@ -25,8 +25,8 @@ pub struct Shortened {
 }
 
 /// Selects the stores that must be shortened. A store can be shortened only if the store is sealed
-/// in `state`, or if it must move to `quarantine/`. `copied` contains the range of copied positions
-/// in each segment's store.
+/// in `state`, or if it must move to `quarantine/`. `copied` maps each segment id to the byte range
+/// that recovery copies.
 pub(super) fn unused<'a>(
     segments: impl Iterator<Item = &'a SegmentFindings>,
     state: &State,
@@ -34,8 +34,8 @@ pub(super) fn unused<'a>(
 ) -> Vec<Shortened> {
     let shortened = |segment: &SegmentFindings| {
         let sealed = state.segments.get(&segment.id).and_then(|after| after.seal).map(|seal| seal.length);
-        // If the scan found no bytes after the last complete batch, the report lists the whole file
-        // as removed from the log. Do not shorten such a file.
+        // Shorten a quarantined store only if it has a tail: non-zero bytes after the last complete
+        // batch. Without a tail, the report lists the whole file as removed from the log.
         let has_tail = segment.scan.as_ref().is_some_and(|scan| scan.tail.is_some());
         if sealed.is_none() && !(has_tail && state.quarantined.contains(&segment.id)) {
             return None;

@@ -85,7 +85,7 @@ pub fn assess(state: &State, segments: &[SegmentFindings], unnamed: &[UnnamedSto
 
     let Walk { placed, unplaced, damage: found, .. } = walk;
     let damage_of_unsealed = [found, check_close(state, &unsealed)].concat();
-    // If the log was closed, its frames are not read, because the Close edit contains the end.
+    // The Close edit states where a closed log ends, so the frames need no scan.
     let unscanned = unsealed.iter().all(|segment| segment.scan.is_none());
     let trusted_close = state.closed.filter(|_| unscanned && damage_of_unsealed.is_empty());
     let stated_end = trusted_close.map_or(0, |close| close.next_offset);
@@ -200,8 +200,7 @@ impl<'a> Walk<'a> {
             // The missing records before this segment were truncated, so they are not damage.
             (self.valid_end, self.gapless) = (base, true);
         }
-        // The first offset of a later segment limits how many records the earlier segments can have
-        // lost.
+        // This segment's first offset is an upper bound for the offsets of earlier lost records.
         self.loss_is_bounded |= base > self.valid_end;
         if let Some(previous) = self.placed.last_mut() {
             previous.limit = Some(base);
@@ -298,7 +297,7 @@ fn check_close(state: &State, unsealed: &[&SegmentFindings]) -> Vec<DamageFound>
     vec![DamageFound { kind, id, position: None, offsets: None, what }]
 }
 
-/// If the disk cannot read some bytes of an unsealed store, reports the first range of such bytes.
+/// Reports the first unreadable byte range of an unsealed store.
 fn unreadable_bytes(segment: &SegmentFindings) -> Option<DamageFound> {
     if rest_of(segment) != Rest::Unreadable {
         return None;
@@ -408,8 +407,8 @@ fn check_sealed(state: &State, segments: &[SegmentFindings]) -> Vec<DamageFound>
     damage
 }
 
-/// Checks whether the file of a sealed segment exists, and checks its length and its first sectors.
-/// The file must contain all `records`.
+/// Checks the store file of a sealed segment: its existence, its length, and its head. The file
+/// must contain all `records`.
 fn check_sealed_file(
     state: &State,
     segment: &SegmentFindings,
@@ -438,7 +437,7 @@ fn check_sealed_file(
 }
 
 /// Whether a segment has too many records for the length in its Seal edit. Damaged, lost, and
-/// truncated records are not counted, because they may need no bytes.
+/// truncated records are not counted, because they may occupy no space in the store.
 fn claims_too_much(state: &State, base: Option<u64>, seal: &Seal, records: Option<&Range<u64>>) -> bool {
     holds_too_many(base, seal.next_offset, seal.length)
         && records.is_some_and(|records| {

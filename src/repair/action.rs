@@ -1,7 +1,7 @@
 //! Describes the steps of a repair, and the records that will be lost. All functions are pure.
 //!
-//! An operator reads these descriptions. Each description contains the name of the file. A
-//! description of records also contains their offsets.
+//! An operator reads these descriptions. Each description contains the name of the file. If a step
+//! affects records, its description contains their offsets.
 
 use std::fmt;
 use std::ops::Range;
@@ -32,8 +32,8 @@ impl Loss {
             all.insert(from..end);
         }
         let mut ranges: Vec<Range<u64>> = all.iter().collect();
-        // If the end of the log is unknown, the caller states it with the last range. So keep the
-        // last range, even if it is empty.
+        // If the end of the log is unknown, the caller uses the last range to state the end. So
+        // keep the last range, even if it is empty.
         ranges.extend(self.open_from.filter(|from| *from == end).map(|from| from..from));
         ranges
     }
@@ -95,15 +95,14 @@ impl fmt::Display for LossRefused {
 /// One step of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Build a new MANIFEST, either from the stores or from a MANIFEST that was found in another
-    /// place.
+    /// Build a new MANIFEST from the stores, or from a misnamed or misplaced MANIFEST.
     RebuildManifest {
         /// The defect of the old MANIFEST.
         why: String,
         /// The path of the MANIFEST that was found, relative to the log's directory.
         found_in: Option<String>,
     },
-    /// Write a store again. The new store has a correct head and a correct base sector. Unreadable
+    /// Rewrite a store. The new store has a correct head and a correct base sector. Unreadable
     /// bytes become zeros.
     RewriteStore {
         /// The changes to the store.
@@ -141,12 +140,12 @@ pub enum Action {
         /// The segment that contained the records, if it is known.
         segment: Option<u64>,
     },
-    /// Write an index again.
+    /// Rebuild an index.
     WriteIndex {
         /// The id of the segment.
         id: u64,
     },
-    /// Move a file into `repair/`. No new file replaces this file.
+    /// Move a file into `repair/` without replacing it.
     TakeOut {
         /// The name of the file.
         name: String,

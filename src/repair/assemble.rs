@@ -1,10 +1,10 @@
-//! Restores a store from its own intact frames, and from frames that were found in other places.
+//! Restores a store from its own intact frames and from frames that the search found.
 //!
-//! Frames follow each other without gaps, and each frame contains the number of its record. So this
-//! module restores one record after the other. For each record, the repair first looks for an
-//! intact frame, at the record's own position and in other places. If there is no intact frame, the
-//! repair tries to correct one flipped bit. If this fails, the repair tries to join the two halves
-//! of a frame. A record stays missing only if all these attempts fail.
+//! Frames are contiguous and contain their ordinals, so this module restores the records in order.
+//! For each record, the repair looks for an intact frame at the expected position and in the search
+//! results. If there is no intact frame, the repair tries to correct one flipped bit. If the
+//! correction fails, the repair tries to join the two halves of a split frame. A record stays
+//! missing only if all these attempts fail.
 //!
 //! Every frame in the result has a valid checksum. The checksum also proves that the frame belongs
 //! to this segment and this log.
@@ -32,8 +32,8 @@ pub enum How {
     Moved(String),
     /// The records were found in this file, and begin at this position.
     Found(FileAt, u64),
-    /// The records are at the right position in the right file. Frames of other records come before
-    /// them, so the scan missed them.
+    /// The records are at the right position in the right file. The scan missed these records,
+    /// because misplaced frames precede them.
     Hidden,
     /// A frame was cut in two. The second half of the frame was found in this file, at this
     /// position.
@@ -42,8 +42,8 @@ pub enum How {
     Corrected {
         /// The position of the corrected byte in the store.
         position: u64,
-        /// Other damage can look like one flipped bit. For a damaged frame of this length, the
-        /// chance is 1 in `odds`.
+        /// Other damage can look like one flipped bit. For a frame of this length, the chance of a
+        /// wrong correction is 1 in `odds`.
         odds: u64,
     },
 }
@@ -407,18 +407,17 @@ impl<'a> Assembler<'a> {
         let least = self.position.saturating_add(lost * HEADER_BYTES);
         let in_place =
             candidates().find(|part| part.file == 0 && self.has_own && part.block.positions.start >= least);
-        // In a copy of the whole store, the distance between two records is the same as in the
-        // store.
+        // A complete copy of a store preserves the distances between its records.
         let like_before = || {
             let part = candidates().find(|part| part.file == self.stream.file)?;
             part.block.positions.start.checked_add_signed(self.stream.shift.checked_neg()?)
         };
         let position = in_place.map(|part| part.block.positions.start);
         let position = position.or_else(|| like_before().filter(|position| *position >= least));
-        // If a file has gained or lost bytes, its positions are not positions of the store.
+        // If a file has gained or lost bytes, its frames are no longer at their original positions.
         let position =
             position.filter(|at| !self.is_shifted && at.is_multiple_of(ALIGNMENT)).unwrap_or(least);
-        // Frames of other records in the gap would hide the later frames. So fill the gap with
+        // Misplaced frames in the gap would hide the later frames from a scan. So fill the gap with
         // zeros.
         let is_here = |part: &Part| {
             let at = &part.block.positions;
@@ -437,7 +436,7 @@ impl<'a> Assembler<'a> {
             return None;
         }
         let own_length = self.files.first().filter(|_| self.has_own).map_or(0, |own| own.length);
-        // If blocks were exchanged, the bytes after this position may belong to another store.
+        // If disk blocks were swapped, the bytes after `self.position` may belong to another store.
         let is_moved = self.patches.iter().any(|patch| matches!(patch.from, From::File(..)));
         if self.has_own && self.position < own_length && is_moved {
             self.patches.push(Patch { at: self.position..own_length, from: From::Zeros, flip: 0 });

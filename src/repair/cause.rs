@@ -40,7 +40,7 @@ pub enum Cause {
         /// The id of the segment.
         id: u64,
     },
-    /// Two stores contain blocks of each other.
+    /// Disk blocks were swapped between two stores, or within one store.
     Exchanged {
         /// The ids of the segments.
         ids: Vec<u64>,
@@ -119,8 +119,8 @@ impl Recovered {
     }
 }
 
-/// Finds the causes of the damage. `scanned` contains the scan results from before any store was
-/// restored. `hit` contains the ids of the damaged segments.
+/// Finds the causes of the damage. `scanned` contains the results of the first scan, before any
+/// store was restored. `hit` contains the ids of the damaged segments.
 pub(super) fn causes(
     state: &State,
     scanned: &[SegmentFindings],

@@ -1,5 +1,5 @@
-//! Restores a damaged frame. Two kinds of damage can be repaired: one flipped bit, and a frame
-//! whose two halves are in different places.
+//! Restores a damaged frame. This module can correct one flipped bit, or join the two halves of a
+//! split frame.
 //!
 //! The checksum of the frame proves that the result is correct.
 
@@ -20,8 +20,8 @@ pub(super) const LEAST_ODDS: u64 = 10_000;
 const BLOCK_BYTES: u64 = 512;
 /// The byte range of the ordinal in a frame.
 const ORDINAL: Range<u64> = 8..12;
-/// The maximum number of cut positions to try. If a frame has more, the repair does not join its
-/// halves.
+/// The maximum number of cut positions to try. The repair does not join a frame with more possible
+/// cut positions.
 const MOST_CUTS: u64 = 1 << 20;
 
 /// A frame with one corrected bit.
@@ -72,8 +72,8 @@ pub(super) fn corrected(
     {
         return Some(corrected);
     }
-    // If a bit of the length was flipped, it is unknown where the payload ends. So try a length
-    // only if another record follows the frame.
+    // A flipped bit in the length field hides the end of the payload. So try a candidate length
+    // only if the frame would end at `end` or at the next record.
     for bit in 0..u32::BITS - MAX_PAYLOAD_BYTES.leading_zeros() {
         let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
         let Some(header) = flipped(&bytes, flip) else { continue };
@@ -143,15 +143,15 @@ impl Half<'_> {
     }
 }
 
-/// Returns the size of the frame that begins in `half`. The first half always contains the length,
-/// because the first 8 bytes of a frame are always in the same block.
+/// Returns the size of the frame that begins in `half`. The first half always contains the length
+/// field, because a block boundary never splits the first 8 bytes of a frame.
 pub(super) fn frame_bytes(half: &Half<'_>) -> Option<u64> {
     half.header().map(|bytes| frame::frame_bytes(length_of(&bytes)))
 }
 
-/// Finds the position at which a frame was cut in two. The bytes before this position come from
-/// `first`, and the bytes after it come from `second`. The position is right if the checksum of the
-/// whole frame matches. `position` is the position of the frame in its store.
+/// Finds the position at which a frame was cut in two. The bytes before the cut come from `first`,
+/// and the rest comes from `second`. A cut is right if the checksum of the joined frame matches.
+/// `position` is the position of the frame in its store.
 pub(super) fn cut(
     first: &Half<'_>,
     second: &Half<'_>,

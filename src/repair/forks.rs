@@ -1,7 +1,8 @@
-//! Detects forks. A fork is a copy of a store in which a program has appended different records.
+//! Detects forks. A fork is a copy of a store that has diverged: a program appended different
+//! records to the copy.
 //!
-//! A fork has valid checksums, and can have the same epoch as the log. Invariant: if a file
-//! contradicts an intact record of the log, the repair takes nothing from it.
+//! A fork has valid checksums, and can have the same epoch as the log. Invariant: the repair takes
+//! nothing from a file that contradicts an intact record of the log.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +34,8 @@ pub(super) fn remove(
             position = position.checked_add(HEADER_BYTES)?;
         }
     };
-    // Two copies share their first records, so compare the last record that both contain.
+    // A fork begins with the same records as the original. So compare the record with the highest
+    // ordinal that both files contain.
     let differs = |block: &Block| {
         let run = store
             .runs

@@ -22,7 +22,7 @@ use crate::segment::store::Head;
 /// The facts about a log that are known before its stores are read.
 #[derive(Debug, Clone)]
 pub(super) struct Known {
-    /// The MANIFEST in the log's directory, or an intact MANIFEST from another place.
+    /// The MANIFEST at its usual path, or an intact MANIFEST from another path.
     pub(super) reading: Reading,
     /// The path of a damaged MANIFEST. If there is no intact MANIFEST, the repair uses the intact
     /// edits of the damaged one. The path is relative to the log's directory.
@@ -87,16 +87,16 @@ struct Looker<'a> {
     listing: &'a Listing,
 }
 
-/// The places where the stores of a log were found.
+/// The result of looking for a log's stores.
 struct Names {
     misnamed: Misnamed,
-    /// The segments whose stores were found in the directory itself.
+    /// The segments whose stores are directly in the log's directory.
     held: BTreeSet<u64>,
     may_be_old: bool,
 }
 
 impl Looker<'_> {
-    /// Looks for a MANIFEST in other places. If there is no MANIFEST, uses only the stores.
+    /// Looks for a misnamed or misplaced MANIFEST. If there is no MANIFEST, uses only the stores.
     fn without_manifest(&self, strays: &Strays, mut known: Known) -> Result<Known> {
         let at_its_place = self.entries(known.entries_in.as_deref())?;
         known.uuid = match at_its_place.uuid {
@@ -131,7 +131,7 @@ impl Looker<'_> {
         Ok(known)
     }
 
-    /// Returns the MANIFEST from another place, if it is intact and all its stores exist.
+    /// Returns the MANIFEST `found`, if it is intact and all its stores exist.
     fn complete(&self, strays: &Strays, found: &StrayManifest) -> Result<Option<(Reading, Names)>> {
         // Ignore files that cannot be read, and files from a newer version of Stonelog.
         let Ok(reading) = manifest::read_from(self.disk, self.directory, &found.path) else {
@@ -165,8 +165,8 @@ impl Looker<'_> {
             }
         });
         let chosen = misplaced::choose(&strays.stores, uuid, wanted.as_ref(), &held);
-        // If the active store is a copy, the copy can be older than the log. The end of the log is
-        // then unknown.
+        // An active store from a subdirectory may be an outdated copy. The end of the log is then
+        // unknown.
         let is_active = |id: &u64| {
             state.is_some_and(|state| {
                 state.closed.is_none() && state.segments.get(id).is_some_and(|segment| segment.seal.is_none())

@@ -21,8 +21,8 @@ const TITLE: &str = "stonelog repair journal, version 1";
 pub(crate) struct PutIn {
     pub(crate) name: String,
     pub(crate) length: u64,
-    /// The CRC-32 of all bytes in the file. Only the MANIFEST has a checksum here, because it is
-    /// small.
+    /// The CRC-32 of all bytes in the file. The journal stores a checksum only for the MANIFEST,
+    /// which is a small file.
     pub(crate) checksum: Option<u32>,
 }
 
@@ -64,8 +64,8 @@ impl OldLock {
 pub(crate) struct Journal {
     /// The files that are moved out of the log directory, in order.
     pub(crate) out: Vec<String>,
-    /// The files that are moved into the log directory, in order. They move after the files in
-    /// `out`.
+    /// The files that are moved into the log directory, in order. The repair moves the files in
+    /// `out` before these files.
     pub(crate) put_in: Vec<PutIn>,
     /// The length of the file MANIFEST.next, if this file was removed to free space. Undoing the
     /// repair creates this file again.

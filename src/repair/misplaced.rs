@@ -15,8 +15,8 @@ use crate::segment::store::{FIRST_FRAME, Head};
 
 /// The maximum depth of subdirectories that are searched.
 const MOST_DEPTH: usize = 8;
-/// The maximum number of files that are read. This limit ensures that a plan is fast, even if the
-/// log's directory contains many other files.
+/// The maximum number of files that are read. The limit keeps planning fast in a directory with
+/// many unrelated files.
 const MOST_FILES: usize = 100_000;
 
 /// A store that has a wrong name or is in a wrong directory.
@@ -133,9 +133,9 @@ pub(super) struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// Whether this store belongs to the log, and is missing in the log's directory. The store can
-    /// be newer than the MANIFEST, because the MANIFEST may be an older copy. A store with an
-    /// unknown epoch is rejected.
+    /// Whether `stray` is one of the log's missing stores. The store can be newer than the
+    /// MANIFEST, because the MANIFEST may be an older copy. A store is rejected if its epoch is not
+    /// in `history`.
     fn is(&self, stray: &Stray) -> bool {
         let is_of_this_log = stray.epoch.is_none_or(|epoch| self.history.holds_to(epoch).is_some());
         let is_newer = stray.head.id > self.last_id && !stray.is_in_log && stray.epoch.is_some();
@@ -143,13 +143,13 @@ impl Wanted<'_> {
     }
 }
 
-/// Chooses a file for each missing segment of the log `uuid`. If there are several files for a
-/// segment, chooses the longest file, because an older copy of the store contains fewer records.
+/// Chooses a file for each missing segment of the log `uuid`. Among several candidates, the longest
+/// file wins, because an older copy contains fewer records.
 ///
 /// Without a MANIFEST, `wanted` is `None`, and `held` contains the segments that have a store. Two
-/// more rules apply in that case. A store in a subdirectory may be outdated, so its id must be
-/// below the last id in `held`. A complete log in a subdirectory is ignored, because the caller may
-/// have chosen the wrong directory.
+/// more rules apply in that case. A store in a subdirectory may be outdated, so it is used only if
+/// its id is below the highest id in `held`. A complete log in a subdirectory is ignored, because
+/// the caller may have chosen the wrong directory.
 pub(super) fn choose<'a>(
     strays: &'a [Stray],
     uuid: &[u8; 16],

@@ -1,9 +1,9 @@
 //! Lists the records that are missing from the stores of a log. All functions are pure.
 //!
-//! A record counts as missing only if something proves that it existed. The proof is a MANIFEST
-//! edit, a later record, or a frame that marks the record as durable. Damage can destroy both the
-//! last records and their proof. So if the end of the log is unknown, the repair also looks for
-//! later records.
+//! A record counts as missing only if there is proof that it existed. The proof is a MANIFEST edit,
+//! a later record, or a frame that marks the record as durable. Damage can destroy both the last
+//! records and their proof. So if the end of the log is unknown, the repair also looks for later
+//! records.
 
 use std::ops::Range;
 
@@ -49,8 +49,8 @@ pub(super) fn lacking(findings: &Findings, state: &State) -> Vec<Lacking> {
     all
 }
 
-/// Finds missing segments between and after the known segments, and their possible offsets.
-/// Without a MANIFEST, no file lists these segments.
+/// Finds segments that may be missing between or after the known segments. Returns them with their
+/// possible offsets. Without a MANIFEST, no file lists these segments.
 pub(super) fn unnamed(findings: &Findings, state: &State) -> Vec<(Lacking, Range<u64>)> {
     /// The maximum number of ids that are tried between two known segments. Usually, only a few ids
     /// are missing.
@@ -135,7 +135,7 @@ fn look(
         StoreFindings::Listed { .. } => false,
     };
     // If the MANIFEST does not say where the store ends, the record count is unknown. A record
-    // certainly existed only if it is proven, or if an intact record follows it.
+    // certainly existed only if it is below the proven end, or if an intact record follows it.
     let proven = next.unwrap_or(u64::MAX).min(assessment.proven_end);
     let last = runs.last().map_or(0, |run| run.ordinals.end);
     let certain = end.unwrap_or(proven);

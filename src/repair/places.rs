@@ -1,5 +1,4 @@
-//! The places in which a repair looks for files: the log's directory, and other places that the
-//! caller lists.
+//! Where a repair looks for files: the log's directory, and any extra paths from the caller.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,8 +20,8 @@ struct Place {
     path: PathBuf,
 }
 
-/// The places that are searched in addition to the log's directory. A repair never writes to these
-/// places.
+/// Extra files and directories to search, in addition to the log's directory. A repair never writes
+/// to them.
 #[derive(Debug, Clone, Default)]
 pub struct Places(Vec<Place>);
 
@@ -38,7 +37,7 @@ impl Places {
     }
 }
 
-/// A file in the log's directory, in one of its subdirectories, or in another place.
+/// A file under the log's directory, or under a path in `Places`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileAt {
     /// The index in `Places`. `None` if the file is in the log's directory.
@@ -78,7 +77,7 @@ pub(super) struct Listed {
     pub(super) length: u64,
 }
 
-/// Opens the files of a log's directory and of other places.
+/// Opens files in the log's directory and in `Places`.
 #[derive(Clone, Copy)]
 pub(super) struct Reach<'a> {
     pub(super) disk: &'a dyn Disk,
@@ -102,8 +101,8 @@ impl<'a> Reach<'a> {
         }
     }
 
-    /// Calls `each` once for every directory, with the files in this directory. So only the names
-    /// from one directory are in memory at a time. An unreadable directory is listed as a file.
+    /// Calls `each` once per directory, and passes the directory's files. So only the names from
+    /// one directory are in memory at a time. An unreadable directory is listed as a file.
     pub(super) fn walk(&self, mut each: impl FnMut(Vec<Listed>)) {
         let inside = FileAt::inside("");
         let others = self.places.0.iter().enumerate();

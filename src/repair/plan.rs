@@ -4,9 +4,9 @@
 //! more steps than a recovery: it restores damaged stores, and marks missing records as lost. The
 //! repaired log is always closed, so its MANIFEST contains the next offset.
 //!
-//! A record is lost if no intact frame contains this record. The cause of the damage does not
-//! matter. So the plan computes the loss from the intact frames. It does not use the damage report,
-//! which can omit lost records.
+//! A record is lost if it has no intact frame. The cause of the damage does not matter. So the plan
+//! computes the loss from the intact frames. The plan ignores the damage report, which can omit
+//! lost records.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -42,10 +42,9 @@ pub struct Plan {
     pub recovered: Vec<Recovered>,
     /// The known causes of the damage.
     pub causes: Vec<Cause>,
-    /// Intact records that will not be part of the repaired log. These records come after a gap of
-    /// missing records. Nothing proves that these records were acknowledged. The missing records
-    /// may not have been acknowledged either. The repair keeps the files that contain these
-    /// records.
+    /// Intact records that will not be part of the repaired log. They follow a gap of missing
+    /// records. There is no proof that the records in or after the gap were acknowledged. The
+    /// repair keeps the files with the intact records.
     pub beyond: Vec<Range<u64>>,
     pub(super) state: State,
     pub(super) generation: u64,
@@ -87,7 +86,7 @@ impl Plan {
             ranges.iter().for_each(|range| all.insert(range.clone()));
             all
         };
-        // The caller must list an empty range too, because it states the end of the log.
+        // An empty range states the end of the log, so the caller must list that range too.
         let said = |range: &Range<u64>| !range.is_empty() || named.contains(range);
         if union(&wanted) == union(named) && wanted.iter().all(said) {
             return Ok(());
@@ -99,7 +98,7 @@ impl Plan {
 
 /// Makes a plan.
 ///
-/// `end` is the end of the log that the caller states. Records below `end` may have been
+/// With `end`, the caller states where the log ended. Records below `end` may have been
 /// acknowledged. If no file shows where the log ended, the caller must state the end. To keep
 /// intact records after a gap ([`Plan::beyond`]), set `end` to the end of the gap. Without `end`,
 /// only proven records count as acknowledged.
@@ -111,8 +110,8 @@ pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
     let plan = plan_for(survey, end, survey.open_end)?;
     let verdict = survey.findings.assessment.as_ref().map(|assessment| assessment.verdict);
     if verdict == Some(Verdict::Damage) && !plan.beyond.is_empty() && plan.loss.open_from.is_none() {
-        // A crash alone does not cause this damage, so the caller must decide about the intact
-        // records after the damage.
+        // A crash alone cannot cause damage. So the caller must decide whether to keep the intact
+        // records after the gap.
         return plan_for(survey, end, true);
     }
     Ok(plan)
@@ -309,7 +308,7 @@ impl Planner<'_> {
         Core { state, copy: None, next_offset: close.next_offset.max(self.old.front) }
     }
 
-    /// Uses the recovery plan, because the log was not closed. Opening the log with
+    /// Uses the recovery plan, for a log without a usable Close edit. Opening the log with
     /// `DamagePolicy::Serve` uses the same plan.
     fn recover(&self) -> Result<Core> {
         let plan = match recovery::plan_with(self.findings, DamagePolicy::Serve, Thrift::Comfortable)? {
@@ -341,8 +340,8 @@ impl Planner<'_> {
             };
             let short = segment.store.length().is_some_and(|length| length < FIRST_FRAME);
             let why = why.or(short.then_some("its store is cut off before its first record"));
-            // Remove only sealed segments. In a closed log, the active segment is intact. In a log
-            // that was not closed, the recovery has already decided about the unsealed segments.
+            // Remove only sealed segments. In a closed log, the active segment is intact. In any
+            // other log, the recovery plan has already handled the unsealed segments.
             gone.extend(why.filter(|_| state.seal.is_some()).map(|why| (*id, why)));
         }
         for (id, _) in &gone {
@@ -378,7 +377,7 @@ impl Planner<'_> {
         self.survey.mends.iter().filter(kept).cloned().collect()
     }
 
-    /// Returns the intact records at or after `next_offset`. A closed log has no such records.
+    /// Returns the intact records at or after `next_offset`. The result is empty for a closed log.
     fn beyond(&self, next_offset: u64) -> Vec<Range<u64>> {
         let mut beyond = OffsetRanges::default();
         let unsealed = self.findings.segments.iter().filter(|segment| segment.state.seal.is_none());
@@ -386,8 +385,8 @@ impl Planner<'_> {
             let Some(base) = segment.base else { continue };
             for run in self.runs(segment.id) {
                 let offset = |ordinal: u32| base.saturating_add(u64::from(ordinal));
-                // Ignore records that follow without a gap, because they belong to an unfinished
-                // batch.
+                // Records that continue at `next_offset` without a gap belong to an unfinished
+                // batch. Ignore them.
                 if offset(run.ordinals.start) > next_offset {
                     beyond.insert(offset(run.ordinals.start)..offset(run.whole_ordinal));
                 }
@@ -396,8 +395,8 @@ impl Planner<'_> {
         beyond.iter().collect()
     }
 
-    /// Returns the stores that the caller's stated end seals beyond the proven end. Their data may
-    /// not be durable yet, so the repair rewrites them.
+    /// Returns the stores that are sealed beyond the proven end because the caller stated a higher
+    /// end. Their data may not be durable yet, so the repair rewrites them.
     fn unsynced(&self, core: &Core, mends: &[Mend]) -> Vec<Mend> {
         let proven = self.survey.findings.assessment.as_ref().map_or(0, |assessment| assessment.proven_end);
         let beyond = core.state.segments.iter().filter_map(|(id, state)| {
@@ -463,8 +462,8 @@ impl Planner<'_> {
         sealed.filter(|(id, seal)| wanted(id, *seal)).map(|(id, _)| id).collect()
     }
 
-    /// Returns the files that the repair moves out of the directory. These are the replaced files,
-    /// and files that do not belong to the log.
+    /// Returns the files to move out of the directory: replaced files, and files that are not part
+    /// of the repaired log.
     fn take_out(&self, core: &Core, mends: &[Mend], indexes: &[u64]) -> Vec<String> {
         let listing = &self.findings.listing;
         let mut out = BTreeSet::new();

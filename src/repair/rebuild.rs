@@ -4,7 +4,7 @@
 //! A segment ends where the next segment begins, even if its store contains more records. A record
 //! counts as lost only if a later segment or a frame proves that it existed. The repair also uses
 //! the intact edits of a damaged MANIFEST. Each edit was correct when it was written. The stores
-//! show all changes that were made later, except changes of named values.
+//! show all later changes, except changes to named values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,8 +118,8 @@ pub(super) struct Place {
     limit: Option<u64>,
     /// The frames of the segment prove that all records below this offset were durable.
     proven: u64,
-    /// The offset at which the segment must be sealed. The caller finds the position that belongs
-    /// to this offset.
+    /// The offset at which the segment must be sealed. The caller converts this offset to a file
+    /// position.
     pub(super) seal: Option<u64>,
 }
 
@@ -132,10 +132,10 @@ pub(super) struct Settled {
     pub(super) superseded: Vec<u64>,
     /// Segments that contain records, but whose first offset is unknown.
     pub(super) unplaced: Vec<u64>,
-    /// Stores that contain records after the end of their segment, because a later segment begins
-    /// at a lower offset.
+    /// Stores whose last records overlap a later segment. Each pair is a segment id and the
+    /// segment's end offset.
     pub(super) cut_back: Vec<(u64, u64)>,
-    /// The epoch in the base sector of the last store with frames.
+    /// The epoch of the last store that contains frames. It comes from the store's base sector.
     epoch: Option<u64>,
 }
 
@@ -243,8 +243,8 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         settled.places.into_iter().partition(|place| place.limit.is_none_or(|limit| place.base < limit));
     settled.places = kept;
     settled.superseded.extend(superseded.into_iter().map(|place| place.id));
-    // A segment's frames prove durability only up to the end of the segment. Records after the end
-    // of the segment prove a durable truncation.
+    // A segment's frames prove durability only up to the end of the segment. If the store has
+    // records beyond that offset, the log was durably truncated there.
     let mut proven = 0;
     for place in &settled.places {
         let limit = place.limit.unwrap_or(u64::MAX);
@@ -266,9 +266,9 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
 /// damaged, the end of the previous segment can be used instead. This fallback needs an intact
 /// Create edit and an intact Seal edit.
 ///
-/// The end of the previous store alone is not enough. A store between the two segments may be
-/// missing, or records may have been truncated. With a wrong first offset, all records of the
-/// segment would get wrong offsets.
+/// Without those edits, the end of the previous store is not reliable. A store between the two
+/// segments may be missing, or records may have been truncated. With a wrong first offset, all
+/// records of the segment would get wrong offsets.
 fn bases(hints: &Hints, segments: &[SegmentFindings]) -> Vec<Option<u64>> {
     let before = |id: u64| {
         let follows = hints.bases.get(&id)?.is_none();
@@ -331,7 +331,7 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     state.meta = hints.meta.clone();
     state.copied = hints.copied;
     // The stores contain their epochs, but do not show earlier truncations at the end of the log.
-    // So a position from an older epoch is valid only up to `state.front`.
+    // So a reader's saved position from an older epoch is valid only up to `state.front`.
     let of_store = settled.epoch.filter(|id| !hints.epochs.iter().any(|epoch| epoch.id == *id));
     let current = of_store.filter(|id| *id != state.history.current().id);
     if let Some(id) = current.or(hints.epochs.last().map(|epoch| epoch.id)) {

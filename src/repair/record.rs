@@ -1,7 +1,7 @@
 //! Reads the directories in `repair/`. The directories show which repairs were made, and which
 //! repair is unfinished.
 //!
-//! This module changes no files, so it is also used when a log is opened.
+//! This module changes no files. Opening a log uses the module to detect an unfinished repair.
 //!
 //! ```text
 //! repair/1/new/      files to put in, during the repair
@@ -34,14 +34,14 @@ const MOST_REPAIRS: u64 = 1 << 32;
 /// A repair or an undo that was interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pending {
-    /// An interrupted repair. Such a repair has a journal, but is not complete.
+    /// An interrupted repair. Its journal exists, but the repair has not finished.
     Repair {
-        /// The number of the repair.
+        /// The repair's id: the N in `repair/N`.
         number: u64,
     },
     /// An interrupted undo of a repair.
     Undo {
-        /// The number of the repair.
+        /// The repair's id: the N in `repair/N`.
         number: u64,
     },
 }
@@ -73,8 +73,7 @@ pub fn pending(disk: &dyn Disk, directory: &Path) -> Result<Option<Pending>> {
     Ok(None)
 }
 
-/// Returns an error if a repair or an undo is unfinished, because the log must not be opened in
-/// this case.
+/// Returns an error if a repair or an undo is unfinished. The log must not be opened in that state.
 pub(crate) fn refuse_unfinished(disk: &dyn Disk, directory: &Path) -> Result<()> {
     pending(disk, directory)?.map_or(Ok(()), |pending| Err(pending.error(directory)))
 }
@@ -83,7 +82,7 @@ pub(super) fn place_of(directory: &Path, number: u64) -> PathBuf {
     directory.join(names::REPAIR).join(number.to_string())
 }
 
-/// Returns the numbers of all repairs, in ascending order.
+/// Returns the ids of all repairs, in ascending order.
 pub(super) fn numbers(disk: &dyn Disk, directory: &Path) -> Result<Vec<u64>> {
     let path = directory.join(names::REPAIR);
     let entries = match disk::retry_interrupted(|| disk.list(&path)) {
@@ -107,7 +106,7 @@ pub(super) fn exists(disk: &dyn Disk, path: &Path) -> Result<bool> {
     disk::retry_interrupted(|| disk.exists(path)).map_err(|error| Error::io("looking for", path, None, error))
 }
 
-/// Returns the number of the last finished repair.
+/// Returns the id of the last finished repair.
 pub(super) fn last_done(disk: &dyn Disk, directory: &Path) -> Result<u64> {
     for number in numbers(disk, directory)?.into_iter().rev() {
         if exists(disk, &place_of(directory, number).join(UNDO))? {

@@ -30,8 +30,7 @@ pub(super) fn find(
     uuid: &[u8; 16],
     ids: &BTreeSet<u64>,
 ) -> Result<(Misnamed, BTreeSet<u64>)> {
-    // The keys are the segment ids in the file names. The values are the segments that these files
-    // contain.
+    // Maps the id in each file name to the id of the segment that the file contains.
     let mut holds: BTreeMap<u64, u64> = BTreeMap::new();
     let mut nameless = Vec::new();
     for (name, length) in &listing.stores {
@@ -39,8 +38,7 @@ pub(super) fn find(
         let head = found.head().filter(|head| head.uuid == *uuid);
         let by_head = match head {
             Some(head) if head.id == *name => true,
-            // The checksum of the base sector is valid only for the segment to which the sector
-            // belongs.
+            // A base sector's checksum is valid only for its own segment.
             Some(head) => {
                 let own = sectors(disk, directory, *name, Seed::of_segment(uuid, head.id))?;
                 own.base().is_some() || has_frames(disk, directory, *name, *length, uuid, head.id)
@@ -76,7 +74,8 @@ pub(super) fn find(
     Ok((misnamed, held))
 }
 
-/// Whether the file with the name of segment `name` begins with frames of segment `id`.
+/// Whether a store file begins with frames of segment `id`. `name` is the segment id in the file
+/// name.
 fn has_frames(disk: &dyn Disk, directory: &Path, name: u64, length: u64, uuid: &[u8; 16], id: u64) -> bool {
     let path = directory.join(names::store(name));
     let Ok(file) = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)) else { return false };

@@ -38,8 +38,8 @@ impl Restored {
 }
 
 /// Searches for all records that are missing in `findings`. `files` contains the segment ids in the
-/// names of the store files. `is_rebuilt` means that the state was computed from the stores, so it
-/// does not contain every epoch.
+/// names of the store files. `is_rebuilt` means that `state` was computed from the stores and may
+/// lack some epochs.
 pub(super) fn restore(
     reach: Reach<'_>,
     findings: &Findings,

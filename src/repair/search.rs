@@ -1,11 +1,11 @@
 //! Searches all files for missing records. The search looks at the content of the files, not at
 //! names and positions.
 //!
-//! The search reads each file once. Only missing records are kept in memory. One [`Block`]
-//! describes any number of consecutive frames.
+//! The search reads each file once for each frame alignment that it tries. Only missing records are
+//! kept in memory. One [`Block`] describes any number of consecutive frames.
 //!
-//! Records of another log have other checksums, so the search does not find them. If a copy of this
-//! log was opened for writing, its new records have another epoch, and the search ignores them.
+//! Records of another log have other checksums, so the search does not find them. The search
+//! ignores records that were appended to a copy of this log, because they have another epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -68,8 +68,7 @@ impl Pieces {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Found {
     pub(super) pieces: BTreeMap<u64, Pieces>,
-    /// Files that contain records of a copy of this log. These records were written after the copy
-    /// was made.
+    /// Files with records that were appended to a copy of this log, not to the log itself.
     pub(super) forks: BTreeSet<FileAt>,
     pub(super) skipped: BTreeSet<Skipped>,
     /// Whether the search dropped results because of `MOST_PIECES`.
@@ -102,8 +101,8 @@ pub(super) type Scanned = BTreeMap<FileAt, Vec<Range<u64>>>;
 /// epochs of the log, or `None` if some epochs are unknown.
 ///
 /// In a store, frames begin at multiples of 8. But if a file contains only a part of a store, its
-/// frames can begin at any position. So the search tries each multiple of 8 plus each value in
-/// `shifts`.
+/// frames can begin at any position. So the search tries every position `8 * n + shift`, for each
+/// `shift` in `shifts`.
 pub(super) fn search(
     reach: Reach<'_>,
     lacking: &[Lacking],
@@ -138,7 +137,7 @@ struct Seeker<'a> {
 }
 
 impl Seeker<'_> {
-    /// Searches one file, or notes why this is not possible.
+    /// Searches one file, or reports why the file was skipped.
     fn look(&self, reach: Reach<'_>, listed: &Listed, intact: Option<&Vec<Range<u64>>>) -> Found {
         let mut found = Found::default();
         let obstacle = match self.read(reach, listed, intact, &mut found) {
@@ -149,7 +148,8 @@ impl Seeker<'_> {
         found
     }
 
-    /// Adds the frames of one file to `found`. Returns the format of the file if it is compressed.
+    /// Adds the frames of one file to `found`. For a compressed or encoded file, returns the name
+    /// of the format.
     fn read(
         &self,
         reach: Reach<'_>,
@@ -197,7 +197,7 @@ impl Seeker<'_> {
         ranges: impl Iterator<Item = Range<u64>>,
         found: &mut Found,
     ) {
-        // For each segment, the epoch in its last base sector.
+        // For each segment, the epoch in the most recently found base sector.
         let mut epochs = BTreeMap::new();
         for range in ranges.filter(|range| !range.is_empty()) {
             let mut start = Some(range.start);
@@ -299,4 +299,16 @@ fn between(intact: &[Range<u64>], length: u64) -> Vec<Range<u64>> {
     }
     ranges.extend((next < length).then_some(next..length));
     ranges
+}
+
+/// Lists the compressed files in `directory` and its subdirectories.
+pub fn packed_files(disk: &dyn Disk, directory: &Path) -> Vec<Skipped> {
+    let reach = Reach { disk, directory, places: &Places::default() };
+    let packed = |Listed { file, .. }| {
+        let format = packing(&first_bytes(reach.open(&file).ok()?.as_ref()))?;
+        Some(Skipped { file, obstacle: Obstacle::Packed(format) })
+    };
+    let mut all = Vec::new();
+    reach.walk(|files| all.extend(files.into_iter().filter_map(packed).take(MOST_SKIPPED - all.len())));
+    all
 }

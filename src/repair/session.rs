@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::journal::{self, Journal, MOST_LOCK_BYTES, OldLock};
 use super::misplaced::strays;
+use super::occupied::refuse_occupied;
 use super::places::Places;
 use super::plan::Plan;
 use super::record::{
@@ -29,7 +30,7 @@ use crate::recovery;
 /// The result of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Done {
-    /// The number of the repair.
+    /// The repair's id: the N in `repair/N`.
     pub number: u64,
     /// The directory that contains the old files.
     pub kept: PathBuf,
@@ -42,7 +43,7 @@ pub struct Done {
 /// The result of an undo.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undone {
-    /// The number of the repair that was undone.
+    /// The id of the undone repair.
     pub number: u64,
     /// The files that were restored.
     pub back: Vec<String>,
@@ -125,9 +126,10 @@ pub struct Session {
 impl Session {
     /// Locks the log in `directory`.
     ///
+    /// # Errors
     /// [`Error::Locked`] if another program has opened the log for writing.
-    /// [`Error::RepairRefused`] if the directory does not exist or contains no log. In this case,
-    /// the call does not create a lock file.
+    /// [`Error::RepairRefused`] if the directory does not exist or contains no log. With
+    /// `RepairRefused`, the call creates no lock file.
     pub fn lock(disk: Arc<dyn Disk>, directory: &Path) -> Result<Session> {
         if !exists(disk.as_ref(), directory)? {
             let why = format!(
@@ -136,6 +138,7 @@ impl Session {
             );
             return Err(Error::RepairRefused { why });
         }
+        refuse_occupied(disk.as_ref(), directory)?;
         let Entered { disk, directory } = manifest::log_directory::enter(&disk, directory)?;
         let listing = recovery::list(disk.as_ref(), &directory)?;
         let is_elsewhere = || strays(disk.as_ref(), &directory).iter().any(|stray| !stray.is_in_log);
@@ -187,7 +190,7 @@ impl Session {
     ///
     /// # Errors
     /// [`Error::RepairRefused`] if `accepted` is not exactly the list of records that the repair
-    /// will lose. After this error and after [`Error::NoSpace`], the log is unchanged. After any
+    /// will lose. After `RepairRefused` or [`Error::NoSpace`], the log is unchanged. After any
     /// other error, call [`Session::pending`]. If `pending` returns a repair, continue with
     /// [`Session::resume`].
     pub fn apply(&self, plan: &Plan, accepted: &[Range<u64>]) -> Result<Done> {
@@ -320,8 +323,8 @@ impl Session {
     }
 
     /// Moves the files that the journal lists. If a file cannot be moved, undoes the repair,
-    /// because the same error would occur again. For example, `repair/` may be on another
-    /// filesystem, or a file may be immutable.
+    /// because a retry would fail too. For example, `repair/` may be on another filesystem, or a
+    /// file may be immutable.
     fn finish_or_take_back(&self, number: u64, journal: &Journal) -> Result<Done> {
         let error = match self.finish(number, journal) {
             Err(error) if matches!(error, Error::Io { action: MOVING, .. }) => error,
@@ -383,7 +386,7 @@ impl Session {
                 return Err(Error::RepairRefused { why });
             }
         }
-        // The moves of the old files must be durable before the new files get their names.
+        // Make the moves of the old files durable before moving the new files in.
         if !mutant::on(Mutant::RepairMovesUnsynced) {
             sync_dir(disk, &old)?;
             sync_dir(disk, &self.directory)?;
@@ -408,7 +411,7 @@ impl Session {
         })
     }
 
-    /// Undoes the moves of a repair: every file in the journal returns to its old place.
+    /// Moves every file in the journal back to its path from before the repair.
     fn move_back(&self, number: u64, journal: &Journal) -> Result<Undone> {
         let disk = self.disk.as_ref();
         let place = place_of(&self.directory, number);
@@ -440,20 +443,20 @@ impl Session {
         manifest::file::remove_if_present(disk, &place.join(UNDOING))?;
         sync_dir(disk, &place)?;
         self.clear(number)?;
-        // Reserve the space for the next MANIFEST last. On a full disk, the earlier steps must free
-        // that space.
+        // On a full disk, space is free only after the steps above. So reserve the space for the
+        // next MANIFEST now.
         self.lay_ballast(journal.ballast);
         tracing::warn!(directory = %self.directory.display(), number, "a repair was undone");
         Ok(Undone::of(number, journal))
     }
 
-    /// Writes the old content of LOCK back. Ignores errors: the session holds the lock, whatever
-    /// LOCK contains.
+    /// Writes the old content of LOCK back. Ignores errors, because the lock does not depend on the
+    /// file's content.
     fn restore_lock(&self, old: Option<&OldLock>) {
         let path = self.directory.join(names::LOCK);
         let restored = match old {
-            // If the content of LOCK is unchanged, do not write to it. LOCK may be a hard link to
-            // another file, which the repair has left untouched.
+            // If the content of LOCK is unchanged, do not write to it. LOCK may be a hard link, and
+            // a write would change the linked file too.
             old if old == read_lock(self.disk.as_ref(), &path).as_ref() => Ok(()),
             None => Ok(()),
             Some(OldLock::Missing) => disk::remove_if_present(self.disk.as_ref(), &path),
@@ -473,8 +476,8 @@ impl Session {
         read_journal(self.disk.as_ref(), &self.directory, number, name)
     }
 
-    /// Returns the number for a new repair. Removes the files of earlier attempts that have no
-    /// journal, so that their numbers can be used again.
+    /// Returns the id for a new repair. If an earlier attempt has no journal, removes its files so
+    /// that its id can be reused.
     fn fresh_number(&self) -> Result<u64> {
         let mut last = 0;
         for number in numbers(self.disk.as_ref(), &self.directory)? {
@@ -506,8 +509,8 @@ impl Session {
         Ok(clear)
     }
 
-    /// Removes the file that reserves space for the next MANIFEST. Does not remove the file if it
-    /// contains anything other than zeros. Returns the length of the removed file.
+    /// Removes `MANIFEST.next`, which reserves space for the next MANIFEST. Keeps the file if it
+    /// contains a non-zero byte. Returns the length of the removed file.
     fn drop_ballast(&self) -> Result<Option<u64>> {
         let disk = self.disk.as_ref();
         let path = self.directory.join(manifest::NEXT_NAME);

@@ -1,7 +1,7 @@
 //! Files that the search for missing records must skip.
 //!
-//! Invariant: a plan names these files before an operator accepts a loss, because they may contain
-//! the missing records.
+//! Skipped files may contain the missing records. Invariant: a plan lists the skipped files before
+//! an operator accepts a loss.
 
 use super::places::FileAt;
 

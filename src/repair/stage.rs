@@ -1,6 +1,6 @@
 //! Writes the new files of a repair into a separate directory, before the repair moves any file.
 //!
-//! At the end, this module syncs all new files and their names.
+//! When `stage` returns, all new files and their directory entries are durable.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -105,8 +105,8 @@ pub(super) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8], length: u64
     sync(disk, file.as_ref(), path)
 }
 
-/// Writes a store again. The new file has a correct head, a correct base sector, and the old
-/// frames. Unreadable bytes become zeros.
+/// Rewrites a store. The new file has a correct head, a correct base sector, and the old frames.
+/// Unreadable bytes become zeros.
 fn rewrite(disk: &dyn Disk, directory: &Path, target: &Path, state: &State, mend: &Mend) -> Result<u64> {
     let name = names::store(mend.id);
     let (from, to) = (directory.join(&name), target.join(&name));

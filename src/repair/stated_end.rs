@@ -19,8 +19,8 @@ pub(super) fn room_for_records(survey: &Survey) -> u64 {
 
 /// Returns an error if the intact records contradict the stated end of the log.
 ///
-/// `reach` is the end of the log according to the files. `limit` is the highest end that is
-/// possible with these files. Without `limit`, a typing error could cause a huge gap.
+/// `reach` is the end of the log according to the files. `limit` is the highest end offset that the
+/// files have space for. Without `limit`, a typo in `end` could cause a huge gap.
 pub(super) fn check_stated_end(
     assessment: &Assessment,
     end: u64,
@@ -57,8 +57,8 @@ pub(super) fn check_stated_end(
              Choose {whole}, {last}, or a higher offset"
         ));
     }
-    // An end inside a gap would not keep the records after the gap. So the stated end must be the
-    // end of the gap, or a higher offset.
+    // If the log ended inside a gap, the repair would drop the records after the gap. So the stated
+    // end must be the end of the gap, or a higher offset.
     let within = runs().any(|(start, _, last)| start <= end && end <= last);
     match runs().map(|(start, ..)| start).filter(|start| *start > end && !within).min() {
         Some(next) => refused(format!(
@@ -68,7 +68,7 @@ pub(super) fn check_stated_end(
     }
 }
 
-/// Returns a copy of the findings, in which the log was closed at `end`.
+/// Returns a copy of `findings` that describes the log as closed at `end`.
 pub(super) fn with_end(findings: &Findings, before: &Assessment, end: u64) -> Findings {
     let mut findings = findings.clone();
     let Reading::Whole { state, .. } = &mut findings.manifest else { return findings };

@@ -1,9 +1,9 @@
 //! A survey reads every byte of a log, and finds out what a repair must do. If the MANIFEST is
 //! damaged, the survey finds out which segments the stores contain.
 //!
-//! The survey also returns a list of the stores that must be written again ([`Mend`]). A store with
-//! intact frames counts as intact even if its head is damaged, because a repair can restore the
-//! head. The survey changes no files. [`plan`](super::plan()) decides what to do.
+//! The survey also returns a list of the stores that must be written again ([`Mend`]). A repair can
+//! restore a damaged head. So a store counts as intact if its frames are intact. The survey changes
+//! no files. [`plan`](super::plan()) decides what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -92,14 +92,14 @@ impl Mend {
     }
 }
 
-/// Describes why the log's own MANIFEST was not used. The state of the log was computed from its
-/// stores, or comes from a MANIFEST in another place.
+/// Describes why the log's own MANIFEST was not used. The state of the log comes from its stores
+/// instead, or from a misnamed or misplaced MANIFEST.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rebuilt {
     /// The defect of the log's own MANIFEST.
     pub why: String,
-    /// The path of the intact MANIFEST that was found in another place, if there is one. The path
-    /// is relative to the log's directory.
+    /// The path of the misnamed or misplaced MANIFEST that is used instead, if there is one. The
+    /// path is relative to the log's directory.
     pub found_in: Option<String>,
     /// Descriptions of the facts that only the MANIFEST contained.
     pub unknown: Vec<String>,
@@ -121,23 +121,23 @@ impl Rebuilt {
 /// Everything that is known about a log.
 #[derive(Debug, Clone)]
 pub struct Survey {
-    /// The results of the inspection. The stores in `mends` count as intact. If the state of the
-    /// log was computed from the stores, the results contain this state instead of the MANIFEST.
+    /// The results of the inspection. The stores in `mends` count as intact. If the state was
+    /// rebuilt from the stores, `findings.manifest` contains the rebuilt state.
     pub findings: Findings,
     /// The stores that must be written again.
     pub mends: Vec<Mend>,
     /// Contains the reason if the log's own MANIFEST was not used.
     pub rebuilt: Option<Rebuilt>,
-    /// Whether the end of the log is unknown. The possible reasons are: unreadable bytes at the end
-    /// of an unsealed store, records with unknown offsets, or an unused MANIFEST that lists more
-    /// records.
+    /// Whether the end of the log is unknown. For example, the end of an unsealed store is
+    /// unreadable, or some records have unknown offsets. An ignored MANIFEST may also list more
+    /// records than the stores contain.
     pub open_end: bool,
-    /// Whether the log was damaged before missing records were restored. By default, such a log
+    /// Whether the log was damaged before missing records were restored. By default, a damaged log
     /// cannot be opened.
     pub was_damaged: bool,
     /// The files that the search for missing records had to skip.
     pub skipped: Vec<Skipped>,
-    /// The stores that have a wrong name or are in a wrong directory, and the restored stores.
+    /// The misnamed, misplaced, and restored stores.
     pub(super) arranged: Arrangement,
     /// The segment ids in the names of the store files.
     pub(super) files: BTreeSet<u64>,
@@ -145,8 +145,8 @@ pub struct Survey {
     pub(super) scanned: Vec<SegmentFindings>,
     /// The segments in which the first scan found damage.
     pub(super) hit: BTreeSet<u64>,
-    /// The ids of segments whose file name is taken by another store. Their own stores have wrong
-    /// names.
+    /// The ids of segments whose usual path contains the wrong file. The real stores have other
+    /// paths.
     pub(super) shadowed: Vec<u64>,
     /// Segments that contain records with unknown offsets.
     pub(super) unplaced: Vec<u64>,
@@ -155,7 +155,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Returns the entry for segment `id` in `mends`, and creates it if necessary.
+    /// Returns the `Mend` for segment `id`. Adds one to `mends` if necessary.
     fn write_again(&mut self, id: u64) -> Option<&mut Mend> {
         if !self.mends.iter().any(|mend| mend.id == id) {
             let segment = self.findings.segments.iter().find(|segment| segment.id == id)?;
@@ -167,8 +167,9 @@ impl Survey {
         self.mends.iter_mut().find(|mend| mend.id == id)
     }
 
-    /// Whether the log had a segment after its last known records. Without a MANIFEST, the only
-    /// evidence is an index file, or records of the segment `unplaced`.
+    /// Whether the log had a segment after its last known records. Without a MANIFEST, only a
+    /// leftover index file or `unplaced` can show a later segment. `unplaced` is the last segment
+    /// whose records were found without offsets.
     fn ends_before(&self, unplaced: Option<&u64>) -> bool {
         let Findings { listing, segments, .. } = &self.findings;
         let last = segments.iter().rfind(|segment| segment.base.is_some()).map(|segment| &segment.id);
@@ -186,8 +187,8 @@ impl Survey {
     }
 }
 
-/// Reads the log in `directory`, and searches all files in it and in its subdirectories for missing
-/// records. This function changes no files.
+/// Reads the log in `directory`, and searches the directory recursively for missing records. This
+/// function changes no files.
 ///
 /// # Errors
 /// Returns an error if the directory or the MANIFEST cannot be read, or if a newer version of
@@ -318,8 +319,7 @@ fn rebuild(
     if let Reading::Whole { state, .. } = &findings.manifest
         && hints.uuid.is_some()
     {
-        // If the MANIFEST is intact and only its last entry is missing, the MANIFEST still shows
-        // which segments were removed.
+        // A MANIFEST that lacks only its last edit still shows which segments were removed.
         let known = state.segments.keys().copied().collect::<Vec<_>>();
         let stores = findings.listing.stores.keys();
         hints.dropped.extend(stores.filter(|id| **id <= state.last_id && !known.contains(id)));
@@ -355,7 +355,7 @@ fn rebuild(
     let mut survey = mended(disk, findings, Some(Rebuilt { why, found_in: None, unknown }))?;
     let reach = survey.findings.assessment.as_ref().map_or(0, |found| found.proven_end.max(found.valid_end));
     survey.unplaced = settled.unplaced.clone();
-    // If the unused MANIFEST lists more records than the stores contain, the end of the log is
+    // If the ignored MANIFEST lists more records than the stores contain, the end of the log is
     // unknown.
     survey.open_end |= settled.unplaced_behind() || known_end.is_some_and(|end| end > reach);
     Ok(survey)
@@ -443,8 +443,8 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         let known = segment.base.or_else(|| Some(placed.iter().find(|place| place.0 == segment.id)?.1));
         survey.mends.extend(mend(state, segment, known));
     }
-    // If the disk cannot read the end of an unsealed store, this part may have contained records.
-    // Only a Close edit or a later segment shows how many records there were.
+    // Unreadable bytes at the end of an unsealed store may have contained records. Only a Close
+    // edit or a later segment shows how many records there were.
     let bounded = |id: u64| state.closed.is_some() || placed.iter().any(|place| place.0 > id);
     survey.open_end = survey.mends.iter().any(|mend| {
         let segment = findings.segments.iter().find(|segment| segment.id == mend.id);
@@ -468,8 +468,8 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
     Ok(survey)
 }
 
-/// Returns what must be repaired in a store. Returns `None` if the store's frames do not belong to
-/// this segment.
+/// Returns what must be repaired in a store. Returns `None` if the store needs no rewrite, or if a
+/// rewrite cannot repair it.
 fn mend(state: &State, segment: &mut SegmentFindings, base: Option<u64>) -> Option<Mend> {
     let scan = segment.scan.as_mut()?;
     let StoreFindings::Present { length, head, base: written, epoch } = &mut segment.store else {

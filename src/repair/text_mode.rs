@@ -1,7 +1,7 @@
 //! Reads a store that was treated as text, for example by FTP, Git, or an editor.
 //!
-//! Such a program changes the line endings or the encoding. [`Original`] shows the file without
-//! this change. The checksums of the frames prove whether the result is right.
+//! These programs may convert the line endings or the encoding. [`Original`] undoes the conversion.
+//! The checksums of the frames prove whether the result is right.
 
 use std::io;
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use std::sync::Arc;
 use super::read_only::{Content, ReadOnly};
 use crate::disk::{self, DiskFile};
 
-/// The file is converted in blocks of this size. Each block needs 8 bytes of memory.
+/// The file is converted in blocks of this size. `Original` keeps 8 bytes in memory per block.
 const BLOCK: usize = 16 << 10;
-/// A larger file is not a copy of one store.
+/// The maximum number of bytes to convert. No copy of a single store is larger.
 const MOST_BYTES: u64 = 8 << 30;
 
-/// This many bytes at the start of a file show which kind of file it is.
+/// The number of leading bytes that are read to detect the file type.
 const FIRST_BYTES: usize = 64 << 10;
 
-/// Reads the start of a file. Returns no bytes if they are unreadable.
+/// Reads the start of a file. Returns an empty vector if the read fails.
 pub(super) fn first_bytes(file: &dyn DiskFile) -> Vec<u8> {
     let mut first = vec![0; FIRST_BYTES];
     let read = disk::read_up_to(file, &mut first, 0).unwrap_or(0);
@@ -82,7 +82,7 @@ impl Original {
     }
 
     fn block(&self, number: u64) -> io::Result<Vec<u8>> {
-        // Read one more byte, because a pair of bytes can end in the next block.
+        // Read one extra byte, because a two-byte sequence can cross the block boundary.
         let mut bytes = vec![0; BLOCK + 1];
         let read = disk::read_up_to(self.copy.as_ref(), &mut bytes, number * BLOCK as u64)?;
         bytes.truncate(read + 1);

@@ -32,12 +32,12 @@ pub(super) enum From {
     Zeros,
 }
 
-/// A part of a store that is read from another place.
+/// A byte range of a store that the view replaces or corrects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Patch {
     pub(super) at: Range<u64>,
     pub(super) from: From,
-    /// A mask that corrects a flipped bit. The mask is applied to each of these bytes.
+    /// An XOR mask that corrects a flipped bit. The mask applies to every byte in `at`.
     pub(super) flip: u8,
 }
 
@@ -45,8 +45,8 @@ pub(super) struct Patch {
 /// bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Patched {
-    /// Whether the store's own file exists and is used. If it is not used, all bytes outside of the
-    /// patches are zeros.
+    /// Whether the store's own file exists and is used. If `false`, all bytes outside the patches
+    /// are zeros.
     pub(super) has_own: bool,
     /// The length of the complete store.
     pub(super) length: u64,

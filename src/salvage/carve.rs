@@ -2,10 +2,10 @@
 //! without its head.
 //!
 //! A frame's checksum depends on a seed, which this module does not know. But CRC-32 is reversible,
-//! so the search computes the seed of each candidate frame. Two neighbours with consecutive
-//! ordinals and the same seed are real frames, with an error probability of 1 in 2^64. The search
-//! uses their seed to check the following frames. An isolated frame is accepted only near a frame
-//! or head with the same seed (see [`LONE_REACH`]).
+//! so the search computes the seed of each candidate frame. Two adjacent candidates count as real
+//! frames if they have consecutive ordinals and the same seed (error probability: 1 in 2^64). The
+//! search uses their seed to check the following frames. An isolated frame is accepted only near a
+//! frame or head with the same seed (see [`LONE_REACH`]).
 //!
 //! The search looks for frames at every multiple of 8. The search returns one [`CarvedRun`] for
 //! each fragment of a store. A frame that is split between two fragments is not found. The search
@@ -26,8 +26,7 @@ use crate::segment::store::{self, FIRST_FRAME, Head};
 
 /// The search stops after this many runs, heads, bases or manifests.
 pub const MOST_FOUND: usize = 1 << 17;
-/// The maximum distance in bytes between a frame without neighbours and other frames with the same
-/// seed.
+/// An isolated frame is accepted only within this many bytes of a frame or head with the same seed.
 pub const LONE_REACH: u64 = 64 << 20;
 /// For each byte of input, the search hashes at most this many bytes, even if an attacker made the
 /// input.
@@ -74,7 +73,8 @@ pub struct CarvedRun {
     pub seed: Seed,
     /// The ordinals and positions of the frames. [`Run::broken`] is always `None`.
     pub run: Run,
-    /// The highest watermark, relative to the offset of the first record.
+    /// The frames prove that all records below this offset were durable. The offset is relative to
+    /// the segment's first offset.
     pub watermark: Option<i64>,
 }
 
@@ -177,8 +177,8 @@ struct Carver<'a, S: Source + ?Sized> {
     active: VecDeque<Active>,
     /// All bytes before this position were already searched.
     looked_to: u64,
-    /// The block's remaining budget for hashed bytes that turn out not to be frames. At 0, the
-    /// search switches to prefix checksums.
+    /// The number of bytes that the search may still hash for false candidates in this block. At 0,
+    /// the search switches to prefix checksums.
     credit: u64,
     block_end: u64,
     prefixes: Option<Prefixes>,
@@ -268,8 +268,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
             && header.lag.records().is_none_or(|lag| u64::from(lag) < self.most_ordinals)
     }
 
-    /// Returns the seed of this frame, if there is a proof that the seed is right. The proof is a
-    /// neighbouring frame, or the position of the frame.
+    /// Returns the frame's seed if the seed is confirmed. A neighbouring frame, an expected frame
+    /// in `active`, or a record in `wanted` can confirm it.
     fn prove(
         &mut self,
         position: u64,
@@ -335,8 +335,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         }
     }
 
-    /// Reads all frames of `seed` that follow each other. The caller must have proven the first
-    /// frame. Returns the position after these frames.
+    /// Reads consecutive frames with `seed`. `prove` must have accepted the first frame. Returns
+    /// the position after these frames.
     fn follow(&mut self, position: u64, ordinal: u32, seed: Seed) -> u64 {
         let is_new = !self.active.iter().any(|active| active.seed == seed);
         // If the segment is in `wanted`, the search has already found its isolated frames.
@@ -407,8 +407,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         self.payload(position, header)
     }
 
-    /// Searches for isolated frames before the first pair of frames with `seed`. The search could
-    /// not accept them earlier, because only the pair proves the seed.
+    /// Searches for isolated frames before the first pair of frames with `seed`. The search skipped
+    /// the isolated frames earlier, because the seed was not confirmed yet.
     fn look_back(&mut self, first: u64, ordinal: u32, seed: Seed) {
         let mut position = self.looked_to.max(first.saturating_sub(LONE_REACH));
         position += (first - position) % frame::ALIGNMENT;
@@ -416,7 +416,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         while position.checked_add(HEADER_BYTES).is_some_and(|end| end <= first) {
             let length = (PROBE_BYTES as u64).min(first - position);
             if !self.probe.holds(position) {
-                // `probe` reads only the requested bytes.
+                // `probe` does not read ahead, so request a whole chunk.
                 let Ok(length) = usize::try_from(length) else { return };
                 if self.probe.bytes(position, length).is_none() {
                     return;
@@ -464,6 +464,6 @@ impl Active {
 }
 
 // The distance between two prefix checksums must be small enough for the limit `MOST_HASHED`. To
-// check one position, the search needs four prefix checksums. To compute each of them, the search
-// hashes fewer bytes than this distance.
+// check one position, the search needs four prefix checksums. For each checksum, the search hashes
+// fewer bytes than that distance.
 const _: () = assert!((BLOCK_BYTES + 2 * FRAME_REACH).div_ceil(MOST_PREFIXES).next_power_of_two() <= 256);

@@ -2,12 +2,12 @@
 //! of another system.
 //!
 //! The caller passes each record with its offset. Offsets without a record are marked as lost. The
-//! result is a closed log. All its segments are sealed and have indexes. `Log::append` cannot
-//! create such a log, because it chooses the offsets itself.
+//! result is a closed log. All its segments are sealed and have indexes. `Log::append` cannot leave
+//! gaps, because it assigns consecutive offsets.
 //!
 //! The MANIFEST is written last. So if an import is interrupted, the directory contains stores but
-//! no MANIFEST. Such a log counts as damaged, and cannot be opened. To repeat the import, delete
-//! the directory first.
+//! no MANIFEST. That directory counts as a damaged log, and cannot be opened. To repeat the import,
+//! delete the directory first.
 //!
 //! The new log gets a new uuid, even if its records come from an old log. If both logs had the same
 //! uuid, Stonelog could not detect a file that belongs to the other log.
@@ -195,13 +195,13 @@ impl Importer {
         self.nanos = self.nanos.max(Some(nanos));
     }
 
-    /// Appends the record at `offset`. Offsets between the last record and this record are marked
-    /// as lost. `ends_batch` must be `false` if the next record belongs to the same batch.
+    /// Appends the record at `offset`. Any skipped offsets after the previous record are marked as
+    /// lost. `ends_batch` must be `false` if the next record belongs to the same batch.
     ///
     /// # Errors
-    /// [`Error::UnexpectedOffset`] if the offset is not higher than the last offset, and
-    /// [`Error::TooLarge`] if the record is too large. After these two errors, the record was not
-    /// appended, and the import can continue. After a disk error, the import cannot continue.
+    /// [`Error::UnexpectedOffset`] if `offset` is not above the previous record's offset.
+    /// [`Error::TooLarge`] if the record is too large. Both errors reject only this record, and the
+    /// import can continue. After a disk error, the import cannot continue.
     pub fn push(&mut self, offset: u64, ends_batch: bool, payload: &[u8]) -> Result<()> {
         if offset < self.next {
             return Err(Error::UnexpectedOffset { expected: offset, next: self.next });
@@ -257,8 +257,8 @@ impl Importer {
         if end > self.next {
             self.state.lost.insert(self.next..end);
             // Seal an empty segment at `end`, so that the MANIFEST keeps this offset. A Close edit
-            // is not enough, because opening the log removes it. Without the segment, new records
-            // would reuse the lost offsets after a crash.
+            // is not enough, because the next open removes that edit. Without the segment, new
+            // records would reuse the lost offsets after a crash.
             self.current = Some(self.begin_segment(end)?);
             self.seal_current()?;
             self.next = end;

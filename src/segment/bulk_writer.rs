@@ -1,8 +1,8 @@
 //! Writes a complete new segment, for a recovery or an import. No other code reads the segment
 //! until it is complete.
 //!
-//! Invariants: the base sector is written together with the first frames. No frame states that
-//! records of this segment are durable, because the segment is not in the manifest yet.
+//! Invariants: the base sector is written together with the first frames. The segment is not in the
+//! manifest yet, so no frame states that the segment's records are durable.
 
 use crate::disk::Disk;
 use crate::error::{Error, Result};
@@ -30,7 +30,7 @@ pub(crate) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// Starts a segment in a store that contains only its head.
+    /// Starts a segment. `store` must contain only its head sector.
     pub(crate) fn new(store: Store, base: Base) -> SegmentWriter {
         SegmentWriter {
             index: MemoryIndex::new(),
@@ -116,7 +116,7 @@ impl SegmentWriter {
         Ok(())
     }
 
-    /// Removes the reserved space that was not used.
+    /// Frees the unused preallocated space.
     pub(crate) fn trim(&self) -> Result<()> {
         self.store.trim(self.position)
     }

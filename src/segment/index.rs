@@ -2,15 +2,15 @@
 //! store.
 //!
 //! [`MemoryIndex`] is the index in memory. [`encode`] and [`IndexHeader`] are for the index on
-//! disk. This module does no I/O. An index may be wrong, so the reader checks the ordinal in each
-//! frame, and rebuilds a wrong index.
+//! disk. This module does no I/O. The reader checks the ordinal in each frame, and rebuilds the
+//! index if the ordinal is wrong.
 //!
 //! Every position is a multiple of 8, and is below 2^35. So the index divides each position by 8,
 //! and stores the result in a `u32`. This number is called a *unit*. The head of the store is at
 //! unit 0, so no frame has this unit. The index uses unit 0 for records without an intact frame.
 //!
-//! All entries of an index have the same size. So finding an entry needs at most two reads, and no
-//! other entries must be decoded. In most logs, an entry needs at most two bytes.
+//! All entries of an index have the same size. So a lookup needs at most two reads, and decodes
+//! only one entry. In most logs, an entry needs at most two bytes.
 //!
 //! All numbers in the file are little-endian. The file has a header of 64 bytes, and then the body.
 //!
@@ -82,7 +82,7 @@ pub(crate) enum IndexDefect {
     /// This program does not know the version of the index.
     #[error("the index has version {0}, which this program does not know")]
     Version(u32),
-    /// This program does not know the form of the index.
+    /// The header's `form` field names an unknown encoding.
     #[error("the index has form {0}, which this program does not know")]
     Form(u32),
     /// The header's fields contradict each other.
@@ -176,7 +176,7 @@ fn bases_bytes(count: u32) -> u64 {
 
 /// Properties of the positions. The encoder needs these properties to choose the smallest form.
 struct Survey {
-    /// The first unit, and the distance between two units. `None` if the distances are not equal.
+    /// The first record's unit, and the stride. `None` if the records are not evenly spaced.
     fixed: Option<(u32, u32)>,
     /// Whether each unit is at most `u16::MAX` above the lowest unit of its block.
     blocked: bool,
@@ -224,8 +224,8 @@ impl Survey {
 /// damaged record is [`NO_FRAME`]. This function also writes `NO_FRAME` for missing and invalid
 /// positions.
 ///
-/// The function uses the iterator up to three times. So the function does not have to keep all
-/// positions in memory.
+/// To save memory, the function iterates over `positions` up to three times instead of collecting
+/// them.
 pub(crate) fn encode(
     identity: &IndexIdentity,
     store_length: u64,
@@ -293,7 +293,7 @@ fn bases_of(units: impl Iterator<Item = u32>) -> Vec<u32> {
     bases
 }
 
-/// Describes how to get the unit of a record.
+/// Where to find a record's unit (its position divided by 8).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Location {
     /// The unit was computed from the header, and has this value.
@@ -595,7 +595,7 @@ impl BodyCheck {
     }
 }
 
-/// Returns `N` bytes of the body, which begin at the byte `at`.
+/// Returns `body[at..at + N]`.
 #[inline]
 fn entry_at<const N: usize>(body: &[u8], at: u64) -> Option<&[u8; N]> {
     body.get(usize::try_from(at).ok()?..)?.first_chunk()

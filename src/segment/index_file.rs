@@ -2,8 +2,8 @@
 //!
 //! Invariants: an index file is used only if it is complete and belongs to the segment. Its record
 //! count and store length must match too. A new index file is first written under a temporary name,
-//! and then renamed. When an index is rebuilt, the disk may be unable to read a part of the store.
-//! Missing records may be in that part, so [`Scanned::unreadable`] reports its position.
+//! and then renamed. A rebuild may find an unreadable part of the store, which can contain missing
+//! records. [`Scanned::unreadable`] reports where that part begins.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

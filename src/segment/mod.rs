@@ -42,8 +42,8 @@ pub(crate) struct Place {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) directory: PathBuf,
     pub(crate) uuid: [u8; 16],
-    /// Whether Stonelog may write files in this directory. If Stonelog may not write files, a
-    /// rebuilt index is kept only in memory.
+    /// Whether Stonelog may write files in this directory. If false, a rebuilt index stays in
+    /// memory only.
     pub(crate) writable: bool,
     pub(crate) use_maps: bool,
 }
@@ -261,8 +261,8 @@ impl Segment {
         }
     }
 
-    /// Reads the record at `offset`, which must belong to this segment. Also returns the range of
-    /// positions of the record's frame.
+    /// Reads the record at `offset`, which must belong to this segment. Also returns the byte range
+    /// of the record's frame.
     #[inline]
     pub(crate) fn read(&self, offset: u64, verify: bool) -> Result<(Payload, Range<u64>)> {
         let Ok(ordinal) = u32::try_from(offset.saturating_sub(self.base)) else {
@@ -306,7 +306,8 @@ impl Segment {
                 "the index or the record is damaged, so the log builds a new index"
             );
             self.rebuild_index(rebuilt)?;
-            // If the scan did not find the frame, return an error with the position from the index.
+            // If the rebuilt index lacks the record, `failed` keeps the position from the old
+            // index.
             if let Some(position) = self.position(ordinal)? {
                 match store.read(position, ordinal, verify, self.place.use_maps) {
                     Ok((payload, header)) => {
@@ -355,8 +356,8 @@ impl Segment {
     }
 
     /// Scans the whole store for a record. If the disk could read the whole store, keeps the result
-    /// for later reads. If the record was not found, and a part of the store was unreadable,
-    /// returns the first unreadable position as the error.
+    /// for later reads. Returns `Err` if the record is not found in a partly unreadable store. The
+    /// error contains the first unreadable position.
     fn search(&self, store: &Store, ordinal: u32) -> std::result::Result<Option<u64>, u64> {
         if let Some(index) = self.scanned.get() {
             return Ok(index.get(ordinal));
@@ -490,9 +491,8 @@ fn unreadable_at(store: &Store, position: u64) -> Error {
     Error::io("reading", store.path(), Some(position), error)
 }
 
-/// Returns the number of records between two offsets. The result is limited to the number of
-/// records that fit into a store of `length` bytes. This limit ensures that a wrong number on the
-/// disk cannot cause a large allocation.
+/// Returns the number of records between two offsets. The result is at most the capacity of a store
+/// of `length` bytes. So a wrong offset on disk cannot cause a large allocation.
 pub(crate) fn record_count(base: u64, end: u64, length: u64) -> u32 {
     let most = length.saturating_sub(FIRST_FRAME) / crate::format::frame::HEADER_BYTES;
     u32::try_from(end.saturating_sub(base).min(most)).unwrap_or(u32::MAX)

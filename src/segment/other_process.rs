@@ -47,9 +47,9 @@ pub(crate) fn open_store(place: &Place, id: u64) -> Result<Arc<Store>> {
 }
 
 impl Growing {
-    /// Prepares to read the records of `store`. `known` is an offset and its position in the store.
-    /// According to the MANIFEST, all records below this offset were durable. So an unreadable
-    /// record below this offset is damaged.
+    /// Prepares to read the records of `store`. `known` contains a record offset and the matching
+    /// position in the store. According to the MANIFEST, all records below this offset were
+    /// durable. So an unreadable record below this offset is damaged.
     pub(crate) fn new(
         place: &Arc<Place>,
         store: Arc<Store>,

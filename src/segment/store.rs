@@ -4,8 +4,8 @@
 //! file is created. The base sector is written together with the first frames. The base sector
 //! contains the first offset, which is unknown when the file is created.
 //!
-//! Invariants: the bytes below the published end never change, and the file never becomes shorter
-//! than this end. Without these rules, it would not be safe to read the file through a memory map.
+//! The *published end* is the position up to which readers may read. Invariants: the bytes below
+//! this position never change, and are never truncated. These rules make memory-mapped reads safe.
 
 mod sectors;
 
@@ -35,7 +35,7 @@ pub const BASE_POSITION: u64 = SECTOR_BYTES;
 /// The format version of stores that this build writes and reads.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// The space in bytes that is reserved when a store is created.
+/// The number of bytes to preallocate for a new store.
 pub(crate) const FIRST_RESERVE: u64 = 64 << 10;
 const LARGEST_RESERVE: u64 = 16 << 20;
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
@@ -108,13 +108,12 @@ impl Store {
     /// may have been full.
     pub(crate) fn clear_place(disk: &dyn Disk, directory: &Path, id: u64) -> Result<()> {
         let path = directory.join(names::store(id));
-        // This is the first step of creating the store. So the error message says that creating the
-        // store failed.
+        // The deletion is part of creating the store, so the error says "creating".
         disk::remove_if_present(disk, &path).map_err(|error| Error::io("creating", &path, None, error))
     }
 
-    /// Creates a store with reserved space, and syncs the file. The caller must sync the directory.
-    /// `reserve` is the number of bytes that are reserved for frames.
+    /// Creates and syncs a store. The caller must sync the directory. `reserve` is the number of
+    /// bytes to preallocate for frames.
     pub(crate) fn create(disk: &dyn Disk, directory: &Path, head: Head, reserve: u64) -> Result<Store> {
         let store = Store::create_unsynced(disk, directory, head, reserve)?;
         if !mutant::on(Mutant::StoreHeadUnsynced) {
@@ -226,7 +225,7 @@ impl Store {
         &self.path
     }
 
-    /// Returns the end of the reserved space.
+    /// Returns the end of the preallocated space.
     pub(crate) fn reserved(&self) -> u64 {
         self.reserved.load(Ordering::Relaxed)
     }
@@ -236,8 +235,8 @@ impl Store {
         self.published.load(Ordering::Acquire)
     }
 
-    /// Reserves space for frames up to `end`. The reservation grows in steps that double, up to
-    /// `LARGEST_RESERVE`.
+    /// Preallocates space for frames up to `end`. Each step doubles the space, but adds at most
+    /// `LARGEST_RESERVE` unless `end` needs more.
     pub(crate) fn reserve(&self, end: u64, most: u64) -> Result<()> {
         let _growing = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = self.reserved();
@@ -267,8 +266,8 @@ impl Store {
         }
     }
 
-    /// Keeps the file open until the returned [`Hold`] is dropped. Returns an error if the file is
-    /// closed, and the process has no free file handle to open it again.
+    /// Keeps the file open until the returned [`Hold`] is dropped. Fails if the file must be
+    /// reopened and the process has no free file handle.
     pub(crate) fn hold(&self) -> Result<Hold> {
         Hold::on(&self.file).map_err(|error| Error::io("opening", &self.path, None, error))
     }
@@ -278,13 +277,13 @@ impl Store {
             .map_err(|error| Error::io_or_no_space("writing", &self.path, bytes.len() as u64, error))
     }
 
-    /// Writes bytes that are not important. After a crash, these bytes may be missing. The file may
-    /// be closed after this write without a sync.
+    /// Writes a hint: bytes that do not need to survive a crash. The file may be closed after this
+    /// write without a sync.
     pub(crate) fn write_hint(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         disk::retry_interrupted(|| self.file.write_hint_at(bytes, position)).map(|_| ())
     }
 
-    /// Writes up to `ahead` zeros after `end`, but only into reserved space.
+    /// Writes up to `ahead` zeros after `end`, but only into preallocated space.
     ///
     /// The next sync also writes these zeros to the disk. Later records then overwrite blocks that
     /// already exist on the disk. The syncs of these records are faster, because the filesystem
@@ -316,8 +315,8 @@ impl Store {
             .map_err(|error| Error::io("committing to", &self.path, None, error))
     }
 
-    /// Overwrites bytes after the published end with zeros, and syncs the file. The length and the
-    /// reserved space of the file do not change.
+    /// Overwrites bytes after the published end with zeros, and syncs the file. The file keeps its
+    /// length and its preallocated space.
     pub(crate) fn cut(&self, disk: &dyn Disk, position: u64, length: usize) -> Result<()> {
         for start in (0..length).step_by(ZEROS.len()) {
             let piece = ZEROS.get(..length - start).unwrap_or(&ZEROS);
@@ -326,7 +325,7 @@ impl Store {
         if mutant::on(Mutant::CutUnsynced) { Ok(()) } else { self.sync(disk) }
     }
 
-    /// Removes the reserved space after `position`.
+    /// Frees the preallocated space after `position`.
     pub(crate) fn trim(&self, position: u64) -> Result<()> {
         disk::retry_interrupted(|| self.file.set_length(position))
             .map_err(|error| Error::io("trimming", &self.path, Some(position), error))?;
@@ -437,8 +436,7 @@ impl Store {
         let mut first = [0; FIRST_READ];
         let mut there = usize::try_from(published - position).unwrap_or(FIRST_READ).min(FIRST_READ);
         if self.read_exact(first.get_mut(..there).unwrap_or_default(), position).is_err() {
-            // Read only the header, because the disk may not be able to read the bytes after the
-            // record.
+            // The unreadable bytes may be after the record. Retry with only the header.
             there = HEADER_LENGTH;
             self.read_exact(first.get_mut(..there).unwrap_or_default(), position).map_err(ReadFailure::Io)?;
         }

@@ -2,9 +2,8 @@
 //!
 //! A walk remembers the position at which the next frame should begin. A walk reads the bytes from
 //! the store's memory map. Without a map, a walk reads many records at once into a buffer, the
-//! *window*. Invariant: `step` returns a frame only if it has the expected ordinal, ends below the
-//! published end, and has a valid checksum. Otherwise the caller reads the record through the
-//! index.
+//! *window*. Invariant: `step` checks each frame's ordinal, its bounds, and (if `verify` is set)
+//! its checksum. If a check fails, the caller reads the record through the index.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -34,7 +33,7 @@ pub(crate) struct Walk {
     store: Arc<Store>,
     source: Source,
     seed: Option<Seed>,
-    /// The position at which the next frame should begin, and its record number.
+    /// The expected position and ordinal of the next frame.
     position: u64,
     ordinal: u32,
     /// The offset after the segment's last record. After a truncation, the store may still contain
@@ -80,7 +79,8 @@ impl Walk {
         Ok(walk)
     }
 
-    /// Gets the current published end of the store.
+    /// Switches to the store's current memory map, if there is one. The map covers all published
+    /// bytes.
     pub(crate) fn refresh(&mut self) {
         let Some(map) = self.segment.map_for_reading(&self.store) else { return };
         match &mut self.source {

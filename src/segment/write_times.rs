@@ -1,8 +1,8 @@
 //! Finds out when the records of a segment were written.
 //!
-//! The first record of each write has a timestamp in its frame. So does each record whose ordinal
-//! is a multiple of [`TIMED_EVERY`]. Invariant: a search by time never skips a record with an
-//! unknown time.
+//! The first record of each write has a timestamp in its frame. A record also has a timestamp if
+//! its ordinal is a multiple of [`TIMED_EVERY`]. Invariant: a search by time never skips a record
+//! with an unknown time.
 
 use std::sync::atomic::Ordering;
 
@@ -29,8 +29,8 @@ impl Segment {
         self.last_millis.store(millis, Ordering::Relaxed);
     }
 
-    /// Sets the times when the first and the last record were written, in milliseconds. 0 means
-    /// that the time is unknown.
+    /// Sets the timestamps of the first and the last record, in milliseconds. An unknown timestamp
+    /// is 0.
     pub(crate) fn with_times(self, first_millis: u64, last_millis: u64) -> Segment {
         self.first_millis.store(first_millis, Ordering::Relaxed);
         self.last_millis.store(last_millis, Ordering::Relaxed);
@@ -58,8 +58,9 @@ impl Segment {
         (self.sealed.is_some() && millis > 0).then_some((start, start.saturating_add(NANOS_EACH_MILLI)))
     }
 
-    /// Returns the timestamp of record `ordinal`. If the frame with that timestamp is damaged,
-    /// returns the timestamp of the next write. Returns `None` if no nearby frame has a timestamp.
+    /// Returns the nearest timestamp at or before record `ordinal`. If the search meets a damaged
+    /// frame, returns the next timestamp after the record instead. Returns `None` if no nearby
+    /// frame has a timestamp.
     pub(crate) fn written_at(&self, ordinal: u32, verify: bool) -> Result<Option<u64>> {
         let mut is_damaged = false;
         for before in (ordinal.saturating_sub(TIMED_EVERY)..=ordinal).rev() {
@@ -84,7 +85,7 @@ impl Segment {
         let store = self.store()?;
         let at = |position| store.time_at(position, ordinal, verify, self.place.use_maps);
         let mut found = self.position(ordinal)?.map(at);
-        // Read the record, because this rebuilds the index if the index is wrong.
+        // Call `read` for its side effect: it rebuilds a wrong index.
         if !matches!(found, Some(Ok(_)))
             && self.read(self.base.saturating_add(u64::from(ordinal)), verify).is_ok()
         {

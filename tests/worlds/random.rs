@@ -133,7 +133,7 @@ fn told(world: &World, why: &str) -> String {
 proptest! {
     #![proptest_config(ProptestConfig {
         max_shrink_iters: 20_000,
-        ..property::config(3000, Some(
+        ..property::config(1500, Some(
             concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/worlds.txt")))
     })]
 

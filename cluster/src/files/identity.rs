@@ -1,8 +1,8 @@
 //! The identity of this node, and what this node knows about the other nodes.
 //!
 //! The file `node` in the data directory contains the identity. Invariants: Each new data directory
-//! gets its own raft id, which no other directory ever uses. The identity also contains a start
-//! counter. A starting node saves the incremented counter before it contacts other nodes.
+//! gets a unique raft id. The identity also contains a start counter. A starting node saves the
+//! incremented counter before it contacts other nodes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,7 +32,7 @@ pub(crate) struct Identity {
     pub(crate) member: u64,
     pub(crate) raft: u64,
     pub(crate) starts: u64,
-    /// If this node is creating the cluster, the number of initial members. Otherwise 0.
+    /// The number of initial members, or 0 if this node is not creating the cluster.
     pub(crate) founding: u32,
     pub(crate) peers: BTreeMap<u64, Acquaintance>,
 }

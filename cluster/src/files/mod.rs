@@ -1,7 +1,7 @@
-//! The files of a node next to its logs.
+//! The files that a node keeps in addition to its logs.
 //!
 //! `sidecar` replaces a small file atomically. `identity` stores the node's identity in a sidecar
-//! file. `space` reserves space for a full disk.
+//! file. `space` keeps a reserve of disk space.
 
 pub(crate) mod identity;
 pub(crate) mod sidecar;

@@ -1,5 +1,5 @@
-//! Reads and writes small files next to the logs. For example, such a file contains the state of a
-//! log. Each write replaces the whole file.
+//! Reads and writes small files next to the logs. One example is the checkpoint of a log. Each
+//! write replaces the whole file.
 //!
 //! Invariant: after any crash, the file contains either all of the old bytes or all of the new
 //! bytes.

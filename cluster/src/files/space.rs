@@ -2,9 +2,9 @@
 //!
 //! To remove records, the cluster must append an entry. So even a node with a full disk must be
 //! able to write some entries. For these entries, each node has two reserves of the same size. The
-//! first reserve is a minimum of free space: below it, the node rejects records. The second reserve
-//! is the file `reserve`. If a write fails because the disk is full, the node deletes this file and
-//! restarts the log. Invariant: the node accepts records only while both reserves are complete.
+//! first reserve is free disk space that records must not use. The second reserve is the file
+//! `reserve`. If a write fails because the disk is full, the node deletes this file and restarts
+//! the log. Invariant: the node accepts records only while both reserves are complete.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
-//! Encodes and decodes the numbers and bytes that this crate writes to files and sends to other
-//! nodes.
+//! Encodes and decodes numbers and byte strings for files and messages.
 //!
 //! Invariant: for any input, a [`Reader`] returns a value or [`Malformed`]. Decoding never panics.
 //! It never allocates more memory than the size of the input.

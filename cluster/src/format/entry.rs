@@ -2,9 +2,9 @@
 //!
 //! Each entry is one record of a Stonelog log. The offset of this record is the Raft index of the
 //! entry. An entry contains a batch of operations, and the user records that these operations
-//! append. Invariant: every entry contains the offset of its first user record. If the entry has no
-//! user records, it contains the offset of the next user record. So a binary search over the
-//! entries can find a user record.
+//! append. Invariant: every entry contains the offset of its first user record. An entry without
+//! user records contains the offset of the next user record. So a binary search over the entries
+//! can find a user record.
 //!
 //! ```text
 //! entry:      version u8 | kind u8 | term u64 | leader u64 | first offset u64 | records u32 | body

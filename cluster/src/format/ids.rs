@@ -1,4 +1,4 @@
-//! The ids of openraft that this crate stores: leaders, entries, votes, and members.
+//! Encodes openraft's leader ids, entry ids, votes, and memberships.
 //!
 //! Invariant: this crate encodes these ids itself, because openraft's encodings can change between
 //! versions.

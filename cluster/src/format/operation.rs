@@ -1,8 +1,8 @@
 //! Defines the operations that change the replicated state, and the encoding of these operations.
 //!
 //! Invariant: the encoding of an operation never changes. A new kind of operation gets a new tag
-//! and a new [`Operation::level`]. The leader appends an operation only if every member can read
-//! its level.
+//! and a new [`Operation::level`]. The leader appends an operation only if every member supports
+//! the operation's level.
 
 use crate::format::codec::{Malformed, Put, Reader};
 
@@ -14,8 +14,8 @@ pub(crate) const LEVEL: u32 = 1;
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
-    /// Appends records. The producer has already received the answers to all its writes with
-    /// numbers below `confirmed`.
+    /// Appends records. The producer has received the answers for all sequence numbers below
+    /// `confirmed`.
     Write { producer: u64, number: u64, confirmed: u64, records: u32 },
     /// Registers a new producer.
     Register,
@@ -67,8 +67,8 @@ impl Operation {
         }
     }
 
-    /// Whether the operation may use the reserved space of a full disk. This is allowed only for
-    /// operations that free space or change the members.
+    /// Whether the operation may use the reserved space of a full disk. Only operations that free
+    /// space or change the membership may use it.
     pub(crate) fn may_use_reserve(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! The replicated state of one log: the result of all its entries.
+//! The replicated state of one log: the result of applying all its entries.
 //!
 //! [`State::apply`] is a pure function of the state and the next entry. Invariant: all nodes that
 //! applied the same entries have the same state. So this module uses no clock, no random numbers,
@@ -34,7 +34,7 @@ pub(crate) enum Outcome {
     Registered(u64),
     /// The operation was done.
     Done,
-    /// The consumer is at this position, not at the position that the caller expected.
+    /// The consumer is not at the expected position. The value is its actual position.
     Moved(Option<u64>),
     /// The operation cannot be done.
     Refused(String),
@@ -65,8 +65,8 @@ pub(crate) struct Member {
 /// The members and logs of the cluster. Only the state of the log `_catalogue` contains them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Catalogue {
-    /// The number of members that must join before logs can be created. 0 before the cluster
-    /// exists.
+    /// The number of members that must join before logs can be created. The value is 0 until the
+    /// cluster exists.
     pub(crate) size: u32,
     pub(crate) members: BTreeMap<u64, Member>,
     /// The raft ids of former members, which cannot join again.

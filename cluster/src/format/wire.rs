@@ -98,8 +98,8 @@ pub(crate) enum Request {
     Transfer { log: String, request: TransferLeaderRequest<Types> },
     /// An operation for the leader.
     Propose { log: String, proposal: Proposed },
-    /// Asks the leader for an index. A node that has applied all entries below this index sees
-    /// every acknowledged record.
+    /// Asks the leader for the Raft read index. The entries below this index contain all
+    /// acknowledged records.
     ReadIndex { log: String },
 }
 
@@ -147,7 +147,8 @@ pub(crate) enum Answer {
     /// This node is not the leader, and nothing was appended. The value is the leader's id, if it
     /// is known.
     NotLeader(Option<u64>),
-    /// Nothing was appended, because the next record gets this offset, not the expected offset.
+    /// The expected offset was wrong, so nothing was appended. The value is the log's actual next
+    /// offset.
     Unexpected(u64),
     /// The producer expired, so the result of an earlier attempt is unknown.
     UnknownProducer,
@@ -276,7 +277,7 @@ impl Request {
 }
 
 /// Decodes the entries of a request. openraft needs consecutive entries that begin right after
-/// `previous`. So a request with other entries is rejected.
+/// `previous`. This function rejects any other sequence.
 fn entries(reader: &mut Reader, previous: Option<&LogId>) -> Result<Vec<Entry>, Malformed> {
     let count = reader.count(crate::format::entry::HEADER_BYTES)?;
     if count == 0 {

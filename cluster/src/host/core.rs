@@ -143,8 +143,8 @@ impl Host {
         }
     }
 
-    /// Waits until `wanted` returns true for the progress of a log on this node. The log may
-    /// restart while this function waits.
+    /// Waits until the log's local `Progress` satisfies `wanted`. The log may restart while this
+    /// function waits.
     pub(crate) async fn reach(
         &self,
         log: &str,

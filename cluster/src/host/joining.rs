@@ -26,7 +26,8 @@ const GREETING: Duration = Duration::from_secs(1);
 /// The pause between two log messages about missing peers.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// A placeholder for the still unknown raft id of a replaced member. See `Host::complete`.
+/// A placeholder for the replaced member's raft id, which a new node does not know. See
+/// `Host::complete`.
 const ANYBODY: u64 = 0;
 
 impl Host {
@@ -66,9 +67,8 @@ impl Host {
         }
     }
 
-    /// Tells the other nodes that this node has started. The other nodes remember how often this
-    /// node has started. If this node later runs on an old copy of its directory, the other nodes
-    /// notice this and reject it.
+    /// Tells the other nodes that this node has started. They remember its start counter. So they
+    /// can reject this node if it later starts from an old copy of its directory.
     async fn announce(&self) -> Result<()> {
         let mut addresses = self.shared.peers.addresses();
         addresses.extend(self.shared.config.peers.iter().cloned());

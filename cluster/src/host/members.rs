@@ -4,7 +4,7 @@
 //! The leader of a log first adds new members as learners, which do not vote yet. When the learners
 //! have caught up, the leader changes the voters in one step. If the leader fails before it has
 //! finished, the next leader continues. Invariant: a removed member can connect until it has left
-//! every log, because a log may need its vote for this change.
+//! every log. A log may need the member's vote to complete the removal.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -63,7 +63,8 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
         return Ok(());
     }
     // A removed member may still lead a log. The member steps down only after it reads its removal
-    // in the catalogue. So it leaves the catalogue last.
+    // in the catalogue. So the member must receive catalogue entries until it has left all other
+    // logs.
     let is_catalogue = &*group.name == CATALOGUE;
     let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
     let logs = node.catalogue().logs;
@@ -123,7 +124,7 @@ impl Host {
         removed.unwrap_or_else(|_| Err(Error::TimedOut { log: CATALOGUE.to_string() }))
     }
 
-    /// Whether another node rejects this node as a former member.
+    /// Whether a peer rejects this node because this node was removed.
     async fn is_known_as_removed(&self) -> bool {
         let addresses = self.shared.peers.addresses();
         let greetings = addresses.iter().map(|address| self.shared.peers.dial(address));

@@ -32,7 +32,7 @@ pub(crate) enum Failure {
     Unknown,
     /// The producer expired. Nothing was appended.
     Expired,
-    /// The next record gets this offset, not the offset that the caller expected.
+    /// The expected offset was wrong. The value is the log's actual next offset.
     Unexpected(u64),
     TimedOut,
     Busy,
@@ -82,8 +82,8 @@ impl Host {
                     None
                 }
                 Attempt::Answer(Answer::UnknownProducer) => Some(Failure::Expired),
-                // It is certain that nothing was appended. Offsets never decrease, so an earlier
-                // attempt also fails, even if it arrives late.
+                // Nothing was appended. The log is already past the expected offset, so a delayed
+                // earlier attempt must fail too.
                 Attempt::Answer(Answer::Unexpected(next)) if proposed.expected < Some(next) => {
                     return Err(Failure::Unexpected(next));
                 }
@@ -145,7 +145,7 @@ impl Host {
         }
     }
 
-    /// Sends an operation to the leader. The operation must be safe to repeat.
+    /// Sends an operation to the leader. The operation must be idempotent.
     pub(crate) async fn operate(
         &self,
         log: &str,

@@ -1,8 +1,8 @@
 //! Starts the logs of this node, and restarts them after temporary failures.
 //!
 //! The catalogue is a special replicated log. It lists all logs of the cluster, and every member
-//! runs the listed logs. Invariant: a damaged log does not start again, because it could vote
-//! without its earlier entries.
+//! runs the listed logs. Invariant: a damaged log never restarts, because a node that has lost
+//! entries must not vote.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -29,7 +29,7 @@ const REPLACE: &str = "If other members have this log, empty the data directory 
                        once with Config::replace_member";
 
 impl Host {
-    /// Starts the logs of the catalogue that this node has not started yet.
+    /// Starts each log in the catalogue, unless this node has already started that log.
     fn start_logs(self: &Arc<Self>, catalogue: &Catalogue) {
         let own = self.shared.peers.raft();
         let is_member = catalogue.members.values().any(|member| member.raft == own);

@@ -1,5 +1,5 @@
 //! Reads and writes messages in frames. A frame contains the length of the message (32 bits), a
-//! number (64 bits), and the message. An answer has the same number as its request.
+//! request id (64 bits), and the message. An answer repeats the id of its request.
 //!
 //! Invariant: the buffer of a message grows only when bytes arrive. So a peer cannot use up the
 //! memory by sending a false length.
@@ -14,7 +14,8 @@ pub(crate) const MAX_BYTES: usize = 64 << 20;
 /// The maximum size of a greeting in bytes. The greeting must be the first message of a peer.
 pub(crate) const MAX_HELLO_BYTES: usize = 4 << 10;
 
-/// Reads a frame. Returns its number and its message, or `None` if the peer closed the connection.
+/// Reads a frame. Returns the request id and the message, or `None` if the peer closed the
+/// connection.
 pub(crate) async fn read<S>(stream: &mut S, limit: usize) -> io::Result<Option<(u64, Bytes)>>
 where
     S: AsyncRead + Unpin,

@@ -1,8 +1,7 @@
 //! The client side of a connection.
 //!
-//! Any number of requests can wait for answers at the same time. Requests are sent in the order in
-//! which they were started. Invariant: when the connection ends, every waiting request gets an
-//! error.
+//! Any number of requests can wait for answers at the same time. Requests are sent in FIFO order.
+//! Invariant: when the connection ends, every waiting request gets an error.
 
 use std::collections::BTreeMap;
 use std::io;

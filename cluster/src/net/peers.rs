@@ -57,7 +57,7 @@ pub(crate) struct Peers {
     io: Io,
     gone: Mutex<BTreeSet<u64>>,
     links: Mutex<BTreeMap<(u64, Lane), Slot>>,
-    /// The nodes that reported a full disk in their last reply, and the time of this reply.
+    /// The nodes whose last reply reported a full disk. The value is the time of the reply.
     full: Mutex<BTreeMap<u64, Instant>>,
     /// The highest encoding level that all members can read. See `operation::LEVEL`.
     level: AtomicU32,
@@ -126,7 +126,7 @@ impl Peers {
         }
     }
 
-    /// Checks whether a node may connect. Remembers its address and its number of starts.
+    /// Checks whether a node may connect. Remembers its address and its start counter.
     pub(crate) fn admit(&self, peer: &Hello) -> Result<(), String> {
         if self.is_gone(peer.raft) {
             return Err(format!("node {} {REMOVED}. Start it with an empty data directory", peer.member));
@@ -205,7 +205,7 @@ impl Peers {
         }
     }
 
-    /// Whether this node rejects `raft` as a former member.
+    /// Whether `raft` is a former member that may no longer connect.
     pub(crate) fn is_gone(&self, raft: u64) -> bool {
         lock(&self.gone).contains(&raft)
     }
@@ -220,7 +220,7 @@ impl Peers {
         }
     }
 
-    /// Saves to disk that this node belongs to `cluster`. While this node creates the cluster,
+    /// Saves the id `cluster` in this node's identity file. While this node creates the cluster,
     /// `founding` is the number of initial members. Otherwise it is 0.
     pub(crate) async fn join(&self, cluster: u128, founding: u32) -> io::Result<()> {
         {

@@ -1,8 +1,7 @@
 //! The server side of a connection.
 //!
-//! The server starts the requests of one connection in the order in which they arrive. So entries
-//! reach the log in order. The answers can be sent out of order. Invariant: the memory for
-//! unanswered requests is limited.
+//! The server starts a connection's requests in arrival order. So entries reach the log in order.
+//! The answers can be sent out of order. Invariant: the memory for unanswered requests is limited.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -24,7 +23,7 @@ use crate::net::transport::Listener;
 const GREETING: Duration = Duration::from_secs(5);
 /// The maximum number of connections that have not sent their greeting yet.
 const STRANGERS: usize = 64;
-/// The maximum memory of the unanswered requests of one connection, in KiB.
+/// The memory limit for unanswered requests, in KiB per connection.
 const OPEN_KIB: u32 = 64 << 10;
 /// The maximum number of connections from one node. A node normally has two connections, and more
 /// while it reconnects.
@@ -131,7 +130,7 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
     // All tasks end when this function returns.
     let mut tasks = JoinSet::new();
     crate::runtime::spawn_in(&mut tasks, write(writing, queue));
-    // A node that has not joined the cluster can only send the request to join, which is short.
+    // A non-member may send only a short join request.
     let limit = if peer.cluster.is_some() { MAX_BYTES } else { MAX_HELLO_BYTES };
     while let Some((number, message)) = frame::read(&mut reading, limit).await? {
         let kib = u32::try_from(message.len() >> 10).unwrap_or(OPEN_KIB).saturating_add(1).min(OPEN_KIB);
@@ -157,7 +156,7 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
     Ok(())
 }
 
-/// The number of a request, the reply, and the permit for the memory of the request.
+/// The request id, the reply, and the request's memory permit.
 type Answered = (u64, Reply, OwnedSemaphorePermit);
 
 /// Writes the replies. The memory of a request is released only after its reply was written. So if

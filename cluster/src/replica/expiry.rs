@@ -2,8 +2,8 @@
 //!
 //! The leader compares its log with the limits every few seconds. Then the proposer appends an
 //! ordinary `TruncateFront` entry, so all nodes delete the same records. Invariant: the proposer
-//! takes the consumers' positions from the state just before that entry. So the proposer never
-//! misses a committed position.
+//! reads the consumers' positions from the state that directly precedes the `TruncateFront` entry.
+//! So the proposer never misses a committed position.
 
 use std::io;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::replica::machine::{Applied, Progress, Raft};
 use crate::replica::store::Store;
 use crate::retention::{Limits, Retention};
 
-/// The pause between two comparisons.
+/// The pause between two retention checks.
 const PAUSE: Duration = if cfg!(test) { Duration::from_millis(100) } else { Duration::from_secs(5) };
 
 /// The records that exceed the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Expired {
-    /// All records below this offset exceed the usual limits.
+    /// All records below this offset exceed `max_bytes`, `max_age`, or `max_records`.
     usual: u64,
     /// Retention can delete expired records below this offset, even if a consumer still needs them.
     held: u64,
@@ -49,8 +49,8 @@ struct Segment {
     complete: bool,
 }
 
-/// The index of the first entry to keep. Skips the oldest complete segments until at most `most`
-/// bytes remain.
+/// The index of the first entry to keep. Skips the oldest complete segments until the rest fits
+/// into `most` bytes.
 fn first_within(most: u64, segments: &[Segment]) -> u64 {
     let mut bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
     let mut first = 0;
@@ -92,7 +92,7 @@ fn first_to_keep(limits: &Limits, store: &Store, clock: Duration, now: Progress)
     Ok(first.max(by_records))
 }
 
-/// Tells the proposer which records exceed the limits, while this node is the leader.
+/// Tells the proposer which records exceed the limits. Does nothing unless this node is the leader.
 pub(crate) async fn watch(
     config: Arc<Config>,
     raft: Raft,

@@ -116,8 +116,8 @@ impl Group {
 
     /// Waits until this node learns that another node has replaced `leader`.
     pub(crate) async fn replaced(&self, leader: u64) {
-        // The caller may have learned about `leader` from another node. That node can know a newer
-        // leader than this node.
+        // The caller may have learned about `leader` from another node. So `leader` may be newer
+        // than `self.leader()`.
         let known = self.leader();
         let mut changes = self.raft.server_metrics();
         while changes.changed().await.is_ok() {
@@ -167,9 +167,9 @@ impl Group {
         }
     }
 
-    /// Returns an index for up-to-date reads. A node that has applied all entries below this index
-    /// sees every acknowledged record. Only the leader knows this index. Other nodes return an
-    /// error. If they know the leader, the error contains its id.
+    /// Returns the Raft read index, for linearizable reads. The entries below this index contain
+    /// all acknowledged records. Only the leader knows this index. Other nodes return an error. If
+    /// they know the leader, the error contains its id.
     pub(crate) async fn read_index(&self) -> Result<u64, Option<u64>> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(read.log_id().index().saturating_add(1)),

@@ -29,15 +29,15 @@ use crate::runtime::watch;
 type SnapshotOf = openraft::type_config::alias::SnapshotOf<Types, Bytes>;
 type SnapshotMetaOf = openraft::type_config::alias::SnapshotMetaOf<Types>;
 
-/// A log saves a checkpoint after this many entries, or after `CHECKPOINT_BYTES` bytes. When a log
-/// starts, it must apply all entries after the checkpoint again. Tests use a small number to get
-/// many checkpoints.
+/// A log saves a checkpoint after this many entries, or after `CHECKPOINT_BYTES` bytes. At startup,
+/// a log replays all entries after the checkpoint. Tests use a small number to get many
+/// checkpoints.
 const CHECKPOINT_ENTRIES: u64 = if cfg!(test) { 50 } else { 50_000 };
 const CHECKPOINT_BYTES: usize = 256 << 20;
 /// To create a snapshot, the node reads about this many bytes of the log at once.
 const PIECE_BYTES: usize = 4 << 20;
 
-/// The progress of a log's state on this node.
+/// How far this node has applied a log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// The offset of the first record that was not truncated.
@@ -127,8 +127,8 @@ impl Machine {
             Some(bytes) => State::decode(bytes).map_err(damaged)?,
             None => State::default(),
         };
-        // The node may have crashed after it installed a snapshot, but before it removed the old
-        // entries. In this case, openraft removes these entries now.
+        // A crash during a snapshot installation can leave old entries in the log. openraft removes
+        // them now.
         if let Some(applied) = state.applied {
             store.installed(applied, state.next_offset);
         }

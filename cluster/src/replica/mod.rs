@@ -1,8 +1,8 @@
 //! One replicated log on this node.
 //!
-//! `group` starts and stops its parts. `proposer` appends entries on the leader, `store` keeps the
-//! entries on disk, and `machine` applies them after they are committed. `network` carries the
-//! messages of openraft. `expiry` finds old records.
+//! `group` starts and stops the log. `proposer` appends entries on the leader. `store` keeps the
+//! entries on disk, and `machine` applies the committed entries. `network` carries the messages of
+//! openraft. `expiry` finds old records.
 
 pub(crate) mod expiry;
 pub(crate) mod group;

@@ -1,7 +1,7 @@
 //! Sends the requests of openraft to other nodes.
 //!
-//! Requests with entries use the data connection. A node can send several such requests before the
-//! first answer arrives. Heartbeats and votes use the control connection.
+//! Requests with entries use the data connection. They are pipelined: the sender does not wait for
+//! each answer. Heartbeats and votes use the control connection.
 
 use std::io;
 use std::sync::Arc;
@@ -329,8 +329,8 @@ impl RaftNetworkV2<Types> for Connection {
         }
     }
 
-    /// The pause before the next attempt to reach a node. The pause is short, so that openraft
-    /// quickly notices when it can reach the node again.
+    /// The pause before the next attempt to reach a node. A short pause lets openraft reconnect
+    /// quickly.
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
     }

@@ -63,8 +63,8 @@ impl Proposer {
                 first = self.queue.recv() => first,
             };
             let Some(first) = first else { return };
-            // Some writers have just received an answer, and will now send their next record. Let
-            // them run first, so that their records go into the same entry.
+            // Some writers have just received an answer, and will now send their next record. Yield
+            // to these writers, so that their records go into the current entry.
             tokio::task::yield_now().await;
             let mut bytes = size(&first);
             let mut proposals = vec![first];
@@ -86,7 +86,8 @@ impl Proposer {
         }
     }
 
-    /// Deletes expired records, except those that a consumer holds.
+    /// Deletes expired records. Keeps the records that a consumer still needs, up to the
+    /// `max_held_*` limits.
     async fn delete(&self, expired: Expired) {
         let Ok(leader) = self.lead().await else { return };
         let (end, held) = {
@@ -207,8 +208,7 @@ fn gather(state: &State, proposals: Vec<Proposal>, limits: Limits) -> (Batch, Wr
 
 enum Check {
     Append,
-    /// The entry already contains this write. The value is the index of the write among the
-    /// operations of the entry.
+    /// The entry already contains this write. The value is the write's index in the entry.
     Same(usize),
     Answer(Answer),
 }

@@ -64,7 +64,7 @@ impl Failure {
     }
 }
 
-/// The state at the end of the log, for the next append.
+/// What the next append must know about the end of the log.
 #[derive(Debug, Default)]
 struct Tail {
     last: Option<LogId>,
@@ -181,7 +181,7 @@ impl Store {
         self.log.close().map_err(io::Error::from)
     }
 
-    /// The last entry, and the offset of the next record.
+    /// The id of the last entry, and the offset of the next user record.
     pub(crate) fn end(&self) -> (Option<LogId>, u64) {
         let tail = self.tail();
         (tail.last, tail.next_offset)
@@ -197,7 +197,7 @@ impl Store {
         self.log.put_meta(VOTE, encode_vote(vote)).map_err(io::Error::from)
     }
 
-    /// Checks the indexes of new entries, and gives the entries their offsets.
+    /// Checks the Raft index of each new entry, and sets its `first_offset`.
     fn number(&self, entries: impl IntoIterator<Item = Entry>) -> io::Result<Vec<Entry>> {
         let tail = self.tail();
         let (mut index, mut next_offset) = (tail.next_index(), tail.next_offset);
@@ -244,8 +244,8 @@ impl Store {
         read(&self.log, index)
     }
 
-    /// Returns the first entries of `range` that are in the log, up to about `bytes` bytes. If the
-    /// log contains any entry of `range`, returns at least one entry.
+    /// Returns the existing entries in `range`, in order. Stops when their total size is about
+    /// `bytes`. If the log contains any entry of `range`, returns at least one entry.
     pub(crate) fn entries(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry>> {
         let kept = self.indexes();
         let range = range.start.max(kept.start)..range.end.min(kept.end);
@@ -496,7 +496,7 @@ impl RaftLogStorage<Types> for Arc<Store> {
         I::IntoIter: Send,
     {
         let mut entries = entries.into_iter().peekable();
-        // Only new entries of the leader have no offset yet.
+        // `first_offset` is unset only in the leader's own new entries.
         let is_own = entries.peek().is_some_and(|entry| entry.first_offset == 0);
         let entries = self.number(entries).map_err(|error| self.failed(error))?;
         if entries.is_empty() {

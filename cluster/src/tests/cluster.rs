@@ -135,7 +135,7 @@ async fn one_node_grows_to_three_and_a_member_leaves() {
         let log = node.log("orders").await.unwrap();
         assert_eq!(contents(&log, 100).await.len(), 100);
     }
-    // Wait until all three nodes vote.
+    // Wait until all three nodes are voters.
     let voters =
         |node: &Node| node.status().logs[0].followers.iter().filter(|follower| follower.voter).count();
     while voters(&first) < 2 {

@@ -1,5 +1,4 @@
-//! Tests the promises of `docs/CLUSTER.md` that can be tested only with complete nodes. Each
-//! promise has one test.
+//! End-to-end tests for promises in `docs/CLUSTER.md`. Each promise has one test.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,8 +20,8 @@ async fn until(holds: impl AsyncFn() -> bool) {
     }
 }
 
-/// Starts three nodes, and waits until all of them vote. Node 1 is the leader, because the other
-/// nodes join its cluster.
+/// Starts three nodes, and waits until all of them are voters. Node 1 is the leader, because the
+/// other nodes join its cluster.
 async fn grown(config: impl Fn(usize) -> Config) -> Vec<Node> {
     let mut nodes = vec![Node::start(config(1).peers([] as [&str; 0])).await.unwrap()];
     nodes[0].log("orders").await.unwrap();
@@ -157,7 +156,8 @@ async fn a_full_disk_rejects_appends_until_records_are_removed() {
     fill_the_disk_of_a_follower(0).await;
 }
 
-/// The missed records do not fit on the disk, so the follower cannot receive the truncation entry.
+/// The follower fills its disk before it has caught up. So it cannot receive the `TruncateFront`
+/// entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_fills_its_disk_while_it_catches_up_recovers() {
     fill_the_disk_of_a_follower(300).await;

@@ -1,4 +1,4 @@
-//! A watch channel that wakes its receivers in the order in which they started to wait.
+//! A watch channel that wakes its waiting receivers in FIFO order.
 //!
 //! Tokio's own watch channel wakes its receivers in a random order. With Tokio's channel, two runs
 //! with the same seed could differ. So the tests of this crate use the channel in this module. See

@@ -8,7 +8,6 @@ use crate::cluster::Cluster;
 use crate::{between, duration, tell};
 
 #[test]
-#[ignore = "a long run: see docs/TESTING.md"]
 fn killed_nodes_lose_nothing() {
     // These ports were free a moment ago.
     let ports: Vec<TcpListener> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();

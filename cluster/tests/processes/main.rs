@@ -6,7 +6,7 @@
 //! stopped nodes. All three directories must contain the same records. Every acknowledged record
 //! must exist once, at its offset.
 //!
-//! The tests are ignored by default. docs/TESTING.md shows the command.
+//! Each test causes faults for four seconds. docs/TESTING.md shows the command for a long run.
 
 #![cfg(unix)]
 #![allow(

@@ -7,7 +7,6 @@ use crate::network::{Network, run_in_namespaces};
 use crate::{between, duration, tell};
 
 #[test]
-#[ignore = "a long run: see docs/TESTING.md"]
 fn a_partitioned_network_loses_nothing() {
     run_in_namespaces("partitions::inside");
 }

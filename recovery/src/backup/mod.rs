@@ -37,12 +37,12 @@ Examples:
 
 With --offset 5000, the log ends with record 4999. --offset does not affect named values: they come from the backup unchanged.
 
-The backup is not changed. Stop the program first, and move the old log away: DIR must be new or empty.";
+The backup is not changed. DIR must be new or empty. Before you restore, stop the program and move the old log away.";
 
 /// Copies a log to a backup directory, even while a program uses the log.
 ///
-/// The backup contains all records up to one offset. It is a complete log: a program can open it,
-/// and all other commands work on it.
+/// The backup is a consistent snapshot of the log. A program can open the backup, and all other
+/// commands work on it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = BACKUP_EXAMPLES)]
 pub(crate) struct BackupArguments {
@@ -97,7 +97,7 @@ pub(crate) fn restore(arguments: &RestoreArguments, output: &mut Output) -> Resu
     done.report(arguments.json, output)
 }
 
-/// Whether `place` is the address of object storage, not a directory.
+/// Whether `place` is an object storage URL, not a directory.
 fn is_address(place: &Path) -> bool {
     place.to_str().is_some_and(|text| text.contains("://"))
 }
@@ -153,7 +153,7 @@ impl Done<'_> {
         let (count, to) = (offsets.end.saturating_sub(offsets.start), names::shell(self.to));
         let what = if self.verb == "backup" { "The backup in" } else { "The log in" };
         let contains = match count {
-            0 => format!("no records. The next one gets offset {}", offsets.end),
+            0 => format!("no records. The next record gets offset {}", offsets.end),
             _ => format!("{}, offsets {}..{}", output::count(count, "record"), offsets.start, offsets.end),
         };
         output.paragraph(GOOD, &format!("{what} {to} contains {contains}."))?;

@@ -1,7 +1,7 @@
 //! Writes a practice log, and damages its files.
 //!
-//! This module writes the log through the public `Log` API. It lists each change to a file,
-//! together with the damaged record.
+//! This module writes the log through the public `Log` API. It records the damage in a list of
+//! `Change` values.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -102,7 +102,7 @@ impl Builder {
 
     /// Opens the log, even after a crash.
     pub(super) fn open(&mut self, policy: DamagePolicy) -> Result<Log, Failure> {
-        // The old simulated disk may have no power, so use a new disk. Both disks share one clock.
+        // The disk has power here, because `crash` restores the power.
         self.closed = false;
         let options = Options::new()
             .segment_bytes(MIN_SEGMENT_BYTES)
@@ -149,7 +149,7 @@ impl Builder {
         Ok(())
     }
 
-    /// Simulates a power cut. After this call, the disk ignores all writes.
+    /// Simulates a crash: cuts the power, drops `log`, and restores the power.
     pub(super) fn crash(&mut self, log: Log) {
         self.disk.cut_power();
         drop(log);
@@ -315,7 +315,7 @@ impl Builder {
         self.put(one.0, one.1, &second)?;
         self.put(other.0, other.1, &first)?;
         for ((name, start), (from, at)) in [(one, other), (other, one)] {
-            let what = format!("these bytes were exchanged with {from}, byte {at}");
+            let what = format!("these bytes were swapped with the block at byte {at} of {from}");
             self.note(name, Some(start..start + length as u64), None, what);
         }
         Ok(())

@@ -1,9 +1,8 @@
 //! A simulated disk for practice logs. If the seed is the same, `demo` always writes the same
 //! bytes.
 //!
-//! Random numbers come from a seed, the clock advances by a fixed step, and background work runs in
-//! the calling thread. After the power is cut, the disk ignores all writes, so the files are in the
-//! same state as after a crash.
+//! Random numbers come from the seed. The clock advances by a fixed step. Background work runs in
+//! the calling thread. To simulate a crash, `cut_power` makes all later writes fail.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +13,7 @@ use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Ma
 
 /// The creation time of every practice log: 9:00 on 1 January 2026.
 const BEGUN_MILLIS: u64 = 1_767_258_000_000;
-/// The clock advances by this step on every read.
+/// Each call to `now_millis` advances the clock by this step.
 const STEP_MILLIS: u64 = 250;
 
 /// Reads and writes real files. The clock, the random numbers, and power cuts are simulated.
@@ -35,7 +34,7 @@ impl DemoDisk {
         }
     }
 
-    /// Cuts the power. After this call, the disk ignores all writes.
+    /// Cuts the power. All later writes fail.
     pub(super) fn cut_power(&self) {
         self.dead.store(true, Ordering::Relaxed);
     }

@@ -127,7 +127,7 @@ fn next(kind: Kind, builder: &Builder) -> Vec<String> {
 }
 
 fn show(json: &Json<'_>, output: &mut Output) -> std::io::Result<()> {
-    let end = if json.closed { "closed cleanly" } else { "not closed, as after a crash" };
+    let end = if json.closed { "closed cleanly" } else { "not closed (simulated crash)" };
     let directory = names::shell(Path::new(&json.directory));
     let (records, segments) = (json.records, json.segments as u64);
     output.line(format_args!(

@@ -15,8 +15,8 @@ use crate::Failure;
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 
 impl Printer<'_> {
-    /// Prints at most `limit` records whose offsets are in the range `at`. If a record does not
-    /// exist yet, waits for it.
+    /// Prints up to `limit` records from the offset range `at`. If a record does not exist yet,
+    /// waits for it.
     pub(super) fn follow(&mut self, log: &Log, at: Range<u64>, limit: u64) -> Result<(), Failure> {
         let mut follower = log.follow(at.start.max(log.offsets().start));
         let mut shown = 0;

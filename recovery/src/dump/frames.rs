@@ -1,4 +1,4 @@
-//! `dump --frames`: prints all frames in every store file. This includes invalid frames.
+//! `dump --frames`: prints the valid and invalid frames of every store file.
 //!
 //! This command works without a MANIFEST. The exit code does not depend on damage, because only
 //! `check` can distinguish damage from an interrupted write.

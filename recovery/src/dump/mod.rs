@@ -66,7 +66,7 @@ pub(crate) struct Arguments {
 enum Format {
     /// The offset, a tab, and the record as text. Special characters are escaped.
     Text,
-    /// A line about the record, then its bytes like `hexdump -C`.
+    /// A title line, then the record in the format of `hexdump -C`.
     Hex,
     /// One JSON object on each line.
     Json,
@@ -141,7 +141,7 @@ fn remark_on_what_is_in_flight(log: &Log, arguments: &Arguments, output: &mut Ou
     let in_flight = recovery.valid_end.saturating_sub(recovery.next_offset);
     if in_flight > 0 && arguments.to > recovery.next_offset {
         output.remark(&format!(
-            "{} from offset {} on may never have been acknowledged, so only earlier records are shown. \
+            "the output omits {} (starting at offset {}) that may never have been acknowledged. \
              To see all records, run: log-repair dump {} --frames --from {1}",
             output::count(in_flight, "record"),
             recovery.next_offset,
@@ -167,8 +167,8 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    /// Prints at most `limit` records whose offsets are in the range `at`. Advances `at.start` to
-    /// the next offset to read. Returns the number of printed records.
+    /// Prints up to `limit` records from the offset range `at`. Advances `at.start` to the next
+    /// offset to read. Returns the number of printed records.
     fn all(&mut self, log: &Log, at: &mut Range<u64>, limit: u64) -> Result<u64, Failure> {
         // Skip truncated records.
         at.start = at.start.max(log.offsets().start);

@@ -2,8 +2,8 @@
 //! of `check`.
 //!
 //! An explanation reads every frame of one segment. From the other segments, it reads only what is
-//! necessary to open the log. So an explanation is fast even for a log of terabytes, but it does
-//! not find all damage in the other segments.
+//! necessary to open the log. So `explain` is fast even for a huge log, but can miss damage in the
+//! other segments.
 
 use std::ops::Range;
 use std::path::Path;
@@ -75,7 +75,7 @@ impl Context {
         self.state().map(|state| state.uuid).or_else(|| self.findings.listing.stores.keys().find_map(own))
     }
 
-    /// Reads every frame of segment `id`. Then updates the information about damage in the log.
+    /// Reads every frame of segment `id`. Updates the findings with the result.
     pub(super) fn look_into(&mut self, id: u64) {
         let uuid = self.uuid();
         let Ok(source) = StoreSource::open(&self.disk, self.directory(), id) else { return };

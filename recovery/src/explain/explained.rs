@@ -155,7 +155,7 @@ pub(super) fn part(all: &[u8], start: usize, end: usize) -> &[u8] {
     all.get(start.min(all.len())..end.min(all.len())).unwrap_or(&[])
 }
 
-/// Converts a value to text, without an explanation.
+/// Formats a field value with an empty note.
 pub(super) fn plain(value: impl ToString) -> (String, String) {
     (value.to_string(), String::new())
 }

@@ -202,7 +202,8 @@ pub(super) fn valid(around: &Around<'_>, position: u64, header: &Header) -> Expl
                 (1, true) => "a single record".to_string(),
                 (_, true) => format!("number {number} of {of}: {}", records(batch.start, batch.end)),
                 (_, false) => format!(
-                    "number {number} of an unfinished batch (found: {}). The batch is part of the log only if it was acknowledged",
+                    "number {number} of an unfinished batch (found: {}). The batch is part of the log \
+                     only if it was acknowledged",
                     records(batch.start, batch.end)
                 ),
             },
@@ -212,7 +213,7 @@ pub(super) fn valid(around: &Around<'_>, position: u64, header: &Header) -> Expl
     told
 }
 
-/// Adds the fields, the bytes, and the conditions of a frame to its explanation.
+/// Adds the frame's fields, bytes and validity checks to `told`.
 fn take_apart(around: &Around<'_>, told: &mut Explained, position: u64, wanted: u32, bytes: Range<u64>) {
     let store = around.store;
     let header = store.read(position..position.saturating_add(HEADER_BYTES));
@@ -227,7 +228,7 @@ fn take_apart(around: &Around<'_>, told: &mut Explained, position: u64, wanted: 
         .filter(|_| whole && kind && fits)
         .and_then(|seed| computed(store, position, &header, &raw, seed));
     if whole {
-        told.holds(kind, format!("kind {} is {}", raw.kind, raw.kind_name()));
+        told.holds(kind, format!("the kind is {} ({})", raw.kind, raw.kind_name()));
         if kind {
             let end = position.saturating_add(frame::frame_bytes(raw.length));
             told.holds(fits, format!("the record ends at byte {end}, and the file ends at byte {limit}"));
@@ -236,10 +237,7 @@ fn take_apart(around: &Around<'_>, told: &mut Explained, position: u64, wanted: 
     checksum(around, told, position, &header, &raw, computed);
     let trusted = computed == Some(raw.stored);
     if trusted {
-        told.holds(
-            raw.ordinal == wanted,
-            format!("the ordinal is {}, and {wanted} is expected", raw.ordinal),
-        );
+        told.holds(raw.ordinal == wanted, format!("the ordinal is {} (expected: {wanted})", raw.ordinal));
         if let Some(base) = store.base {
             let most = base.saturating_add(u64::from(raw.ordinal));
             told.holds(
@@ -278,8 +276,12 @@ fn checksum(
         told.not_asked("the checksum cannot be tested, because the uuid of the log is unknown");
         return;
     };
-    let salt =
-        format!("seed 0x{:08x} of log {} and segment {:x}", seed.value(), output::uuid(&uuid), store.id);
+    let salt = format!(
+        "seed 0x{:08x}, derived from log {} and segment {:x}",
+        seed.value(),
+        output::uuid(&uuid),
+        store.id
+    );
     match computed {
         Some(computed) if computed == raw.stored => {
             told.holds(true, format!("the checksum 0x{computed:08x} matches ({salt})"));
@@ -328,12 +330,15 @@ pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option
     let position = told.bytes.as_ref().map_or(0, |bytes| bytes.start);
     match store.state.as_ref().and_then(|state| state.seal) {
         Some(seal) => {
-            let side =
-                if position < seal.length { "inside" } else { "after the end, and not part of the log" };
+            let side = if position < seal.length {
+                "inside the segment"
+            } else {
+                "after the segment's end, so not part of the log"
+            };
             told.fact(
                 "segment",
                 format!(
-                    "{side}: segment {:x} ends before offset {}, at byte {}",
+                    "{side}. Segment {:x} ends before offset {} (at byte {})",
                     store.id, seal.next_offset, seal.length
                 ),
             );
@@ -360,7 +365,7 @@ pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option
     }
     let mark = told.kind == "frame" && told.offset.is_none();
     if offset < proven || (mark && offset <= proven) {
-        told.fact("durable", format!("yes, it was acknowledged: {proof}"));
+        told.fact("durable", format!("yes, the record was acknowledged. Proof: {proof}"));
     } else {
         told.fact("durable", format!("unknown, the record may never have been acknowledged: {proof}"));
     }
@@ -417,10 +422,7 @@ pub(super) fn hole(around: &Around<'_>, position: u64) -> Explained {
     told.bytes = Some(hole.clone());
     told.holds(
         false,
-        format!(
-            "{named} should begin at byte {}, but there is no valid record from there to here",
-            hole.start
-        ),
+        format!("{named} should begin at byte {}, but no valid record begins there", hole.start),
     );
     told.fact("begins", format!("the damage begins at byte {}", hole.start));
     let from = (position - position % 16).max(hole.start);
@@ -433,7 +435,7 @@ pub(super) fn hole(around: &Around<'_>, position: u64) -> Explained {
     told
 }
 
-/// Explains the bytes after a gap.
+/// Reports the first intact record after a gap.
 fn behind(around: &Around<'_>, told: &mut Explained, hole: &Range<u64>) {
     let (store, walked) = (around.store, around.walked);
     match walked.next {
@@ -448,7 +450,7 @@ fn behind(around: &Around<'_>, told: &mut Explained, hole: &Range<u64>) {
             told.fact(
                 "next",
                 format!(
-                    "the next intact record is {name}, at byte {}. {missing} before {name} cannot be read",
+                    "{name} is intact and begins at byte {}. The gap before it covers {missing}",
                     hole.end
                 ),
             );
@@ -519,7 +521,7 @@ fn head(store: &Store, bytes: &[u8]) -> Explained {
             );
         }
     } else {
-        told.not_asked("the segment and the log were not tested");
+        told.not_asked("the segment id and the log uuid were not tested");
     }
     told.valid = Some(parsed.is_some() && told.all_hold());
     told.title += if told.valid == Some(true) { " is intact" } else { " is damaged" };
@@ -563,7 +565,10 @@ fn base(store: &Store, bytes: &[u8]) -> Explained {
     }
     let known = store.state.as_ref().and_then(|state| state.base);
     if let (Some(known), Some(written)) = (known, store.found.base()) {
-        told.holds(known == written, format!("the sector says {written}, and the MANIFEST says {known}"));
+        told.holds(
+            known == written,
+            format!("the first offset is {written} in this sector, and {known} in the MANIFEST"),
+        );
     }
     told.valid = Some(store.found.base().is_some() && told.all_hold());
     told.title += if told.valid == Some(true) { " is intact" } else { " is damaged" };

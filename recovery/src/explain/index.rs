@@ -1,7 +1,7 @@
-//! Explains the head or one entry of an index file.
+//! Explains the header or one entry of an index file.
 //!
-//! docs/FORMAT.md describes the three forms of an index. An index entry contains the position of a
-//! record. The entry is valid if the record is really at this position.
+//! docs/FORMAT.md describes the three index layouts: `FIXED`, `BLOCKED` and `WIDE`. An index entry
+//! contains the position of a record. The entry is valid if the record is really at this position.
 
 use std::io;
 use std::path::Path;
@@ -20,7 +20,7 @@ const STEP: usize = 1 << 20;
 const FIXED: u32 = 1;
 const BLOCKED: u32 = 2;
 const WIDE: u32 = 3;
-/// In an index with blocks, each block covers this many records.
+/// The number of records per block in a `BLOCKED` index.
 const BLOCK: u64 = 64;
 
 struct Head {

@@ -1,4 +1,4 @@
-//! Explains the head or one entry of the MANIFEST.
+//! Explains the header or one entry of the MANIFEST.
 //!
 //! The library decides which entries are valid.
 
@@ -128,7 +128,10 @@ fn edit(bytes: &[u8], position: u64, most: u64) -> Explained {
     match next {
         Some(next) => told.fact(
             "next",
-            format!("the next intact entry is at byte {}, number {}", next.position, next.header.ordinal),
+            format!(
+                "the next intact entry begins at byte {} and has ordinal {}",
+                next.position, next.header.ordinal
+            ),
         ),
         None => told.fact("next", "there is no later entry, so a crash may have interrupted this one"),
     }
@@ -157,7 +160,7 @@ fn taken_apart(bytes: &[u8], start: u64, wanted: u32, seed: Seed, most: u64) -> 
     told.holds(header.len() == 16, "the file contains the whole header (16 bytes)");
     told.holds(
         decoded.is_some(),
-        format!("kind {kind} is {}", if matches!(kind, 1 | 2) { "an entry" } else { "invalid" }),
+        format!("the kind is {kind} ({})", if matches!(kind, 1 | 2) { "an entry" } else { "invalid" }),
     );
     if decoded.is_some() {
         told.holds(fits, format!("the entry ends at byte {end}, and the file ends at byte {}", bytes.len()));
@@ -174,7 +177,7 @@ fn taken_apart(bytes: &[u8], start: u64, wanted: u32, seed: Seed, most: u64) -> 
     }
     let ordinal = word(part(header, 8, 12));
     if computed == Some(stored) {
-        told.holds(ordinal == wanted, format!("the ordinal is {ordinal}, and {wanted} is expected"));
+        told.holds(ordinal == wanted, format!("the ordinal is {ordinal} (expected: {wanted})"));
     }
     told.fields = header_fields(header, start, computed);
     if fits {
@@ -231,7 +234,7 @@ fn header_fields(header: &[u8], start: u64, computed: Option<u32>) -> Vec<Field>
         lag => (
             lag.to_string(),
             format!(
-                "the first {} entries were already durable",
+                "entries below ordinal {} were durable",
                 u64::from(ordinal).saturating_sub(u64::from(lag))
             ),
         ),

@@ -42,8 +42,8 @@ The exit code is 4 if the explained bytes are damaged.";
 
 /// Explains every byte of one record, and why the record is valid or damaged.
 ///
-/// PLACE is the offset of a record, or FILE:POSITION. FILE is a file in DIR or the number of a
-/// segment, and POSITION is a byte in that file. This command reads only one segment.
+/// PLACE is the offset of a record, or FILE:POSITION. FILE is a file name in DIR, or a hexadecimal
+/// segment id. POSITION is a byte position in that file. This command reads only one segment.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
@@ -132,8 +132,7 @@ fn is_about(finding: &Finding, told: &Explained) -> bool {
         }
         _ => false,
     };
-    // If a finding has offsets but no position, it applies only to those records, not to the whole
-    // file.
+    // A finding with offsets but no position applies only to the records at those offsets.
     let elsewhere =
         finding.position.is_none() && finding.offsets.is_some() && told.offset.is_some() && !record;
     (here && !elsewhere) || (record && finding.code != Code::Unclean)
@@ -357,7 +356,7 @@ fn of_file(context: &mut Context, file: &str, position: u64, most: u64) -> Resul
     let entries = context.disk.list(context.directory()).unwrap_or_default();
     if !entries.iter().any(|entry| entry.name == name && !entry.is_directory) {
         return Err(Failure::Said(format!(
-            "{directory} has no file {}. Choose a file of the log, a segment, or MANIFEST",
+            "{directory} has no file {}. Choose a file of the log, a segment id, or MANIFEST",
             output::escaped(name.as_bytes())
         )));
     }
@@ -402,7 +401,7 @@ fn of_store(
             told.fact(
                 "segment",
                 format!(
-                    "the store once had {sealed} bytes: {} are missing",
+                    "the store should have {sealed} bytes, but is too short by {}",
                     output::count(sealed - length, "byte")
                 ),
             );

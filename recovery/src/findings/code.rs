@@ -12,7 +12,7 @@ use stonelog::internals::scan::Defect;
 pub(crate) enum Severity {
     /// Acknowledged data is damaged or missing. The exit code is 4.
     Damage,
-    /// Stonelog repairs this damage by itself. No data is missing.
+    /// A problem that does not affect acknowledged data. Stonelog usually fixes it automatically.
     Warning,
     /// Information.
     Note,
@@ -65,8 +65,8 @@ macro_rules! codes {
                 }
             }
 
-            /// The default text for the effect on the data. A damage finding with offsets prints
-            /// its records instead.
+            /// The default text of the `effect` line. For damage with known offsets, the line lists
+            /// the unreadable records instead.
             pub(crate) const fn effect(self) -> &'static str {
                 match self {
                     $(Code::$variant => $effect,)*
@@ -100,7 +100,7 @@ codes! {
         "every known record can still be read"
         Certain "the store was complete, and Stonelog never shortens a complete store",
     Head "E-HEAD" "the first 512 bytes of a store are damaged, or belong to another store"
-        "other findings list any unreadable records"
+        "if records cannot be read, a separate finding lists them"
         Certain "these bytes have a wrong checksum, or belong to another store",
     Base "E-BASE" "the second 512 bytes of a store are damaged"
         "no record is lost"
@@ -151,10 +151,10 @@ codes! {
         "a crash alone does not lose acknowledged records"
         Certain "the MANIFEST does not end with a 'log closed' entry",
     InUse "N-IN-USE" "a program has the log open for writing"
-        "this result can already be outdated"
+        "this result may already be outdated"
         Likely "the program may have closed the log after the check",
     Changed "N-CHANGED" "the log changed during the check"
-        "this result can already be outdated"
+        "this result may already be outdated"
         Certain "the check read the log twice, and got different results",
     Unfinished "N-UNFINISHED" "a crash interrupted the creation of the log"
         "there are no records yet"

@@ -1,8 +1,8 @@
-//! Turns the findings of the library into findings for an operator. All functions are pure.
+//! Converts the library's inspection results into findings for an operator. All functions are pure.
 //!
 //! The library decides what is damage. This module describes the damage: what is wrong, the
-//! evidence, and what to do. An error of the library reports only the first problem in the log. An
-//! operator needs a list of all problems, without duplicates.
+//! evidence, and what to do. A library error reports only the first problem, but this module lists
+//! every problem once.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -98,7 +98,7 @@ struct Lister<'a> {
     seen: &'a Seen<'a>,
     directory: &'a Path,
     found: Vec<Finding>,
-    /// Maps the id of each store that is too short to the index of its finding in `found`.
+    /// Maps a segment id to the index of its `SegmentShort` finding in `found`.
     short: BTreeMap<u64, usize>,
 }
 
@@ -242,7 +242,8 @@ impl<'a> Lister<'a> {
     }
 
     /// A store that is too short already has a `SegmentShort` finding. If `damage` describes the
-    /// records that were cut off, adds them to that finding and returns true.
+    /// records that were cut off, this function adds their offsets to that finding and returns
+    /// true.
     fn is_told_with_the_length(&mut self, damage: &DamageFound, seal: Option<Seal>) -> bool {
         let short = self.short.get(&damage.id).and_then(|place| self.found.get_mut(*place));
         let (Some(short), Some(seal)) = (short, seal) else { return false };
@@ -317,7 +318,7 @@ impl<'a> Lister<'a> {
                 _ => continue,
             };
             let next = format!("test the disk, because it corrupted data. Then {}", self.see_the_plan());
-            let proof = "these bytes were written together with records that were durable";
+            let proof = "Stonelog wrote these bytes together with durable records";
             self.found.push(
                 Finding::new(Code::Base, what, next)
                     .in_store(segment.id)
@@ -335,8 +336,8 @@ impl<'a> Lister<'a> {
         for range in told.iter() {
             left.remove(range);
         }
-        // The segments that can contain a damaged record, with their first offsets. The segments
-        // are in descending order.
+        // Pairs of (first offset, segment id), in descending order. The list maps a damaged offset
+        // to its segment.
         let mut later: Vec<(u64, u64)> = Vec::new();
         for segment in self.seen.findings.segments.iter().rev() {
             let Some(base) = segment.base else { continue };
@@ -360,7 +361,7 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Reports bytes after the end of an unsealed store.
+    /// Reports bytes in unsealed stores that follow the end of the log.
     fn tails(&mut self, state: &State, assessment: &Assessment) {
         if self.seen.is_live() {
             // A program is writing to the log, and may use these bytes now.
@@ -387,7 +388,8 @@ impl<'a> Lister<'a> {
         {
             let beyond = close.next_offset..assessment.valid_end;
             let what = format!(
-                "the MANIFEST is older than this store. The MANIFEST says that the log ends at offset {}, but the store \
+                "the MANIFEST is older than this store. The MANIFEST says that the log ends at offset {}, \
+                 but the store \
                  contains later records",
                 close.next_offset
             );
@@ -455,7 +457,7 @@ impl<'a> Lister<'a> {
 
     fn unnamed(&mut self, state: &State) {
         if self.seen.is_live() {
-            // The program is about to use this spare store.
+            // A running program creates each store before it adds the store to the MANIFEST.
             return;
         }
         let refuses = matches!(self.seen.opening, NextOpening::Refuses(_));
@@ -540,7 +542,7 @@ impl<'a> Lister<'a> {
         }
         if !listing.repairs.is_empty() {
             let count = output::count(listing.repairs.len() as u64, "repair");
-            let what = format!("this directory contains the files replaced by {count}");
+            let what = format!("this directory contains the old files from {count}");
             let next = format!(
                 "nothing. Delete repair/ when you no longer need the old files. To undo the last repair, \
                  run: log-repair undo {}",

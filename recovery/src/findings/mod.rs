@@ -1,8 +1,8 @@
 //! Findings are facts that an operator should know about a log.
 //!
-//! [`list`] creates these facts from the results of the library. If there is no usable MANIFEST,
-//! [`scan_orphans`] and [`orphans`] create the findings. A [`Code`] never changes its meaning,
-//! because scripts rely on it.
+//! [`list`] creates the findings from the library's inspection results. If there is no usable
+//! MANIFEST, [`scan_orphans`] and [`orphans`] create the findings. A [`Code`] never changes its
+//! meaning, because scripts rely on it.
 
 mod code;
 mod finding;

@@ -35,8 +35,8 @@ pub(crate) enum State {
     Truncated,
     /// Intact data.
     Clean,
-    /// Bytes that are not part of the log. They are after the end of a segment, or in a store that
-    /// the MANIFEST does not list.
+    /// Bytes that are not part of the log, because they follow a segment's end or are in an
+    /// unlisted store.
     Outside,
     /// Remains of an interrupted write, or bytes after the end of the log.
     Torn,
@@ -179,7 +179,7 @@ fn held(base: u64, scan: &Outcome) -> Option<Offsets> {
 /// A range of bytes, its state, and the offsets of its records. Layers can overlap.
 type Layer = (Range<u64>, State, Option<Offsets>);
 
-/// The positions and offsets where the log begins and ends in one store.
+/// Defines which part of a store belongs to the log.
 #[derive(Default)]
 struct Limits<'a> {
     front: u64,
@@ -433,8 +433,8 @@ fn flatten(length: u64, mut layers: Vec<Layer>) -> Vec<Span> {
     edges.sort_unstable();
     edges.dedup();
     layers.sort_by_key(|(bytes, ..)| bytes.start);
-    // A heap of the layers that have begun, with the worst state on top. Layers that have ended are
-    // removed lazily, when they reach the top.
+    // A heap of the layers that begin at or before the current position. The worst state is on top.
+    // Layers that have ended are removed lazily, when they reach the top.
     let mut open: std::collections::BinaryHeap<(State, u64, usize)> = std::collections::BinaryHeap::new();
     let mut coming = layers.iter().enumerate().peekable();
     let mut spans: Vec<Span> = Vec::new();
@@ -476,7 +476,8 @@ fn bounded(spans: Vec<Span>) -> Vec<Span> {
     joined.collect()
 }
 
-/// Divides the bar into cells of `bytes` bytes. Returns the worst state in each cell.
+/// Divides the bar into cells. `bytes` is the size of one cell. Returns the worst state in each
+/// cell.
 pub(crate) fn cells(bar: &Bar, bytes: u64) -> Vec<State> {
     let bytes = bytes.max(1);
     let count = usize::try_from(bar.length.div_ceil(bytes)).unwrap_or(0);

@@ -1,6 +1,7 @@
 //! Chooses the individual records that the web page shows.
 //!
-//! A log can have millions of records, so the page shows only records near damaged places.
+//! A log can have millions of records, so the page shows only a few. Records near damage have
+//! priority.
 
 use serde::Serialize;
 use stonelog::disk::Disk;
@@ -13,7 +14,7 @@ use super::bars::{Bar, Span, State};
 use crate::check::Report;
 use crate::read_only::StoreSource;
 
-/// The number of records that are shown on each side of a damaged place.
+/// The number of records to show before and after each damaged range.
 const AROUND: u64 = 48;
 
 /// One record on the page.
@@ -26,7 +27,7 @@ pub(crate) struct Shown {
     pub(crate) lag: Option<u32>,
 }
 
-/// Returns at most `most` records of a store. Chooses the records near damage. In a store without
+/// Returns up to `most` records of a store. Chooses the records near damage. In a store without
 /// damage, chooses the first records.
 pub(crate) fn frames(disk: &dyn Disk, report: &Report, bar: &Bar, most: usize) -> Vec<Shown> {
     let findings = &report.findings;

@@ -1,8 +1,8 @@
 //! `map`: draws a log, in the terminal or as a web page.
 //!
-//! `check` finds what is wrong, [`bars`] computes the state of every byte, and [`terminal`] and
-//! [`page`] draw the map. The web page is the only file that `map` writes. The command refuses to
-//! write this file into the log's directory.
+//! `check` finds the damage. [`bars`] computes the state of every byte. [`terminal`] and [`page`]
+//! draw the map. The web page is the only file that `map` writes. The command refuses to write this
+//! file into the log's directory.
 
 mod bars;
 mod extra;
@@ -120,7 +120,9 @@ fn planned(report: &Report, disk: &ReadOnlyDisk, directory: &Path) -> Vec<Planne
     let shown = actions.iter().map(|action| {
         let document = ActionDocument::of(action);
         let (position, why) = match action {
-            Action::Seal { length, .. } => (Some(*length), "the segment's intact records end there"),
+            Action::Seal { length, .. } => {
+                (Some(*length), "the segment's intact records end at this position")
+            }
             Action::RewriteStore { .. } => (Some(0), "its records are intact"),
             Action::DeclareLost { .. } => (None, "no intact copy was found"),
             Action::RebuildManifest { found_in: Some(_), .. } => (None, "it describes this log"),

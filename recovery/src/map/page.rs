@@ -141,7 +141,7 @@ pub(super) fn render(map: &Map<'_>, disk: &dyn Disk, plan: &[PlannedAction]) -> 
     assemble(&page)
 }
 
-/// Returns the rows of the page. Also chooses the records that the page shows one by one.
+/// Returns the rows of the page. The second value is the number of omitted rows.
 fn rows<'a>(map: &Map<'a>, disk: &dyn Disk) -> (Vec<Row<'a>>, usize) {
     let mut frames_left = MOST_FRAMES;
     // Choose the records of damaged segments first.

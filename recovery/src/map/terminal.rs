@@ -13,7 +13,7 @@ use super::bars::{Bar, State, cells};
 use crate::findings::{Finding, Severity};
 use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 
-/// If a log has more segments than this, neighbouring clean segments become one line.
+/// Above this number of segments, the map merges neighbouring clean segments into one line.
 const FOLD_FROM: usize = 24;
 /// The minimum number of neighbouring clean segments to merge into one line.
 const LEAST_FOLD: usize = 3;

@@ -1,7 +1,7 @@
 //! Computes the digest of a log directory. Each repair plan contains this digest. A plan can be
 //! applied only if the log still has the same digest.
 //!
-//! The digest includes the name, length and bytes of every file that a repair reads or moves. It
+//! The digest includes the name, length and bytes of the MANIFEST, the stores and the indexes. It
 //! does not include LOCK, `quarantine/`, `repair/`, or files that do not belong to the log. Another
 //! person may apply the plan days later, so the digest uses a cryptographic hash (BLAKE3).
 

@@ -5,8 +5,8 @@
 //! plan, and checks the result.
 //!
 //! Without `--apply`, these commands change nothing. A repair gives up a record only if the
-//! operator names its offset. There is no `--force`, because people type such a flag out of habit.
-//! To name the offsets, an operator must first read the plan.
+//! operator names its offset. So the operator must read the plan. There is no `--force` flag,
+//! because people type it out of habit.
 
 mod digest;
 mod outlook;
@@ -35,6 +35,7 @@ use planned::{Outcome, Planned};
 use ranges::OffsetRange;
 use text::Extent;
 pub(crate) use undo::{Arguments as UndoArguments, run as undo};
+pub(crate) use unsearched::packed;
 
 const EXAMPLES_PLAN: &str = "\
 Examples:
@@ -63,8 +64,8 @@ The exit code is 0 if the log needs no repair, 1 if everything was repaired, and
 pub(crate) struct Choices {
     #[command(flatten)]
     directory: crate::Directory,
-    /// Gives up the records from A to B - 1. Copy each range from the plan. You can repeat this
-    /// option.
+    /// Gives up the records from offset A (inclusive) to offset B (exclusive). Copy each range from
+    /// the plan. You can repeat this option.
     #[arg(long, value_name = "A..B")]
     accept_loss: Vec<OffsetRange>,
     /// Gives up the records listed in FILE. The file is a JSON plan, or has one range A..B on each
@@ -153,8 +154,8 @@ impl<'a> Task<'a> {
     }
 
     fn progress(&self, output: &Output) -> Progress {
-        // To make the plan, this module reads all files once, or three times without the MANIFEST.
-        // To compute the digest, it reads all files once more.
+        // The plan needs one pass over all files (three passes with `--from-stores`). The digest
+        // needs one more pass.
         let passes = if self.choices.from_stores { 4 } else { 2 };
         Progress::of_directory(self.directory(), passes, !output.is_quiet())
     }
@@ -166,11 +167,27 @@ impl<'a> Task<'a> {
         check_directory(&disk, self.directory())?;
         refuse_unfinished(&disk, self.directory())?;
         let places = self.choices.search.places(&progress)?;
-        let survey = repair::survey_with(&disk, self.directory(), self.basis(), &places)?;
+        repair::refuse_occupied(&disk, self.directory())?;
+        let survey = repair::survey_with(&disk, self.directory(), self.basis(), &places);
+        let is_unknown = match &survey {
+            Ok(survey) => survey.state().is_none(),
+            Err(error) => matches!(error, stonelog::Error::Damaged(_)),
+        };
+        if is_unknown && !self.choices.json {
+            progress.end();
+            let plan = format!(
+                "log-repair plan {}{}",
+                names::shell(self.directory()),
+                self.choices.search.options()
+            );
+            if unsearched::advise(&packed(&disk, self.directory()), &plan, output)? {
+                return Ok(Exit::Damage);
+            }
+        }
         let in_use = lock::holder(self.directory());
-        let planned = self.planned(&disk, &survey)?;
+        let planned = self.planned(&disk, &survey?)?;
         progress.end();
-        let exit = Exit::of(planned.has_damage);
+        let exit = Exit::of(planned.has_damage || !planned.unsearched.is_empty());
         if self.choices.json {
             output.document(&planned.document(in_use, None, exit))?;
         } else if planned.has_damage || !planned.plan.beyond.is_empty() || !output.is_quiet() {
@@ -196,8 +213,7 @@ impl<'a> Task<'a> {
         Ok(planned)
     }
 
-    /// Repairs the log. If `wanted` names a plan file, this function first checks that the plan
-    /// still matches the log.
+    /// Repairs the log. Fails without changes if the plan file `wanted` no longer matches the log.
     fn apply(&self, wanted: Option<&Path>, output: &mut Output) -> Result<Exit, Failure> {
         let progress = self.progress(output);
         let disk = progress.disk();
@@ -340,5 +356,5 @@ fn read_whole(path: &Path) -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Without `--all`, only this many entries of a long list are printed.
+/// The maximum number of list items to print without `--all`.
 const MOST_SHOWN: usize = 50;

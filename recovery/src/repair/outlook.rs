@@ -63,13 +63,17 @@ impl Outlook {
         }
     }
 
-    /// Reports the records that the search found after the end of a log that looks intact.
+    /// Reports the records that the search found after the log's apparent end.
     pub(crate) fn later_records(&self, directory: &Path) -> Vec<Finding> {
         let found = self.plan.recovered.iter().filter(|it| words::is_elsewhere(it));
         let finding = |it: &Recovered| {
-            Finding::new(Code::TailMoved, Code::TailMoved.meaning(), see_the_plan(directory))
-                .in_store(it.id)
-                .about(Some(it.offsets.clone()))
+            Finding::new(
+                Code::TailMoved,
+                Code::TailMoved.meaning(),
+                format!("do not start the program before the repair. Then {}", see_the_plan(directory)),
+            )
+            .in_store(it.id)
+            .about(Some(it.offsets.clone()))
         };
         found.map(finding).collect()
     }

@@ -27,7 +27,7 @@ pub(crate) struct Planned {
     digest: String,
     /// The losses that the operator accepts.
     pub(super) accepted: Vec<Range<u64>>,
-    /// Whether records are lost, or the log cannot be opened.
+    /// Whether the log has damage that needs a repair.
     pub(crate) has_damage: bool,
     /// What happened to the log, in one sentence.
     pub(super) cause: String,
@@ -219,8 +219,7 @@ pub(crate) struct RecoveredDocument {
     how: &'static str,
     /// The file in which the records were found.
     file: Option<String>,
-    /// The position of the records in `file`. For a corrected bit: the position of its byte in the
-    /// store.
+    /// The position of the records in `file`, or the position of the corrected byte in the store.
     position: Option<u64>,
     /// Other damage can look like a flipped bit. The chance of a wrong correction is 1 in `odds`.
     odds: Option<u64>,

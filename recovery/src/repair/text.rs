@@ -12,14 +12,14 @@ use stonelog::internals::names;
 use stonelog::repair::{Basis, Done, Plan};
 
 use super::planned::Planned;
-use super::words;
+use super::{unsearched, words};
 use crate::lock::Holder;
 use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 
 /// The maximum number of ranges in a printed command. If there are more ranges, the command names a
 /// file that contains them.
 const MOST_NAMED: usize = 20;
-/// If a list is too long, this text replaces the rest of the list.
+/// The last line of a shortened list.
 const MORE: &str = "... and {} more (use --all or --json)";
 
 /// How many details are printed.
@@ -81,7 +81,8 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     output.field(GOOD, "kept", &kept)?;
     let left_out = plan.beyond.iter().map(|range| {
         format!(
-            "{}: intact, but after a gap, and probably never acknowledged. The file is kept",
+            "{}: intact, but probably never acknowledged, because earlier records are missing. The repair \
+             keeps the file",
             output::records(range)
         )
     });
@@ -113,7 +114,8 @@ fn open_loss(planned: &Planned, from: u64) -> String {
     format!(
         "an unknown number of records, from offset {from} on. Find out which record was written last: look at the \
          positions of consumers, at replicas, and at the output of your programs. In the command below, replace B \
-         with the offset after the last record. If you are not sure, choose a higher B. If B is too high, the log only skips some offsets. If B is too low, new records reuse old offsets"
+         with the offset after the last record. If you are not sure, choose a higher B. If B is too high, \
+         the log only skips some offsets. If B is too low, new records reuse old offsets"
     )
 }
 
@@ -133,12 +135,8 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
     };
     let to_accept = planned.plan.to_accept();
     output.line("")?;
-    let mut unpacking = planned.unsearched.iter().filter_map(|file| file.command.as_ref()).peekable();
-    if unpacking.peek().is_some() {
-        output.line("Do not repair the log yet. Unpack the skipped files, and make a new plan:")?;
-        unpacking.try_for_each(|command| output.command(command))?;
-        output.command(&format!("log-repair plan {directory}{options}"))?;
-        return output.line("If you cannot unpack a file, move it out of the log directory and out of every --search directory.");
+    if unsearched::advise(&planned.unsearched, &format!("log-repair plan {directory}{options}"), output)? {
+        return Ok(());
     }
     if to_accept.len() > MOST_NAMED {
         let open = to_accept.last().filter(|range| open_from == Some(range.start)).map(accept);
@@ -160,7 +158,7 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
         "To apply this plan now, run:"
     })?;
     output.command(&repair)?;
-    // Only a person can decide between these two commands.
+    // Offer a second command that keeps the records after the gap. The operator must choose.
     match planned.plan.beyond.first().filter(|_| planned.plan.loss.open_from.is_none()) {
         Some(kept) => {
             output.line(format!(
@@ -206,7 +204,10 @@ pub(super) fn result(
     let directory = names::shell(directory);
     output.line("To check the log, run:")?;
     output.command(&format!("log-repair check {directory}"))?;
-    output.line(styled(FAINT, "To undo the repair, run this before a program opens the log:"))?;
+    output.line(styled(
+        FAINT,
+        "You can undo the repair until a program opens the log for writing. To undo it, run:",
+    ))?;
     output.command(&format!("log-repair undo {directory} --apply"))
 }
 
@@ -215,7 +216,7 @@ pub(super) fn was(count: u64) -> String {
     format!("{} {}", output::count(count, "record"), if count == 1 { "was" } else { "were" })
 }
 
-/// Prints the first `most` texts, all with the same label.
+/// Prints up to `most` texts, each with `label`.
 fn fields(
     output: &mut Output,
     style: Style,

@@ -70,10 +70,7 @@ fn show(
         Some(Pending::Repair { .. }) => " (which was interrupted)",
     };
     output.line(match done {
-        true => styled(
-            GOOD,
-            format!("Repair {number}{interrupted} was undone. Every file is as it was before the repair."),
-        ),
+        true => styled(GOOD, format!("Repair {number}{interrupted} was undone. All files were restored.")),
         false => format!("Repair {number}{interrupted} can be undone. These files will change:"),
     })?;
     output.line("")?;

@@ -3,12 +3,15 @@
 //! The printed commands unpack files into the log's directory, where the next search finds them.
 //! Invariant: these commands never change or delete the compressed file.
 
+use std::io;
 use std::path::Path;
 
 use serde::Serialize;
 use stonelog::disk::{Disk, OsDisk};
 use stonelog::internals::names;
 use stonelog::repair::{Obstacle, Plan, Skipped, Survey};
+
+use crate::output::Output;
 
 /// A file that may contain missing records.
 #[derive(Debug, Serialize)]
@@ -27,6 +30,26 @@ pub(super) fn list(directory: &Path, plan: &Plan, survey: &Survey) -> Vec<Unsear
         !plan.loss.is_nothing() || (is_open && matches!(skipped.obstacle, Obstacle::Packed(_)))
     };
     survey.skipped.iter().filter(matters).filter_map(|skipped| describe(directory, skipped)).collect()
+}
+
+/// The compressed files in a directory in which no log was recognised.
+pub(crate) fn packed(disk: &dyn Disk, directory: &Path) -> Vec<Unsearched> {
+    let files = stonelog::repair::packed_files(disk, directory);
+    files.iter().filter_map(|skipped| describe(directory, skipped)).collect()
+}
+
+/// Prints the commands that unpack `files`. Returns `false` if there is nothing to unpack.
+pub(super) fn advise(files: &[Unsearched], plan: &str, output: &mut Output) -> io::Result<bool> {
+    let mut commands = files.iter().filter_map(|file| file.command.as_ref()).peekable();
+    if commands.peek().is_none() {
+        return Ok(false);
+    }
+    output.line("Do not repair the log yet. Unpack the compressed files, and make a new plan:")?;
+    commands.try_for_each(|command| output.command(command))?;
+    output.command(plan)?;
+    output.line("If a command fails, keep its partial output. The search reads that too.")?;
+    output.line("To ignore a compressed file, move it out of the searched directories.")?;
+    Ok(true)
 }
 
 fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Unsearched> {
@@ -54,8 +77,8 @@ fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Un
     Some(Unsearched { file: path.display().to_string(), what, command })
 }
 
-/// Whether `path` is a non-empty file or directory. If the unpacking program is not installed, the
-/// shell still creates an empty file.
+/// Whether `path` is a non-empty file or directory. An empty file does not count, because the shell
+/// creates one even if the unpacking program is not installed.
 fn has_content(path: &Path) -> bool {
     let length = || OsDisk.open(path, stonelog::disk::OpenMode::Read)?.length();
     OsDisk.list(path).is_ok_and(|entries| !entries.is_empty()) || length().is_ok_and(|length| length > 0)

@@ -101,7 +101,7 @@ fn clause(cause: &Cause) -> String {
         Cause::Shifted { id } => format!("bytes were inserted into {}, or removed from it", store(id)),
         Cause::Missing { id } => format!("{} is missing", store(id)),
         Cause::Damaged { id } => format!("{} is damaged", store(id)),
-        _ => "something else happened".to_string(),
+        _ => "the log has another kind of damage".to_string(),
     }
 }
 
@@ -112,12 +112,12 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
         match cause {
             Cause::Flipped { bits, .. } if *bits >= MANY_FLIPS => warnings.push(
                 "several bits are wrong, so the memory or the disk controller is faulty. Test this machine \
-                 before you use it again. Other files that this machine copied can have wrong bits too, even new \
-                 backups"
+                 before you use it again. Backups and other files that this machine copied may have wrong bits too"
                     .to_string(),
             ),
             Cause::OtherLog { id, uuid } => warnings.push(format!(
-                "{} contains records of log {}. The repair keeps the file in repair/. If the other log lacks this file, copy the file back",
+                "{} contains records of log {}. The repair keeps the file in repair/. If the other log \
+                 lacks this file, copy the file back",
                 names::store(*id),
                 output::uuid(uuid)
             )),

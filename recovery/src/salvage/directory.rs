@@ -1,8 +1,8 @@
 //! Finds every intact record in the directory of a log.
 //!
 //! This module decides which segment each file contains. If the head or the name of a store is
-//! wrong, the module uses the frames to find the segment. If a file cannot be read, the module
-//! reports it and uses the other files.
+//! wrong, the module uses the frames to find the segment. The module reports and skips unreadable
+//! files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -283,14 +283,15 @@ pub(super) fn add_carved(carved: &Carved, run: &carve::CarvedRun, piece: Piece, 
     segment.pieces.push(piece);
 }
 
-/// Whether a segment id is plausible. An id that was computed with a wrong uuid is usually huge.
+/// Whether a segment id is plausible. The caller computes the id from a checksum seed and a uuid. A
+/// wrong uuid usually gives a huge id.
 pub(super) fn is_likely_id(id: u64, found: &Found) -> bool {
     let named = found.manifest.state().map_or(0, |state| state.last_id);
     let highest = found.segments.last_key_value().map_or(0, |(id, _)| *id).max(named);
     id > 0 && id <= highest.saturating_mul(4).max(1 << 16)
 }
 
-/// Lists the stores in quarantine/. These stores are not part of the log, because newer records
+/// Lists the stores in quarantine/. These stores are not part of the log, and newer records may
 /// have the same offsets.
 fn quarantine(disk: &dyn Disk, directory: &Path, found: &mut Found) {
     let entries = match disk::retry_interrupted(|| disk.list(directory)) {

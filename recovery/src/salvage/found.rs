@@ -87,8 +87,8 @@ pub(super) struct Segment {
     /// The highest watermark in the frames of the segment. All records below a watermark were
     /// durable. The value is relative to the first offset of the segment.
     pub(super) watermark: Option<i64>,
-    /// The number of records, if the segment looks complete: it has no gap, its last batch is
-    /// finished, and only zeros follow.
+    /// The number of records, if the segment looks complete. A complete segment has no gap and no
+    /// unfinished batch. Only zeros follow its last frame.
     pub(super) whole_end: Option<u32>,
 }
 

@@ -21,7 +21,7 @@ use crate::Failure;
 
 /// The maximum depth of directories that are searched.
 const MOST_DEPTH: usize = 16;
-/// A MANIFEST with a higher generation is not plausible.
+/// The highest plausible MANIFEST generation.
 const MOST_GENERATIONS: u64 = 1 << 24;
 
 /// Searches a file, or all files in a directory.
@@ -47,7 +47,8 @@ pub(super) fn files(disk: &dyn Disk, source: &Path, wanted: Option<[u8; 16]>) ->
         let result = carve::carve(&opened, 0..opened.length());
         if let Some(position) = result.stopped_at {
             found.unknown.push(format!(
-                "{name} is too fragmented, so the search stopped at byte {position}. Split the file at that byte, and salvage \
+                "{name} is too fragmented, so the search stopped at byte {position}. Split the file at \
+                 that byte, and salvage \
                  the second part separately"
             ));
         }
@@ -97,7 +98,8 @@ fn choose_log(carved: &[(usize, Carved)], wanted: Option<[u8; 16]>, found: &mut 
     let others: Vec<&[u8; 16]> = records.keys().filter(|uuid| Some(**uuid) != found.uuid).collect();
     for other in &others {
         found.notes.push(format!(
-            "the source contains parts of another log, {0}. Its records are in the unplaced log. To salvage the other log, run the same \
+            "the source contains parts of another log, {0}. Its records are in the unplaced log. To \
+             salvage the other log, run the same \
              command with --uuid {0}",
             crate::output::uuid(other)
         ));
@@ -124,7 +126,7 @@ fn assign(disk: &dyn Disk, carved: &[(usize, Carved)], found: &mut Found) {
         })
         .chain(found.uuid)
         .collect();
-    // Use the heads of the stores first, because they show which segment ids are plausible.
+    // Add the segment ids from the store heads. `is_likely_id` needs these ids below.
     for (uuid, id) in names.values() {
         if Some(*uuid) == found.uuid {
             found.segments.entry(*id).or_default();
@@ -186,7 +188,7 @@ fn is_of_a_manifest(
     records.payload().is_ok_and(|payload| Edit::decode(&payload).is_ok())
 }
 
-/// If no head was found, numbers the segments by their first offsets. The segments count as one log
+/// Assigns segment ids in offset order, if no store head was found. The segments count as one log
 /// if their offsets do not overlap.
 fn number_by_base(nameless: BTreeMap<u32, Segment>, found: &mut Found) {
     let end =

@@ -1,7 +1,7 @@
 //! `salvage`: copies every intact record of a damaged log into a new log.
 //!
-//! [`directory`] or [`image`] finds the records, [`place`] decides their offsets, [`write`] writes
-//! the new log, and [`report`] prints the result. The source is only read, so the damaged log stays
+//! [`directory`] or [`image`] finds the records. [`place`] decides their offsets. [`write`] writes
+//! the new log. [`report`] prints the result. The source is only read, so the damaged log stays
 //! available for other attempts.
 
 mod directory;
@@ -33,7 +33,7 @@ values \
 are lost.
 
 With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the result of an \
-undelete tool. Records are found by their content. The search does not find a fragmented record. It finds a record only if other records of the same segment are nearby.
+undelete tool. The search recognises records by their content. It finds a record only if the record is contiguous and is near other records of its segment.
 
 Records with unknown offsets go into a second log, DEST-unplaced (the unplaced log). The file DEST-unplaced.jsonl lists where each \
 record was found.
@@ -42,7 +42,7 @@ If a salvage is interrupted, DEST has no MANIFEST. Delete DEST and begin again.
 
 Exit codes:
    0  every record is in the new log
-   4  records are missing, or something is unknown. See the report
+   4  the new log is incomplete, or may be incomplete. The report says why
    8  the command could not run. The message says why
   16  usage error
   32  cancelled";

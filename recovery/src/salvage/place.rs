@@ -63,7 +63,8 @@ pub(super) struct Placement {
     pub(super) unplaced: Vec<Loose>,
     pub(super) left_out: Vec<LeftOut>,
     pub(super) inferred: Vec<Inferred>,
-    /// The offsets of records that were already given up. A salvage never copies these records.
+    /// The offsets of records that were already given up. The salvage skips these records. With
+    /// `--include-removed`, the set is empty.
     pub(super) declared_lost: OffsetRanges,
     pub(super) front: u64,
     /// All records below this offset were durable.
@@ -140,7 +141,7 @@ pub(super) fn place(found: &Found, wishes: Wishes) -> Placement {
     placement
 }
 
-/// Finds the first and the last offset of the new log.
+/// Computes the offset range of the new log.
 fn ends(
     found: &Found,
     state: Option<&State>,
@@ -175,7 +176,8 @@ fn bases(found: &Found, wishes: Wishes, placement: &mut Placement) -> BTreeMap<u
             && said != written
         {
             placement.unknown.push(format!(
-                "segment {id:x} begins at offset {said} in the MANIFEST, but at {written} in its file header. The salvage used the offset from the MANIFEST"
+                "segment {id:x} begins at offset {said} in the MANIFEST, but at {written} in its file \
+                 header. The salvage used the offset from the MANIFEST"
             ));
         }
         let last = segment.pieces.iter().map(|piece| piece.run.ordinals.end).max().unwrap_or(0);
@@ -207,8 +209,8 @@ fn bases(found: &Found, wishes: Wishes, placement: &mut Placement) -> BTreeMap<u
     bases
 }
 
-/// The first offset of a segment, according to the MANIFEST. `None` if the previous segment is too
-/// small for the records that its Seal entry claims.
+/// The first offset of a segment, according to the MANIFEST. `None` if the Seal entry of the
+/// previous segment has an impossible record count.
 fn said_base(id: u64, state: &State) -> Option<u64> {
     let before = state.segments.range(..id).next_back();
     let segment = state.segments.get(&id).filter(|_| before.is_none_or(|(_, before)| is_possible(before)))?;
@@ -253,7 +255,8 @@ fn infer(found: &Found, wishes: Wishes, bases: &mut BTreeMap<u64, u64>, placemen
     let more = guessed.len() - bases.len();
     if more > 0 {
         placement.unknown.push(format!(
-            "the first offsets of {more} of the segments are unknown. The neighbouring segments look complete, but may lack records. To guess the offsets from those segments, add --guess-offsets"
+            "the first offset is unknown for {more} of the segments. The neighbouring segments look \
+             complete, but may lack records. To guess the offsets from those segments, add --guess-offsets"
         ));
     }
 }
@@ -266,8 +269,8 @@ fn next_segment(id: u64, found: &Found) -> Option<u64> {
     }
 }
 
-/// Sets the offsets of the segments after `first`, if the records of these segments end exactly at
-/// the next known offset.
+/// Infers the first offsets of the segments that follow segment `first`. Does nothing unless their
+/// records end exactly at the next known offset.
 fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement: &mut Placement) {
     let Some(mut end) = bases.get(&first).copied() else { return };
     let mut fits = Vec::new();
@@ -335,8 +338,8 @@ fn chain_end(segment: &Segment) -> Option<u32> {
     Some(end).filter(|end| *end > 0)
 }
 
-/// The end of a segment's records, and the reason why later records do not belong to the log.
-/// `None` if all records belong to the log.
+/// Returns the end offset of a segment, and the reason to leave out later records. `None` if all
+/// records belong to the log.
 fn limit(
     id: u64,
     segment: &Segment,
@@ -346,8 +349,8 @@ fn limit(
     if let Some(state) = found.manifest.state() {
         let Some(named) = state.segments.get(&id) else {
             // The MANIFEST does not list this segment. If the id is at most `last_id`, the log has
-            // removed the segment. If the id is higher, a MANIFEST entry may be missing, or a
-            // recovery did not finish its copy.
+            // removed the segment. A higher id means a missing MANIFEST entry, or an unfinished
+            // copy from a recovery.
             return (id <= state.last_id).then_some((0, DROPPED));
         };
         if let Some(seal) = named.seal {
@@ -370,7 +373,7 @@ fn later_base(id: u64, bases: &BTreeMap<u64, u64>) -> Option<u64> {
 }
 
 /// Whether the MANIFEST lacks an entry. An entry is missing if a store with an id above `last_id`
-/// contains records. Unfinished copies do not count.
+/// contains records. Stores with `Origin::Copy` do not count, because they may be unfinished.
 pub(super) fn lacks_an_edit(found: &Found, state: &State) -> bool {
     let later = found.segments.range(state.last_id.saturating_add(1)..);
     later.into_iter().any(|(_, segment)| segment.origin != Some(Origin::Copy) && !segment.pieces.is_empty())

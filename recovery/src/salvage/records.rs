@@ -1,7 +1,7 @@
 //! Reads consecutive records from a file, one after another.
 //!
-//! Each record is checked again, because the source may be changing. A record with a wrong checksum
-//! is never returned.
+//! The source may have changed since the scan, so this module verifies each checksum again. A
+//! record with a wrong checksum is never returned.
 
 use std::io;
 

@@ -1,7 +1,7 @@
 //! Prints the result of a salvage as text or as JSON.
 //!
-//! The report lists everything that is missing, left out, in conflict or unknown. If there is
-//! nothing to list, the salvage is complete.
+//! The report lists everything that is missing, left out, in conflict or unknown. A salvage can be
+//! complete even if it leaves out records on purpose.
 
 use std::io;
 use std::path::Path;
@@ -295,22 +295,22 @@ impl Report {
         }
         let mut problems = Vec::new();
         if self.records_missing > 0 {
-            problems.push(format!("Missing: {}.", self.records_missing));
+            problems.push(format!("Missing records: {}.", self.records_missing));
         }
         if let Some(unplaced) = &self.unplaced {
-            problems.push(format!("With unknown offsets: {}.", unplaced.records));
+            problems.push(format!("Records with unknown offsets: {}.", unplaced.records));
         }
         if self.conflict_count > 0 {
-            problems.push(format!("In conflict: {}.", self.conflict_count));
+            problems.push(format!("Conflicting records: {}.", self.conflict_count));
         }
         if problems.is_empty() {
-            problems.push("Some facts are unknown.".to_string());
+            problems.push("The new log may be incomplete.".to_string());
         }
         styled(ODD, format!("Salvaged {records}. {}", problems.join(" ")))
     }
 }
 
-/// Prints the first `most` items of a list, and the number of the other items.
+/// Prints up to `most` items, and says how many items it omitted.
 fn list(
     output: &mut Output,
     style: Style,
@@ -337,6 +337,7 @@ fn unknown_without_manifest(manifest: &Manifest, carved: bool) -> Option<String>
         format!("the {manifest} cannot be used: {why}")
     };
     Some(format!(
-        "{begin}. The new log has no named values. Truncated records may appear again. If an earlier repair gave up records, this report lists them as missing"
+        "{begin}. The new log has no named values. Truncated records may appear again. If an earlier \
+         repair gave up records, this report lists them as missing"
     ))
 }

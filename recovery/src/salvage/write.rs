@@ -1,8 +1,8 @@
 //! Writes two new logs: the salvaged log for records with known offsets, and the unplaced log for
 //! all other records.
 //!
-//! If there are several copies of a record, the record is written once. If the copies differ, the
-//! copy from the later segment is written, and the report lists the conflict. This module never
+//! This module writes each record once, even if the source has several copies. If the copies
+//! differ, the copy from the later segment wins. The report lists each conflict. This module never
 //! keeps a whole log in memory.
 
 use std::collections::BTreeMap;
@@ -309,7 +309,8 @@ pub(super) fn unplaced(
     Ok(Unplaced { directory, list, built, runs: loose.len(), failed })
 }
 
-/// The missing records, without the records that were already lost in the source.
+/// The offsets that are missing from the new log, except those in `declared` (already lost in the
+/// source).
 pub(super) fn missing(written: &Written, declared: &OffsetRanges) -> OffsetRanges {
     let mut missing = OffsetRanges::default();
     for range in &written.built.lost {

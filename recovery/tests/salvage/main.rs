@@ -448,7 +448,8 @@ fn every_kind_of_damage() {
             continue;
         }
         let name = source.file_name().unwrap().to_str().unwrap().to_string();
-        let salvaged = salvage(&source, &[]);
+        // Only --carve looks for the frames of a store in other files.
+        let salvaged = salvage(&source, if name.starts_with("exchanged") { &["--carve"] } else { &[] });
         println!("{name}: exit {}", salvaged.code);
         if salvaged.code == 8 {
             assert!(nothing_there.contains(name.as_str()), "{name}: nothing was salvaged");

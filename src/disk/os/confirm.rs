@@ -1,10 +1,9 @@
 //! Checks whether a successful sync really wrote its data.
 //!
-//! On ext4 and xfs, `fdatasync` can return 0 although the data is lost. The loss begins when
-//! another thread or process starts a journal commit. If the disk fails to flush its cache during
-//! that commit, the filesystem aborts its journal. Without the journal, the filesystem cannot mark
-//! reserved blocks as written. The writer of these blocks gets no error, but every later metadata
-//! change fails.
+//! On ext4 and xfs, `fdatasync` can return 0 although the data is lost. Suppose that another thread
+//! or process starts a journal commit. If the disk fails to flush its cache during that commit, the
+//! filesystem aborts its journal. Without the journal, the filesystem cannot mark reserved blocks
+//! as written. The writer of these blocks gets no error, but every later metadata change fails.
 //!
 //! So after each sync, the log tries to remove an extended attribute from the file LOCK. This
 //! attribute never exists, so the call changes nothing on the disk. But the filesystem needs its
@@ -84,11 +83,11 @@ fn touch(lock: &File) -> Result<(), Errno> {
 /// unknown.
 #[cfg(target_os = "linux")]
 fn is_needed(lock: &OsFile) -> bool {
-    // The type numbers of btrfs and tmpfs, as the system call `statfs` returns them. Neither
-    // filesystem needs the check: btrfs reports every lost write, and tmpfs has no disk.
+    // The `statfs` magic numbers of btrfs and tmpfs. Neither filesystem needs the check: btrfs
+    // reports every lost write, and tmpfs has no disk.
     const UNAFFECTED: [u32; 2] = [0x9123_683e, 0x0102_1994];
     // Network filesystems and FUSE. The disk of such a filesystem is usually in another machine.
-    // The check would need a message to that machine, and would prove nothing. These are the type
+    // The check would cost a network round trip, and would prove nothing. The list has the magic
     // numbers of NFS, SMB (three versions), AFS (two), Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
     const REMOTE: [u32; 13] = [
         0x6969,

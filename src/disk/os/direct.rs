@@ -14,8 +14,8 @@ const BLOCK_BYTES: usize = 4096;
 /// The largest number of bytes that one call reads.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// A second handle of a file, which is opened at the first direct read. `None` if the filesystem
-/// does not support direct reads.
+/// A second file handle for direct reads, opened lazily. `None` if the filesystem does not support
+/// direct reads.
 #[derive(Debug, Default)]
 pub(super) struct Direct(OnceLock<Option<File>>);
 

@@ -7,7 +7,7 @@ use super::OsDisk;
 use crate::disk::fork::PerProcess;
 use crate::disk::{Pool, maps};
 
-/// The default limit for open files is never higher than this.
+/// The upper bound of the default limit for open files.
 const MOST_OPEN_FILES: u64 = 256;
 const NOT_SET: usize = usize::MAX;
 
@@ -49,8 +49,7 @@ impl OsDisk {
     /// the limit, the logs create no new maps, and use normal file reads.
     ///
     /// The operating system may also refuse to create a map. The logs then read the file without a
-    /// map, and close half of their maps. This leaves enough address space for the rest of the
-    /// program.
+    /// map, and close half of their maps. So the rest of the program has enough address space.
     pub fn set_max_maps(maps: usize) {
         maps::set_limit(maps);
     }

@@ -99,8 +99,8 @@ pub(super) fn try_lock(
     let file = Arc::new(Unshared::open(|| open().map(OsFile::new))?);
     match fs2::FileExt::try_lock_exclusive(&file.file) {
         Ok(()) => {
-            // Locking must work on a full disk too. If the new id cannot be written, the file is
-            // emptied, because the old id is wrong.
+            // Locking must work on a full disk too. If writing the process id fails, empty the file
+            // to remove the stale id.
             if is_only_lock(&file) && leave_process_id(&file).is_err() {
                 let _ = file.set_length(0);
             }

@@ -29,8 +29,7 @@ use super::{OsDisk, limits};
 use crate::disk::fork::Unshared;
 use crate::disk::{Background, Closing, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, OpenMode};
 
-/// The flags for opening a directory. The directory is opened for reading. This is necessary for
-/// syncing and listing the directory.
+/// The flags for opening a directory. Syncing and listing need read access.
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 /// In a system call, this name means the directory itself.
 const ITSELF: &str = ".";
@@ -53,8 +52,8 @@ pub(super) struct Directory {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Creation {
     pub(super) permissions: Permissions,
-    /// The owner to set on new files. `None` keeps the user of this process. Root needs this field
-    /// when it works on the log of a service.
+    /// The owner to set on new files. With `None`, the user of this process owns them. Root needs
+    /// this field when it works on the log of a service.
     pub(super) owner: Option<(Uid, Gid)>,
 }
 
@@ -298,7 +297,7 @@ impl Disk for Directory {
         Ok(rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR)?)
     }
 
-    /// Returns `true` even for a broken symbolic link, because the link uses the name.
+    /// Returns `true` even for a broken symbolic link, because the name is taken.
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let found = self.parent(path).and_then(|(parent, name)| {
             rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).map_err(io::Error::from)

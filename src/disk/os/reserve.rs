@@ -3,7 +3,7 @@
 //! Invariant: reserving space never writes below the old file length, because other threads may
 //! write there. `posix_fallocate` breaks this rule on filesystems without fallocate: ext2, ext3,
 //! NFS, and some FUSE filesystems. On these filesystems, glibc reads a byte of every block and
-//! writes it back. This can overwrite new records.
+//! writes it back. The write-back can overwrite new records.
 //!
 //! So this module calls fallocate directly, without glibc's emulation. If the filesystem does not
 //! support fallocate, the module writes zeros after the old end.
@@ -58,7 +58,7 @@ fn allocate(handle: &File, length: u64) -> io::Result<()> {
     fs2::FileExt::allocate(handle, length).map_err(|_| io::ErrorKind::Unsupported.into())
 }
 
-/// Writes zeros from `old` to `length`. Does not fill holes before `old`, because this could
+/// Writes zeros from `old` to `length`. Does not fill holes before `old`, because the zeros could
 /// overwrite new records. If the disk is full when the log writes into a hole, the log handles that
 /// error.
 fn extend_with_zeros(file: &dyn DiskFile, old: u64, length: u64) -> io::Result<()> {

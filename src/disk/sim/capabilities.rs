@@ -19,12 +19,12 @@ pub struct Capabilities {
     /// Whether syncing a file also makes its name durable. Default: no.
     pub file_sync_persists_entry: bool,
     /// Whether the filesystem has `fallocate`. Without `fallocate`, reserving space takes several
-    /// calls, as on the real disk. The first call sets the new length of the file. The next calls
+    /// calls, like on `OsDisk`. The first call sets the new length of the file. The next calls
     /// write zeros after the old end. Default: yes.
     pub fallocate: bool,
     /// Whether the filesystem supports hard links. Default: yes.
     pub hard_links: bool,
-    /// What reads return where a power loss removed a file's new bytes. Default: zeros.
+    /// What a file contains in place of appended bytes that a power loss removed. Default: zeros.
     pub unwritten_bytes: UnwrittenBytes,
 }
 
@@ -41,7 +41,7 @@ impl Default for Capabilities {
     }
 }
 
-/// What reads return where a power loss removed a file's new bytes.
+/// What a file contains in place of appended bytes that a power loss removed.
 ///
 /// Space that was reserved or extended, and then synced, always reads as zeros.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]

@@ -43,8 +43,7 @@ impl Content {
         (beyond - first).saturating_sub(self.pages.range(first..beyond).count() as u64)
     }
 
-    /// Returns how many of the bytes in `start..end` can be written if `free` more pages are
-    /// available.
+    /// Returns how many bytes of `start..end` fit on the disk. `free` is the number of free pages.
     pub(super) fn fitting(&self, start: u64, end: u64, free: u64) -> u64 {
         let mut free = free;
         let mut page = start / PAGE;

@@ -28,16 +28,16 @@ pub enum Fault {
         error: FaultError,
     },
     /// The n-th sync of a file returns success, but the disk forgets the file's unsynced changes.
-    /// ext4 does this if a flush fails for another file. After the false sync, every
+    /// On ext4, a failed flush of another file causes this fault. After the false sync, every
     /// [`Operation::ConfirmSync`] fails until the next boot or
     /// [`SimDisk::clear_faults`](super::SimDisk::clear_faults).
     FalseSync {
-        /// The number of the sync. 1 is the next sync.
+        /// Which sync is affected. 1 is the next sync.
         nth: u64,
     },
     /// The n-th write accepts only a part of its bytes.
     ShortWrite {
-        /// The number of the write. 1 is the next write.
+        /// Which write is affected. 1 is the next write.
         nth: u64,
     },
     /// Half of all later writes accept only a part of their bytes.
@@ -49,14 +49,14 @@ pub enum Fault {
     ///
     /// A disk with this fault breaks its promises, so only a checksum can detect the lost write.
     LostWrite {
-        /// The number of the write. 1 is the next write.
+        /// Which write is affected. 1 is the next write.
         nth: u64,
     },
     /// The disk acknowledges the n-th write, but writes its sectors to the wrong place. These
     /// sectors replace other durable bytes, in the same file or in another file. The damage is
     /// visible after a power loss. If the disk has no other durable bytes, the write is lost.
     MisdirectedWrite {
-        /// The number of the write. 1 is the next write.
+        /// Which write is affected. 1 is the next write.
         nth: u64,
     },
 }

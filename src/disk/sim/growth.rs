@@ -38,7 +38,7 @@ pub(super) fn lay(durable: &mut Content, position: u64, image: &[u8], length: u6
     durable.write(position, image.get(..count).unwrap_or(image));
 }
 
-/// The content of deleted files. The last element is the file that was deleted last.
+/// The content of deleted files, in order of deletion.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Recycled {
     contents: Vec<Arc<Content>>,
@@ -72,10 +72,9 @@ pub(super) struct Growth {
 /// The changes of one file that have survived the power loss so far.
 #[derive(Debug)]
 struct Grown {
-    /// The durable length before the power loss, or a shorter length if a surviving change
-    /// shortened the file.
+    /// The durable length before the power loss. A surviving truncation can lower this value.
     from: u64,
-    /// The starts and ends of the writes that survived.
+    /// The byte ranges of the surviving writes.
     written: Vec<(u64, u64)>,
 }
 

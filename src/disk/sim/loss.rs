@@ -1,9 +1,8 @@
 //! Decides which unsynced changes survive a power loss.
 //!
 //! Invariants: a change of a name survives only if all earlier changes of the same name survive. If
-//! a rename into another directory survives, that directory survives too, so the renamed file
-//! always has a name. All other changes are independent, because real disks guarantee no order for
-//! them.
+//! a rename survives, its target directory survives too. So the renamed file always has a name. All
+//! other changes are independent, because real disks guarantee no order for them.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +10,9 @@ use super::Capabilities;
 use super::chance::{Chance, scramble};
 use super::change::{Change, Entry};
 
-/// Selects the unsynced changes that survive a power loss. All changes of all files and directories
-/// are numbered together. The numbers start at 0, and follow the order in which the changes were
-/// made. [`SimDisk::pending`](super::SimDisk::pending) returns the number of changes.
+/// Selects the unsynced changes that survive a power loss. The disk keeps all pending changes in
+/// one list. The oldest change has index 0. [`SimDisk::pending`](super::SimDisk::pending) returns
+/// the number of changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Loss {

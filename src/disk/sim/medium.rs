@@ -392,8 +392,8 @@ impl Medium {
         all.saturating_sub(self.used_pages())
     }
 
-    /// Removes files that can never appear again. Such a file has no name, no open handle, and no
-    /// pending change of a name.
+    /// Removes unreachable files: files with no name, no open handle, and no pending directory
+    /// change.
     fn bury(&mut self) {
         let lost = |file: &File| file.names == 0 && file.handles == 0 && file.durable_names == 0;
         if !self.files.values().any(|file| lost(file)) {

@@ -12,8 +12,8 @@ use super::{SimDisk, State};
 pub struct Moment {
     /// The copy of the disk. The copy has no open handles.
     pub disk: SimDisk,
-    /// The number of the next change. If the copy was made in the middle of a write, this is the
-    /// number of that write. The disk's first change has number 1.
+    /// The sequence number of the next change, counted from 1. If `mid_write` is set, it identifies
+    /// the partial write.
     pub mutation: u64,
     /// Whether the disk was copied in the middle of a write.
     pub mid_write: bool,

@@ -89,8 +89,8 @@ impl fmt::Display for Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// Success. The number depends on the call: a number of bytes, a length, a number of names, or
-    /// 1 for yes and 0 for no.
+    /// Success. The value depends on the call: a byte count, a length, a name count, or a boolean
+    /// (0 or 1).
     Done(u64),
     /// An error.
     Failed(io::ErrorKind),
@@ -102,7 +102,7 @@ pub enum Outcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TraceEntry {
-    /// The number of the step. See [`SimDisk::steps`](super::SimDisk::steps).
+    /// The step's sequence number. See [`SimDisk::steps`](super::SimDisk::steps).
     pub step: u64,
     /// The id of the calling process. Each crash starts a new process.
     pub process: u32,

@@ -57,9 +57,9 @@ pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
     }
 }
 
-/// Writes zeros into the buffer, where the next frames will be encoded. After a write, the buffer
-/// may still be in the cache of another processor core. Fetching all cache lines at once is faster
-/// than fetching them one by one. Writing the zeros halves the time of a small append.
+/// Zeroes the buffer space for the next frames, to load it into this CPU's cache. After a file
+/// write, the buffer may still be in another CPU's cache. Fetching all cache lines at once is
+/// faster than fetching them one by one. Writing the zeros halves the time of a small append.
 #[inline]
 pub(super) fn touch_ahead(buffer: &mut Vec<u8>, more: u64) {
     const STEP: usize = 16 << 10;

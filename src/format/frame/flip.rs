@@ -5,7 +5,7 @@
 //! between the stored checksum and the computed checksum identifies the bit. The search needs one
 //! table lookup for each byte of the frame.
 //!
-//! Other damage can look like one flipped bit. [`odds`] returns how seldom this happens.
+//! Other damage can look like one flipped bit. [`odds`] tells how rare a false match is.
 
 use super::{HEADER_BYTES, HEADER_LENGTH, PayloadChecksum, Seed, frame_bytes, word_at};
 
@@ -18,7 +18,7 @@ const CHECKSUM_BYTES: u64 = 4;
 /// A flipped bit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Flip {
-    /// The number of the byte, counted from the start of the frame.
+    /// The index of the byte in the frame.
     pub(crate) byte: u64,
     /// A mask that contains only the flipped bit.
     pub(crate) mask: u8,
@@ -60,8 +60,8 @@ fn bit(difference: u32) -> Option<u8> {
 /// Finds the single flipped bit that explains why a frame's checksum does not match. `payload` is
 /// the checksum of the payload. The length of the payload is taken from the header.
 ///
-/// If the flipped bit is in the length, this function cannot find it, because the payload then has
-/// the wrong length.
+/// This function cannot find a flipped bit in the length field. With a wrong length, `payload`
+/// covers the wrong bytes.
 pub(crate) fn flipped_bit(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum, seed: Seed) -> Option<Flip> {
     let fields = [word_at(bytes, 4), word_at(bytes, 8), word_at(bytes, 12)];
     let mut difference = payload.seal(fields, seed) ^ word_at(bytes, 0);

@@ -4,13 +4,13 @@
 //! Invariant: the result is the same as the result of [`crc32fast`]. A test compares the two
 //! results.
 //!
-//! The library crc32fast is made for long inputs. This library needs as much time for 16 bytes as
-//! for 100 bytes. When Stonelog scanned small records, it spent half of the time on these 16 bytes.
-//! This module is faster, because its table lookups do not depend on each other.
+//! The library crc32fast is made for long inputs. It hashes 16 bytes no faster than 100 bytes. With
+//! crc32fast, a scan of small records spent half of its time on these 16 bytes. This module is
+//! faster, because its table lookups do not depend on each other.
 
 const POLYNOMIAL: u32 = 0xEDB8_8320;
 
-/// Table n shows how a byte changes the checksum after n more bytes.
+/// Table `n` contains a byte's effect on the checksum when `n` more bytes follow.
 static BEHIND: [[u32; 256]; 16] = tables();
 
 #[expect(clippy::indexing_slicing, reason = "evaluated when it is compiled, where a wrong index is an error")]

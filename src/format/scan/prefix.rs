@@ -14,9 +14,9 @@ use super::window::Window;
 use super::{MOST_PREFIXES, PROBE_BYTES, Source};
 use crate::format::frame;
 
-/// Tables that show how the checksum of a prefix changes the checksum of a longer prefix.
+/// Lookup tables for a prefix's contribution to the checksum of a longer prefix.
 ///
-/// Table n is for a prefix that is 2^n bytes longer. `combine` in crc32fast does the same job, but
+/// Table `n` is for a length difference of 2^n bytes. `combine` in crc32fast does the same job, but
 /// is ten times slower.
 struct Shifts {
     powers: Vec<[[u32; 256]; 4]>,
@@ -42,7 +42,8 @@ impl Shifts {
         table
     }
 
-    /// Returns how `checksum` changes the checksum of a message that is `length` bytes longer.
+    /// `checksum` covers a prefix. Returns its contribution to the checksum after `length` more
+    /// bytes.
     fn shifted(&self, checksum: u32, length: u32) -> u32 {
         let mut checksum = checksum;
         for (power, [a, b, c, d]) in self.powers.iter().enumerate() {
@@ -59,7 +60,7 @@ impl Shifts {
 /// The tables are the same for every file.
 static SHIFTS: LazyLock<Shifts> = LazyLock::new(Shifts::new);
 
-/// Returns how `checksum` changes the checksum of a message that is `length` bytes longer.
+/// `checksum` covers a prefix. Returns its contribution to the checksum after `length` more bytes.
 pub(crate) fn shifted(checksum: u32, length: u32) -> u32 {
     SHIFTS.shifted(checksum, length)
 }
@@ -123,8 +124,8 @@ impl Prefixes {
         behind(start) + behind(end)
     }
 
-    /// Returns the checksum of the bytes between the start of the range and `end`. To compute it,
-    /// this function continues the checksum of the nearest prefix over the remaining bytes.
+    /// Returns the checksum of the bytes between the start of the range and `end`. Starts from the
+    /// nearest prefix checksum, and hashes the remaining bytes.
     fn until<'a, S: Source + ?Sized>(
         &self,
         window: &mut Window<'a, S>,

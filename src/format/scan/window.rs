@@ -1,8 +1,7 @@
 //! The part of a source that the scanner keeps in memory.
 //!
-//! Invariants: a window contains at most `size` bytes. If the disk cannot read some bytes, the
-//! window contains zeros instead, because zeros are never a frame. The list `unreadable` then
-//! contains the range of these bytes.
+//! Invariants: a window contains at most `size` bytes. The window replaces unreadable bytes with
+//! zeros, which are never a frame. `unreadable` lists the replaced ranges.
 
 use std::ops::Range;
 
@@ -56,7 +55,7 @@ impl<'a, S: Source + ?Sized> Window<'a, S> {
         self.buffer.get(from..)
     }
 
-    /// Returns the first position at or after `position` that is not in a hole of the file. A frame
+    /// Skips a sparse-file hole at `position`, if there is one. Returns the new position. A frame
     /// never begins in a hole.
     pub(crate) fn skip_hole(&self, position: u64) -> u64 {
         let data = self.source.next_data(position);

@@ -3,8 +3,9 @@
 //!
 //! Invariant: a reader finds every record whose ordinal is below `count`.
 //!
-//! The index can store units in three forms. If a record does not fit into the current form, the
-//! index uses the next form for this record and for all later records:
+//! A *unit* is a frame's position divided by 8. The index has three encodings for units, called
+//! *forms*. If a record does not fit into the current form, that record and all later records use
+//! the next form:
 //!
 //! - *Fixed*: for frames that all have the same size. The index stores only the first unit and the
 //!   distance between two units. So the records need no memory.
@@ -20,7 +21,7 @@ use super::{NO_FRAME, UNIT_BYTES, unit_of};
 use crate::sync;
 use chunks::Chunks;
 
-/// The value of `fixed` or `narrow` while the index still adds records in that form. No record has
+/// A sentinel for the fields `fixed` and `narrow`: the form has no last record yet. No record has
 /// this ordinal.
 const ENDLESS: u32 = u32::MAX;
 const BLOCK: usize = super::BLOCK_RECORDS as usize;
@@ -105,8 +106,8 @@ impl MemoryIndex {
         Some(ordinal)
     }
 
-    /// The first two records define the fixed form. The first record that does not fit into this
-    /// form starts the narrow form.
+    /// The first two records set `first` and `stride`. When a record has a different stride, the
+    /// index switches to the narrow form.
     #[cold]
     fn leave_fixed(&self, ordinal: u32, unit: u32) -> Option<()> {
         match ordinal {
@@ -164,8 +165,8 @@ impl MemoryIndex {
     /// the record is damaged.
     ///
     /// If [`MemoryIndex::truncate`] removes a record during this call, the result may be a wrong
-    /// position. The reader detects this, because the frame at that position has another ordinal.
-    /// Records that are not removed are always found.
+    /// position. The reader detects a wrong position by checking the frame's ordinal. Records that
+    /// are not removed are always found.
     #[inline]
     pub(crate) fn get(&self, ordinal: u32) -> Option<u64> {
         if ordinal >= self.len() {
@@ -195,7 +196,7 @@ impl MemoryIndex {
         if count >= self.count.load(Ordering::Relaxed) {
             return;
         }
-        // If all remaining records fit into the earlier form, return to that form.
+        // Switch back to the narrow or fixed form if no remaining record uses a wider form.
         let rest = count.saturating_sub(self.fixed.load(Ordering::Relaxed));
         if rest <= self.narrow.load(Ordering::Relaxed) {
             self.narrow.store(ENDLESS, Ordering::Relaxed);

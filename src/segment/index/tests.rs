@@ -1,5 +1,4 @@
-//! Tests of the index: encoding and decoding, the choice of the smallest form, and files that an
-//! attacker has made.
+//! Tests of the index: round trips, the choice of the smallest encoding, and malicious files.
 
 use proptest::prelude::*;
 
@@ -203,8 +202,8 @@ fn a_header_with_a_right_checksum_is_still_not_believed() {
         let file = patched(&fixed, at, bytes);
         assert_eq!(IndexHeader::parse(&file), Err(IndexDefect::Contradiction), "{at}: {bytes:?}");
     }
-    // This header states that there are 2^32 - 1 records, and that the distance between two records
-    // is two units. The unit of the last record would not fit into 32 bits.
+    // This header claims `u32::MAX` records with a stride of two units. The unit of the last record
+    // would not fit into 32 bits.
     let file = patched(&patched(&fixed, 28, &[255; 4]), 32, &[255; 8]);
     assert_eq!(IndexHeader::parse(&file), Err(IndexDefect::Contradiction));
 }
@@ -261,7 +260,7 @@ proptest! {
     #[test]
     fn wide_round_trip(lengths in prop::collection::vec(2u64..1 << 20, 3..500)) {
         let (mut positions, end) = positions_of(&lengths);
-        // One record is damaged, and one frame is too long for a block.
+        // One record is damaged, so the index needs the wide form.
         positions[1] = NO_FRAME;
         prop_assert_eq!(round_trip(&positions, end), Form::Wide);
     }

@@ -111,7 +111,7 @@ pub(crate) fn parse_base(bytes: &[u8], seed: Seed) -> Option<Base> {
 }
 
 /// Reads the base sector of a store whose segment is unknown. Returns the base, and a seed computed
-/// from the checksum. The seed is right if frames have the same seed.
+/// from the checksum. To verify the seed, compare it with the seed of the store's frames.
 pub(crate) fn parse_base_unseeded(bytes: &[u8]) -> Option<(Base, Seed)> {
     let (body, checksum) = bytes.first_chunk::<BASE_BYTES>()?.split_last_chunk::<4>()?;
     let seed = Seed::of_checksum(body, u32::from_le_bytes(*checksum));

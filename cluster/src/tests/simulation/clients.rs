@@ -133,7 +133,7 @@ async fn consume(log: ReplicatedLog, history: Arc<History>) {
     }
 }
 
-/// Sometimes removes records that were read before.
+/// At random intervals, truncates records that a client has already read.
 pub(super) async fn truncate(log: ReplicatedLog, history: Arc<History>) {
     loop {
         sleep(between(200, 2000)).await;

@@ -1,8 +1,7 @@
 //! Remembers the results of all client calls. Then checks whether a correct log could return the
 //! same results.
 //!
-//! Every start and every end of a call gets a number. The numbers show the order of these events,
-//! so the checks need no clock.
+//! The start and the end of each call get a logical timestamp. So the checks need no real clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
@@ -86,7 +85,7 @@ impl History {
         self.0.lock().unwrap()
     }
 
-    /// Adds the start of a call to the history. Returns the number of this event.
+    /// Adds the start of a call to the history. Returns its logical timestamp.
     pub(super) fn start(&self) -> u64 {
         self.state().tick()
     }

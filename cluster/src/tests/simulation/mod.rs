@@ -31,9 +31,9 @@ use self::world::World;
 use crate::runtime::{random, seed};
 
 /// The time limit for a repaired cluster to serve all records, in simulated time.
-const RECOVERY: Duration = Duration::from_secs(300);
+const RECOVERY: Duration = Duration::from_secs(120);
 
-/// The kind of a run.
+/// The parameters of a simulation run.
 #[derive(Debug, Clone, Copy)]
 struct Plan {
     nodes: usize,

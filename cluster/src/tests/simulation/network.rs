@@ -83,8 +83,8 @@ impl Network {
         Duration::from_micros(random() % most)
     }
 
-    /// Transfers bytes in one direction. If this direction is blocked, the bytes wait until it is
-    /// free again, as with TCP. If the wait is long, the connection may break.
+    /// Transfers bytes in one direction. A blocked direction delays the bytes but does not drop
+    /// them, like TCP. If the wait is long, the connection may break.
     async fn carry(
         self: Arc<Network>,
         from: usize,

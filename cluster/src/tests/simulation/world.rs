@@ -37,6 +37,8 @@ pub(super) struct Machine {
     pub(super) disk: SimDisk,
     pub(super) tasks: Arc<Tasks>,
     node: Arc<Mutex<Option<Arc<Node>>>>,
+    /// Why the last attempt to start the node failed.
+    error: Arc<Mutex<Option<Error>>>,
     running: bool,
 }
 
@@ -92,6 +94,7 @@ impl World {
             disk: SimDisk::new(random()),
             tasks: Arc::default(),
             node: Arc::default(),
+            error: Arc::default(),
             running: false,
         };
         let machines = (1..=plan.nodes).map(machine).collect();
@@ -120,13 +123,14 @@ impl World {
             .disk(Arc::new(machine.disk.clone()));
         config.reserve_bytes = 64 << 10;
         config.transport = Some(Arc::new(Cable { network, node: id }));
-        let slot = machine.node.clone();
+        let (slot, last_error) = (machine.node.clone(), machine.error.clone());
         machine.tasks.run(async move {
             let node = loop {
                 match Node::start(config.clone()).await {
                     Ok(node) => break Arc::new(node),
-                    Err(_) => sleep(PAUSE).await,
+                    Err(error) => *last_error.lock().unwrap() = Some(error),
                 }
+                sleep(PAUSE).await;
             };
             *slot.lock().unwrap() = Some(node.clone());
             let log = open(node).await;
@@ -155,7 +159,7 @@ impl World {
     }
 
     /// Ends the faults, and starts the nodes that are not running. If `all` is false, some faults
-    /// continue during the next fault.
+    /// may stay active in the next round.
     pub(super) fn repair(&mut self, all: bool) {
         let ends = || all || !chance(4);
         if ends() {
@@ -260,7 +264,13 @@ impl World {
 
     /// The status of every node.
     pub(super) fn states(&self) -> String {
-        let status = |machine: &Machine| format!("{:#?}", machine.node().map(|node| node.status()));
-        self.machines.iter().map(status).collect::<Vec<_>>().join("\n")
+        let status = |machine: &Machine| match machine.node() {
+            Some(node) => {
+                let groups = node.host.groups().into_iter().map(|group| format!("\n  {}", group.metrics()));
+                format!("\n{:?}{}", node.status(), groups.collect::<String>())
+            }
+            None => format!("\nnode {} has not started: {:?}", machine.id, machine.error.lock().unwrap()),
+        };
+        format!("{:?}{}", self.faults, self.machines.iter().map(status).collect::<String>())
     }
 }

@@ -1,4 +1,4 @@
-//! An array that grows while other threads read it, without a lock.
+//! A growable array with lock-free reads.
 //!
 //! Invariant: a chunk always stays at the same memory address.
 
@@ -12,7 +12,7 @@ const FIRST_CHUNK_BITS: u32 = 8;
 /// With this many chunks, the array has room for 2^32 records.
 pub(super) const CHUNKS: usize = 89;
 
-/// Returns a record's chunk number, and its index in that chunk.
+/// Returns the chunk index of a record, and the record's index within that chunk.
 #[inline]
 pub(super) fn place_of(record: u32) -> (usize, usize) {
     // Add the length of the first four chunks, so that the upper bits of the sum identify the
@@ -33,8 +33,8 @@ pub(super) fn records_of(chunk: usize) -> usize {
     1 << FIRST_CHUNK_BITS << (chunk >> CHUNKS_OF_A_LENGTH_BITS)
 }
 
-/// An array of `T` that is divided into chunks. Each `T` has room for `RECORDS` records. At most a
-/// quarter of the memory is unused, plus the memory for 256 records.
+/// An array of `T` that is divided into chunks. Each `T` has room for `RECORDS` records. The unused
+/// capacity is at most 256 records plus a quarter of the array.
 #[derive(Debug)]
 pub(super) struct Chunks<T, const RECORDS: usize>(Box<[OnceLock<Box<[T]>>]>);
 

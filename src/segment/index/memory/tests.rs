@@ -104,8 +104,8 @@ fn what_is_no_position_is_not_taken() {
 
 #[test]
 fn blocks_end_at_the_first_record_that_does_not_fit() {
-    // First there are two records in the fixed form, and then 200 records in the narrow form. The
-    // distance between the last record and the base of its block is the largest possible one.
+    // Two records use the fixed form. The next 200 use the narrow form. The last record is at the
+    // maximum distance from its block's base.
     let mut positions = regular(128, 4, 2);
     positions.extend(regular(200, 3, 192));
     positions.extend(regular(2000, 3, 7));
@@ -178,7 +178,7 @@ fn chunks_follow_one_another_without_a_gap() {
         let last = u32::try_from(start + length - 1).unwrap_or(u32::MAX);
         assert_eq!(place_of(u32::try_from(start).unwrap()), (chunk, 0));
         assert_eq!(place_of(last), (chunk, usize::try_from(u64::from(last) - start).unwrap()));
-        // At most a quarter of the memory is unused, plus the memory for 256 records.
+        // The unused capacity is at most 256 records plus a quarter of the array.
         assert!(length <= start / 4 + 256);
         start += length;
     }
