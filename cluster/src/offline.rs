@@ -263,8 +263,10 @@ fn take_over(
                 batch.push(&join, &[]);
             }
         }
-        for member in catalogue.members.keys().filter(|member| **member != identity.member) {
-            batch.push(&Operation::Leave { member: *member }, &[]);
+        for member in
+            catalogue.members.iter().filter(|(id, _)| **id != identity.member).map(|(_, member)| member)
+        {
+            batch.push(&Operation::Leave { raft: member.raft }, &[]);
         }
         entries.push(entry(EntryPayload::Normal(batch.finish())));
     }

@@ -30,8 +30,9 @@ pub(crate) enum Operation {
     /// Adds a member, or changes the address of a member. If the new member replaces an old one,
     /// `replaces` is the raft id of the old member.
     Join { member: u64, raft: u64, address: String, level: u32, replaces: Option<u64> },
-    /// Removes a member.
-    Leave { member: u64 },
+    /// Removes the member with this raft id. A replacement has another raft id, so a late retry
+    /// cannot remove it.
+    Leave { raft: u64 },
     /// Creates a log on all members.
     Create { log: String },
 }
@@ -124,9 +125,9 @@ impl Operation {
                 bytes.put_u32(*level);
                 bytes.put_option(*replaces);
             }
-            Operation::Leave { member } => {
+            Operation::Leave { raft } => {
                 bytes.put_u8(LEAVE);
-                bytes.put_u64(*member);
+                bytes.put_u64(*raft);
             }
             Operation::Create { log } => {
                 bytes.put_u8(CREATE);
@@ -159,7 +160,7 @@ impl Operation {
                 level: reader.u32()?,
                 replaces: reader.option()?,
             },
-            LEAVE => Operation::Leave { member: reader.u64()? },
+            LEAVE => Operation::Leave { raft: reader.u64()? },
             CREATE => Operation::Create { log: reader.string()? },
             _ => return Err(Malformed("operation: a newer version wrote it. Upgrade this node")),
         })

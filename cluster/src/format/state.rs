@@ -308,13 +308,12 @@ impl Catalogue {
                 }
                 Outcome::Done
             }
-            Operation::Leave { member } => {
-                if self.members.len() == 1 && self.members.contains_key(&member) {
+            Operation::Leave { raft } => {
+                if self.members.values().all(|member| member.raft == raft) {
                     return Outcome::Refused("the last member cannot leave".to_string());
                 }
-                if let Some(member) = self.members.remove(&member) {
-                    self.gone.insert(member.raft);
-                }
+                self.members.retain(|_, member| member.raft != raft);
+                self.gone.insert(raft);
                 Outcome::Done
             }
             Operation::Create { log } => {
@@ -414,5 +413,22 @@ impl Outcome {
             REFUSED => Outcome::Refused(reader.string()?),
             _ => return Err(Malformed("answer: its kind is unknown")),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_removal_does_not_remove_the_replacement() {
+        let join =
+            |member, raft| Operation::Join { member, raft, address: String::new(), level: 1, replaces: None };
+        let leave = || Operation::Leave { raft: 20 };
+        let mut catalogue = Catalogue::default();
+        for operation in [join(1, 10), join(2, 20), leave(), join(2, 21), leave()] {
+            assert_eq!(catalogue.perform(operation), Outcome::Done);
+        }
+        assert_eq!(catalogue.members.len(), 2);
     }
 }

@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 use crate::format::operation::{LEVEL, Operation};
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::format::wire::{Answer, Proposed, Reply, Request, STOPPING};
-use crate::host::core::Host;
+use crate::host::core::{Host, Serving};
 use crate::net::link::Link;
 
 /// The pause before a node asks its peers again.
@@ -179,7 +179,20 @@ impl Host {
         let mut seen = None;
         loop {
             // The catalogue can stop and start again while this node waits.
-            let (group, now) = self.reach(CATALOGUE, far(), |now| Some(now.end) != seen).await?;
+            let changed = self.reach(CATALOGUE, Instant::now() + SILENCE, |now| Some(now.end) != seen);
+            let (group, now) = match changed.await {
+                Ok(changed) => changed,
+                Err(error)
+                    if self.is_closed() || matches!(self.state_of(CATALOGUE), Some(Serving::Failed(_))) =>
+                {
+                    return Err(error);
+                }
+                // If this node was removed meanwhile, the other nodes refuse it.
+                Err(_) => {
+                    self.announce().await?;
+                    continue;
+                }
+            };
             seen = Some(now.end);
             let members = &group.applied.state().catalogue.members;
             if members.len() >= size && members.values().any(|member| member.raft == identity.raft) {

@@ -94,6 +94,10 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
 }
 
 impl Host {
+    async fn latest_catalogue(&self, deadline: Instant) -> Result<Catalogue> {
+        Ok(self.latest(CATALOGUE, deadline).await?.0.applied.state().catalogue.clone())
+    }
+
     /// Removes a member from the catalogue, and waits until it has left every log.
     pub(crate) async fn remove_member(&self, id: u64, deadline: Instant) -> Result<()> {
         let is_own = id == self.shared.config.id;
@@ -101,9 +105,16 @@ impl Host {
             if is_own && self.is_known_as_removed().await {
                 return Ok(());
             }
-            match self.operate(CATALOGUE, Operation::Leave { member: id }, deadline).await? {
-                Outcome::Done => {}
-                outcome => return Err(unexpected(&outcome)),
+            let raft = if is_own {
+                Some(self.shared.peers.raft())
+            } else {
+                self.latest_catalogue(deadline).await?.members.get(&id).map(|member| member.raft)
+            };
+            if let Some(raft) = raft {
+                match self.operate(CATALOGUE, Operation::Leave { raft }, deadline).await? {
+                    Outcome::Done => {}
+                    outcome => return Err(unexpected(&outcome)),
+                }
             }
             if is_own {
                 // A removed member gets no more entries, so it must ask the other nodes whether the
@@ -113,7 +124,7 @@ impl Host {
                 }
                 return Ok(());
             }
-            let catalogue = self.latest(CATALOGUE, deadline).await?.0.applied.state().catalogue.clone();
+            let catalogue = self.latest_catalogue(deadline).await?;
             while catalogue.gone.iter().any(|raft| self.may_be_in_a_log(&catalogue, *raft)) {
                 tokio::time::sleep(PAUSE).await;
             }

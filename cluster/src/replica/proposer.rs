@@ -276,7 +276,7 @@ mod tests {
         let taken = [
             Operation::TruncateFront { offset: 0 },
             Operation::Forget { consumer: "billing".to_string() },
-            Operation::Leave { member: 3 },
+            Operation::Leave { raft: 3 },
         ];
         for taken in taken {
             assert_eq!(answer(taken, full), None);

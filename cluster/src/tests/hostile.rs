@@ -23,7 +23,7 @@ fn operations() -> Vec<Operation> {
         Operation::TruncateFront { offset: 5 },
         Operation::Found { size: 3 },
         Operation::Join { member: 1, raft: 6, address: "a:1".into(), level: 1, replaces: None },
-        Operation::Leave { member: 1 },
+        Operation::Leave { raft: 1 },
         Operation::Create { log: "orders".into() },
     ]
 }

@@ -127,8 +127,10 @@ impl World {
             Leave => {
                 let machine = self.machine(other);
                 if let Some(node) = machine.node() {
-                    let removed = machine.tasks.run(async move { node.remove_member(id as u64).await });
-                    let _ = timeout(between(1, 3000), removed).await;
+                    let mut removed = machine.tasks.run(async move { node.remove_member(id as u64).await });
+                    let _ = timeout(between(1, 3000), &mut removed).await;
+                    // The request may still be on its way when the replacement joins.
+                    removed.abort();
                 }
                 self.replace_disk(id);
             }
