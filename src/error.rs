@@ -375,6 +375,10 @@ fn advice(error: &io::Error) -> &'static str {
     const EIO: i32 = 5;
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
+    #[cfg(feature = "object-store")]
+    if error.get_ref().is_some_and(|inner| inner.is::<object_store::Error>()) {
+        return "Check the address of the object storage, the credentials, and the network. Then try again";
+    }
     match (error.kind(), error.raw_os_error().filter(|_| cfg!(unix))) {
         (_, Some(EMFILE)) => {
             "This process has too many open files. Close some files, or raise the limit (ulimit -n). Then try again"

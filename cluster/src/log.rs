@@ -65,8 +65,8 @@ impl AppendOptions {
     }
 }
 
-/// A token for the log state that a caller has seen. You can convert this value to text, and pass
-/// it to another node. See [`ReplicatedLog::position`].
+/// A token for the log state that a caller has seen. You can convert the token to text, and send it
+/// to another node. See [`ReplicatedLog::position`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(u64);
 

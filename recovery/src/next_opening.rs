@@ -97,7 +97,9 @@ fn steps(recovery: &Recovery) -> String {
             false => format!("ignores {bytes} of unfinished data in {}", cut.file),
         });
     }
-    let Some(last) = steps.pop() else { return format!("the {next}") };
-    let steps = if steps.is_empty() { last } else { format!("{} and {last}", steps.join(", ")) };
+    if steps.is_empty() {
+        return format!("the {next}");
+    }
+    let steps = steps.join(". It also ");
     format!("when a program opens the log, Stonelog {steps}. The {next}")
 }

@@ -433,11 +433,14 @@ fn an_interrupted_repair_is_said_to_be_one() {
 fn a_compressed_store_is_unpacked_before_any_loss_is_offered() {
     let shell = |line: &str| assert!(Command::new("sh").args(["-c", line]).status().unwrap().success());
     let bench = support::Bench::closed(200);
-    shell(&format!("gzip '{}'", bench.find(0).0.display()));
-    let plan = bench.run("plan", &[]).stdout;
-    assert!(!plan.contains("--accept-loss"), "{plan}");
-    let json: Value = serde_json::from_str(&bench.run("plan", &["--json"]).stdout).unwrap();
-    shell(json["not_searched"][0]["command"].as_str().unwrap());
+    let (store, directory) = (bench.find(0).0, bench.path(""));
+    shell(&format!("gzip {store:?} && cd {directory:?} && tar -cf old.tar *.gz && rm *.gz"));
+    for format in ["tar", "gzip"] {
+        let plan = bench.run("plan", &[]).stdout;
+        assert!(plan.contains(format) && !plan.contains("--accept-loss"), "{plan}");
+        let json: Value = serde_json::from_str(&bench.run("plan", &["--json"]).stdout).unwrap();
+        shell(json["not_searched"][0]["command"].as_str().unwrap());
+    }
     assert_eq!(bench.run("repair", &["--apply"]).code, 1);
     assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 200);
 }

@@ -393,7 +393,7 @@ pub fn write_all_at(file: &dyn DiskFile, bytes: &[u8], position: u64) -> io::Res
     Ok(())
 }
 
-/// Opens a log directory. If `Disk::enter` returns `None`, returns `disk` itself.
+/// Opens a log directory. If `Disk::enter` returns `None`, the result contains the original `disk`.
 ///
 /// # Errors
 /// The errors of the disk, except `EINTR`.

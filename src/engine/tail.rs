@@ -104,7 +104,7 @@ pub(crate) struct Taken {
     pub(crate) holds: Vec<Hold>,
     /// The offset after the last record.
     pub(crate) end: u64,
-    /// The numbers of records and payload bytes that were accepted since the log was opened.
+    /// How much the log has accepted since it was opened: (record count, payload bytes).
     pub(crate) accepted: (u64, u64),
 }
 
@@ -206,7 +206,7 @@ impl Tail {
         self.next_offset
     }
 
-    /// The numbers of records and payload bytes that were accepted since the log was opened.
+    /// How much the log has accepted since it was opened: (record count, payload bytes).
     pub(crate) fn accepted(&self) -> (u64, u64) {
         (self.accepted_records, self.accepted_bytes)
     }

@@ -149,7 +149,13 @@ pub(crate) fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing> {
             listing.quarantined = inside.unwrap_or_default().into_iter().map(|inner| inner.name).collect();
         } else if name == names::REPAIR && entry.is_directory {
             let inside = disk::retry_interrupted(|| disk.list(&directory.join(names::REPAIR)));
-            listing.repairs = inside.unwrap_or_default().into_iter().map(|inner| inner.name).collect();
+            let (repairs, files): (Vec<_>, Vec<_>) = inside
+                .unwrap_or_default()
+                .into_iter()
+                .partition(|inner| inner.is_directory || inner.name.parse::<u64>().is_ok());
+            listing.repairs = repairs.into_iter().map(|inner| inner.name).collect();
+            let strange = files.into_iter().filter(|file| names::id_of_store(&file.name).is_some());
+            listing.strange.extend(strange.map(|file| format!("{name}/{}", file.name)));
         } else if name == manifest::FILE_NAME {
             listing.manifest = true;
         } else if name != names::LOCK {

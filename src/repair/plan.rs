@@ -110,8 +110,8 @@ pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
     let plan = plan_for(survey, end, survey.open_end)?;
     let verdict = survey.findings.assessment.as_ref().map(|assessment| assessment.verdict);
     if verdict == Some(Verdict::Damage) && !plan.beyond.is_empty() && plan.loss.open_from.is_none() {
-        // A crash alone cannot cause damage. So the caller must decide whether to keep the intact
-        // records after the gap.
+        // The log has damage that a crash cannot explain. So the caller must decide whether to keep
+        // the intact records after the gap.
         return plan_for(survey, end, true);
     }
     Ok(plan)

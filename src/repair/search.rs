@@ -176,7 +176,7 @@ impl Seeker<'_> {
             let shifted = |gap: Range<u64>| self.shifts.clone().map(move |shift| gap.start + shift..gap.end);
             self.carve(&listed.file, &source, gaps.into_iter().flat_map(shifted), found);
         }
-        Ok(packing(&first))
+        Ok(packing(file.as_ref()))
     }
 
     /// Whether the file may contain unaligned frames. `first` contains the first bytes of the file.
@@ -305,7 +305,7 @@ fn between(intact: &[Range<u64>], length: u64) -> Vec<Range<u64>> {
 pub fn packed_files(disk: &dyn Disk, directory: &Path) -> Vec<Skipped> {
     let reach = Reach { disk, directory, places: &Places::default() };
     let packed = |Listed { file, .. }| {
-        let format = packing(&first_bytes(reach.open(&file).ok()?.as_ref()))?;
+        let format = packing(reach.open(&file).ok()?.as_ref())?;
         Some(Skipped { file, obstacle: Obstacle::Packed(format) })
     };
     let mut all = Vec::new();

@@ -4,6 +4,7 @@
 //! an operator accepts a loss.
 
 use super::places::FileAt;
+use crate::disk::{self, DiskFile};
 
 /// A file or a directory that was not searched.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +25,7 @@ pub enum Obstacle {
 }
 
 /// Recognises a compressed or encoded file by its first bytes. Returns the name of the format.
-pub(super) fn packing(first: &[u8]) -> Option<&'static str> {
+fn format_of(first: &[u8]) -> Option<&'static str> {
     const FORMATS: [(&[u8], &str); 7] = [
         (b"\x1f\x8b\x08", "gzip"),
         (b"\x28\xb5\x2f\xfd", "zstd"),
@@ -36,4 +37,27 @@ pub(super) fn packing(first: &[u8]) -> Option<&'static str> {
         (b"U1RPTkVMT0", "base64"),
     ];
     FORMATS.iter().find(|(magic, _)| first.starts_with(magic)).map(|(_, name)| *name)
+}
+
+/// Returns the format of a file that must be unpacked before a search. The search can read a tar
+/// archive directly, unless a file inside the archive is compressed.
+pub(super) fn packing(file: &dyn DiskFile) -> Option<&'static str> {
+    const BLOCK: u64 = 512;
+    let block = |position| {
+        let mut bytes = [0; 512];
+        disk::read_up_to(file, &mut bytes, position).ok().map(|_| bytes)
+    };
+    let mut position = 0;
+    while let Some(length) = tar_member_length(&block(position)?) {
+        if length > 0 && format_of(&block(position + BLOCK)?).is_some() {
+            return Some("tar");
+        }
+        position += BLOCK + length.next_multiple_of(BLOCK);
+    }
+    format_of(&block(0)?)
+}
+
+fn tar_member_length(header: &[u8]) -> Option<u64> {
+    header.get(257..262).filter(|magic| magic == b"ustar")?;
+    u64::from_str_radix(std::str::from_utf8(header.get(124..135)?).ok()?.trim(), 8).ok()
 }

@@ -155,6 +155,11 @@ pub struct Survey {
 }
 
 impl Survey {
+    fn damaged_segments(&self) -> BTreeSet<u64> {
+        let damage = self.findings.assessment.iter().flat_map(|assessment| &assessment.damage);
+        self.mends.iter().map(|mend| mend.id).chain(damage.map(|damage| damage.id)).collect()
+    }
+
     /// Returns the `Mend` for segment `id`. Adds one to `mends` if necessary.
     fn write_again(&mut self, id: u64) -> Option<&mut Mend> {
         if !self.mends.iter().any(|mend| mend.id == id) {
@@ -224,9 +229,7 @@ pub fn survey_seen(
     let view = View::new(disk, directory, places, &arranged);
     let before = Before { segments: seen, changed: view.moved() };
     let mut survey = survey_as_named(&view, directory, &known, basis, &before)?;
-    survey.hit = survey.mends.iter().map(|mend| mend.id).collect();
-    let damage = survey.findings.assessment.iter().flat_map(|assessment| &assessment.damage);
-    survey.hit.extend(damage.map(|damage| damage.id));
+    survey.hit = survey.damaged_segments();
     survey.was_damaged =
         survey.findings.assessment.as_ref().is_some_and(|found| found.verdict == Verdict::Damage);
     let files: BTreeSet<u64> = listing.stores.keys().copied().collect();
@@ -241,7 +244,11 @@ pub fn survey_seen(
         let changed = arranged.patched.keys().copied().collect();
         let before = Before { segments: &survey.scanned, changed };
         let whole = survey_as_named(&view, directory, &known, basis, &before)?;
-        let Survey { scanned, hit, was_damaged, .. } = survey;
+        let Survey { scanned, mut hit, was_damaged, .. } = survey;
+        // An intact store can look too short while the next store is missing.
+        let left = whole.damaged_segments();
+        hit.retain(|id| left.contains(id));
+        hit.extend(arranged.patched.keys());
         survey = Survey { scanned, hit, was_damaged, ..whole };
     }
     survey.notes = restored.notes.into_iter().collect();

@@ -244,7 +244,9 @@ fn take_apart(around: &Around<'_>, told: &mut Explained, position: u64, wanted: 
                 raw.lag == u32::MAX || u64::from(raw.lag) <= most,
                 match raw.lag {
                     u32::MAX => "the lag is not set".to_string(),
-                    lag => format!("the lag {lag} does not exceed the offset {most}"),
+                    lag => format!(
+                        "the lag (earlier records not yet durable) is {lag} (expected: at most {most})"
+                    ),
                 },
             );
         }

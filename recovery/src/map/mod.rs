@@ -61,7 +61,7 @@ pub(crate) struct Arguments {
     /// Draws with ASCII characters only.
     #[arg(long)]
     ascii: bool,
-    /// Prints JSON instead of text, with every segment.
+    /// Prints JSON instead of text. The JSON lists every segment.
     #[arg(long)]
     json: bool,
 }

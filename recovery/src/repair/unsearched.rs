@@ -69,6 +69,7 @@ fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Un
             let to = names::shell(&target);
             let command = match *format {
                 "zip" => format!("unzip -q {from} -d {to}"),
+                "tar" => format!("mkdir -p {to} && tar -xf {from} -C {to}"),
                 program => format!("{program} -d < {from} > {to}"),
             };
             (format!("{from} is a {format} file. It may contain missing records"), Some(command))

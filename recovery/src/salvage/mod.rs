@@ -33,7 +33,7 @@ values \
 are lost.
 
 With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the result of an \
-undelete tool. The search recognises records by their content. It finds a record only if the record is contiguous and is near other records of its segment.
+undelete tool. The search recognises records by their content. It finds a record only if it is in one piece, near other records of its segment.
 
 Records with unknown offsets go into a second log, DEST-unplaced (the unplaced log). The file DEST-unplaced.jsonl lists where each \
 record was found.
