@@ -1,7 +1,7 @@
 //! A change to a log: new values, a truncation, or both.
 
-/// A change to a log. A change sets named values, truncates the log, or does both. A change is
-/// atomic, even if a crash happens.
+/// A `Change` sets named values, truncates the log, or does both. A change is atomic, even if a
+/// crash happens.
 ///
 /// To apply the change, use [`Log::change`](crate::Log::change). To apply the change without
 /// waiting, use [`Log::start`](crate::Log::start).
@@ -74,17 +74,16 @@ impl Change {
     }
 
     /// Applies the change only if the current value of `key` is `value`. `None` means that `key`
-    /// must have no value. If `key` has another value, the log does not change, and the call
-    /// returns [`Error::UnexpectedValue`](crate::Error::UnexpectedValue).
+    /// must have no value. If the value differs, the log rejects the change with
+    /// [`Error::UnexpectedValue`](crate::Error::UnexpectedValue).
     pub fn only_if(mut self, key: impl Into<String>, value: Option<&[u8]>) -> Change {
         self.expected.push((key.into(), value.map(<[u8]>::to_vec)));
         self
     }
 
     /// Makes the values of this change lazy: the log does not sync them at once. Lazy values become
-    /// durable with the next change that is not lazy, or with the next
-    /// [`Log::sync`](crate::Log::sync). Closing the log also makes lazy values durable. A
-    /// truncation is never lazy.
+    /// durable at the next non-lazy change or [`Log::sync`](crate::Log::sync). Closing the log also
+    /// makes lazy values durable. A truncation is never lazy.
     pub fn lazy(mut self) -> Change {
         self.lazy = true;
         self

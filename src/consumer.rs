@@ -71,8 +71,8 @@ impl Consumer {
         Ok(bytes.and_then(|bytes| Position::from_bytes(&bytes).ok()))
     }
 
-    /// The number of durable records that this consumer has not committed yet. If a truncation
-    /// removes committed records, new records at their offsets count as not committed.
+    /// The number of durable records that this consumer has not committed yet. After a truncation,
+    /// new records can reuse committed offsets. The lag includes these new records.
     ///
     /// # Errors
     /// [`Error::Forked`].

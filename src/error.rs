@@ -1,8 +1,8 @@
 //! The errors that the library returns.
 //!
 //! Invariants: every message says what happened, which file is affected, and what to do next.
-//! [`Error::NoSpace`] always means a full disk or quota. An error can be cloned, because all
-//! threads that waited for a failed sync get the same error.
+//! [`Error::NoSpace`] always means a full disk or quota. `Error` implements `Clone`, so that a
+//! failed sync can return the same error to every waiting thread.
 
 use std::fmt;
 use std::io;
@@ -111,8 +111,8 @@ pub enum Error {
     Truncated {
         /// The reader's position.
         offset: u64,
-        /// Where a new reader can start: the maximum of the truncation offset and the log's first
-        /// offset.
+        /// The offset for a new reader: the truncation offset or the log's first offset, whichever
+        /// is higher.
         end: u64,
     },
 
@@ -129,7 +129,7 @@ pub enum Error {
         limit: u64,
     },
 
-    /// The next record would not get the offset that `append_at` expected. Nothing was appended.
+    /// The offset passed to `append_at` is not the log's next offset. Nothing was appended.
     #[error(
         "append_at expected offset {expected}, but the next record gets {next}. Nothing was appended. \
          Read the new records, then try again at {next}"
@@ -184,7 +184,7 @@ pub enum Error {
     )]
     WouldBlock,
 
-    /// After an earlier failure, it is unknown what the disk contains. Durable records can still be
+    /// An earlier failure left the log's files in an unknown state. Durable records can still be
     /// read. To append records, reopen the log, so that recovery runs.
     #[error(
         "the log accepts no more changes, because of an earlier error ({cause}). You can still read durable \
@@ -210,8 +210,8 @@ pub enum Error {
         directory: PathBuf,
     },
 
-    /// The log accepts no changes. There are two possible reasons: the log was opened read-only, or
-    /// it is unknown how many records are missing.
+    /// The log accepts no changes. Either the log was opened read-only, or it has lost an unknown
+    /// number of records.
     #[error("the log is read-only: {why}")]
     ReadOnly {
         /// The reason, and what to do next.
@@ -286,7 +286,7 @@ pub enum Error {
         directory: PathBuf,
     },
 
-    /// Another process repeatedly changed the directory while this process read it.
+    /// Another process kept changing the directory during the read.
     #[error("{} kept changing while it was read. Try again", shell(path))]
     Busy {
         /// The log directory.
@@ -370,8 +370,8 @@ fn is_full(error: &io::Error) -> bool {
 /// The advice for an error of the operating system.
 fn advice(error: &io::Error) -> &'static str {
     use io::ErrorKind as Kind;
-    // `std::io::ErrorKind` has no variants for these errors, so use their numbers. The numbers are
-    // the same on all unix systems.
+    // `std::io::ErrorKind` has no variants for the errno values below. The values are the same on
+    // all unix systems.
     const EIO: i32 = 5;
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;

@@ -74,7 +74,7 @@ impl Follower {
         self.reader.offset()
     }
 
-    /// The current position. To continue here later, save this position and pass it to
+    /// The current position. To resume reading later, pass the position to
     /// [`Log::resume`](crate::Log::resume).
     pub fn position(&self) -> Position {
         self.reader.position()
@@ -84,9 +84,9 @@ impl Follower {
     ///
     /// # Errors
     /// After [`Error::Damaged`] or [`Error::Lost`], the next call skips the damaged or lost record.
-    /// [`Error::Truncated`] and [`Error::OutOfRange`] mean that the next record was removed. In
-    /// this case, start a new follower. [`Error::Closed`] and [`Error::Poisoned`] mean that there
-    /// will be no more records.
+    /// [`Error::Truncated`] and [`Error::OutOfRange`] mean that the next record was removed. After
+    /// either error, start a new follower. [`Error::Closed`] and [`Error::Poisoned`] mean that
+    /// there will be no more records.
     pub fn try_next(&mut self) -> Result<Option<Record>> {
         match self.step()? {
             Some(record) => Ok(Some(record)),
@@ -157,8 +157,7 @@ impl Follower {
             Poll::Ready(next) => next,
             Poll::Pending => return Poll::Pending,
         };
-        // If the error affects only one record, the reader has skipped that record, and the stream
-        // continues.
+        // After an error, the stream continues only if the reader has skipped the bad record.
         self.ended = next.is_err() && self.offset() == before;
         match next {
             Err(Error::Closed) => Poll::Ready(None),

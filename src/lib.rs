@@ -31,8 +31,8 @@
 //!
 //! # Features
 //!
-//! - `sim`: `disk::SimDisk`, a simulated disk for your own tests. A test can make any call to this
-//!   disk fail, and can simulate a crash at any call.
+//! - `sim`: `disk::SimDisk`, a simulated disk for your own tests. A test can inject an error or a
+//!   crash at any disk call.
 //! - `internals`: the inner modules, which `log-repair` uses. Any release may change these modules.
 
 #![warn(

@@ -1,7 +1,7 @@
 //! The public type for a log.
 //!
-//! The methods of this type only call the engine. Invariant: a method reports a record as durable
-//! only after the record was committed.
+//! The methods of `Log` are thin wrappers around the engine. Invariant: a method reports a record
+//! as durable only after the record was committed.
 
 mod append;
 
@@ -66,15 +66,15 @@ impl Drop for Handle {
             return;
         }
         if self.core.live.is_some() {
-            // Do not close a log that is open read-only, so that its followers can continue.
+            // Leave a read-only log open, so that its followers can continue.
             return;
         }
         if let Err(error) = self.close() {
             tracing::warn!(%error, directory = %self.core.place.directory.display(),
                 "the log was dropped, but could not be closed cleanly");
         }
-        // Wait for the background threads. After that, no file of the log is open, and the
-        // filesystem can be unmounted.
+        // Wait for the background threads. Their open files would prevent unmounting the
+        // filesystem.
         self.core.tasks.users.end();
     }
 }
@@ -132,8 +132,8 @@ impl Log {
         Ok(Log { handle: Arc::new(handle) })
     }
 
-    /// Returns the engine, or an error in a forked child. Every method that may wait or take a lock
-    /// must call this function first.
+    /// Returns the engine, or an error in a forked child. Every method must call `core` before it
+    /// waits or takes a lock.
     #[inline]
     pub(crate) fn core(&self) -> Result<&Arc<Core>> {
         self.handle.core.check()
@@ -150,7 +150,8 @@ impl Log {
         synced
     }
 
-    /// Like [`Log::sync`], but does not wait. The ticket shows when everything is durable.
+    /// Like [`Log::sync`], but does not wait. The ticket shows when all earlier records and named
+    /// values are durable.
     ///
     /// # Errors
     /// [`Error::Poisoned`].
@@ -198,9 +199,9 @@ impl Log {
         Reader::new(self.handle.core.clone(), from)
     }
 
-    /// Checks whether another process has written new records. Call this method on a log that is
-    /// open read-only. After this call, reads and [`Log::offsets`] include the new records. A
-    /// waiting [`Follower`] finds new records without this call.
+    /// Checks whether another process has written new records. Use this method on a read-only log.
+    /// After this call, reads and [`Log::offsets`] include the new records. A waiting [`Follower`]
+    /// finds new records without this call.
     ///
     /// # Errors
     /// [`Error::Damaged`], [`Error::Io`].
@@ -232,8 +233,7 @@ impl Log {
     /// the position.
     pub fn resume(&self, position: Position) -> Result<Reader> {
         self.resume_known(position).or_else(|_| {
-            // Another process may have written to the log after the last refresh, so refresh the
-            // log and try again.
+            // Refresh and retry, because another process may have written new records.
             self.refresh()?;
             self.resume_known(position)
         })
@@ -271,8 +271,8 @@ impl Log {
         Ok(self.core()?.values.consumers())
     }
 
-    /// Skips damaged and lost records. Returns the first offset at or after `offset` whose record
-    /// may be readable. Returns the end of the log if there is none.
+    /// Skips damaged and lost records. Searches from `offset` for the first record that may be
+    /// readable. Returns that record's offset, or the end of the log if the search finds nothing.
     pub fn readable_from(&self, offset: u64) -> u64 {
         // Load `visible_end` before the view, so that the view contains the segment of every
         // visible record.
@@ -280,9 +280,9 @@ impl Log {
         self.handle.core.view.load().readable_from(offset, end)
     }
 
-    /// Removes the records below `offset`. The change is durable when this call returns. When all
-    /// records of a segment are removed, a background thread deletes the files of the segment. If
-    /// the disk is full, the log deletes these files at once.
+    /// Removes the records below `offset`. The change is durable when this call returns. A
+    /// background thread deletes the files of segments that become empty. If the disk is full, the
+    /// log deletes these files at once.
     ///
     /// # Errors
     /// [`Error::OutOfRange`] if `offset` is after the end (see [`Log::reset_to`]).
@@ -294,8 +294,8 @@ impl Log {
     }
 
     /// Deletes the records that exceed the limits of [`Options::retention`]. Returns the offsets of
-    /// the deleted records. If the last segment becomes empty, the log frees its space too. The log
-    /// also deletes old records automatically whenever a segment is complete. See
+    /// the deleted records. If the last segment becomes empty, the log frees its space too.
+    /// Retention also runs automatically whenever the log seals a segment. See
     /// [`Retention`](crate::Retention).
     ///
     /// # Errors
@@ -306,8 +306,8 @@ impl Log {
         removed
     }
 
-    /// Reads all sealed segments at a limited rate, and reports any damage. If you run a scrub
-    /// regularly, you find damage while you still have good backups or replicas.
+    /// Reads all sealed segments at a limited rate, and reports any damage. Regular scrubs find
+    /// damage early enough to restore from a backup or replica.
     ///
     /// ```
     /// # fn main() -> stonelog::Result<()> {
@@ -414,16 +414,16 @@ impl Log {
     }
 
     /// Copies the log to another directory. Other threads can append during the backup. The backup
-    /// is a consistent snapshot of the records and named values. A backup is a normal log. To
-    /// restore a backup, open the backup as a log.
+    /// is a consistent snapshot of the records and named values. To restore a backup, open it like
+    /// any other log.
     ///
     /// If the directory is new, the call copies the whole log. If the directory contains an earlier
-    /// backup of this log, the backup is incremental: the call adds new records and removes
-    /// truncated records. If the call is interrupted, the earlier backup stays usable. To finish
-    /// the new backup, repeat the call.
+    /// backup of this log, the call is incremental. An incremental backup adds new records and
+    /// removes truncated records. If the call is interrupted, the earlier backup stays usable. To
+    /// finish the new backup, repeat the call.
     ///
     /// If both directories are on the same filesystem, the backup contains hard links to the
-    /// complete segments of the log. Hard links need no space. Hard links protect against deletion
+    /// complete segments of the log. Hard links need no extra space. They protect against deletion
     /// and truncation, but not against a broken disk. If the directories are on different
     /// filesystems, the call copies the segments, and checks every record.
     ///
@@ -526,15 +526,14 @@ impl Log {
     }
 
     /// Makes all records and values durable, and closes the log. A closed log needs no recovery
-    /// when it is opened again. A closed log accepts no more appends, but other handles and readers
-    /// can still read it. This method is idempotent.
+    /// when it is opened again. After `close`, appends fail, but reads still work. This method is
+    /// idempotent.
     ///
     /// After this call, the files stay open until the last clone of the `Log` is dropped. Until
     /// then, deleted files still use space on the disk.
     ///
     /// # Errors
-    /// [`Error::Poisoned`] and [`Error::Io`]. After an error, the log is recovered when it is
-    /// opened again.
+    /// [`Error::Poisoned`] and [`Error::Io`]. If closing fails, the next `open` recovers the log.
     pub fn close(&self) -> Result<()> {
         self.handle.close()
     }

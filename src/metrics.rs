@@ -39,7 +39,7 @@ pub(crate) struct Metrics {
     scrubbed_bytes: Counter,
     damages: Counter,
     poisoned: Gauge,
-    /// The total numbers of appended records and bytes at the time of the last report.
+    /// The totals at the last report: (appended records, appended bytes).
     reported: (AtomicU64, AtomicU64),
 }
 
@@ -74,8 +74,8 @@ impl Metrics {
         self.poisoned.set(0.0);
     }
 
-    /// Reports a write. `accepted` contains the numbers of accepted records and bytes since the log
-    /// was opened. The caller must hold the lock `write_stage`.
+    /// Reports a write. `accepted` contains the totals since the log was opened: (records, bytes).
+    /// The caller must hold the lock `write_stage`.
     pub(crate) fn written(&self, accepted: (u64, u64), end: u64, durable_end: u64) {
         let news = |reported: &AtomicU64, now: u64| now.saturating_sub(reported.swap(now, Ordering::Relaxed));
         self.appended_records.increment(news(&self.reported.0, accepted.0));
@@ -93,8 +93,8 @@ impl Metrics {
         }
     }
 
-    /// Reports the metrics that change when the log adds or removes segments. `end` is the end of
-    /// the accepted records, and `durable_end` is the end of the durable records.
+    /// Reports the metrics that change when the log adds or removes segments. `end` is the log's
+    /// next offset. All records below `durable_end` are durable.
     pub(crate) fn changed(&self, front: u64, (end, durable_end): (u64, u64), segments: usize, bytes: u64) {
         self.next_offset.set(end as f64);
         self.lag_records.set(end.saturating_sub(durable_end) as f64);

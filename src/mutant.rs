@@ -1,11 +1,11 @@
-//! A mutant is a deliberate bug: it switches off one rule of the engine. At least one test must
-//! then fail. So mutants show whether the tests are good enough.
+//! A mutant is a deliberate bug: it switches off one rule of the engine. Each mutant must make at
+//! least one test fail. So mutants show whether the tests are good enough.
 //!
 //! At most one mutant is on in a process. The environment variable `STONELOG_MUTANT` chooses the
 //! mutant when the process starts. Invariant: without the feature `_mutants`, [`on`] is always
 //! `false`, and the compiler removes every mutant. Only Stonelog's own tests use that feature.
 //!
-//! One build contains all mutants, so a test run with another mutant needs no new build.
+//! One binary contains all mutants, so you can switch mutants without recompiling.
 
 macro_rules! mutants {
     ($($variant:ident $name:literal $what:literal,)*) => {

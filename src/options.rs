@@ -56,7 +56,7 @@ pub enum DamagePolicy {
     Serve,
 }
 
-/// The options for opening a log. Each method changes one option, and returns the changed options.
+/// The options for opening a log. `Options` is a builder, so you can chain its methods.
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -157,8 +157,8 @@ impl Options {
         self
     }
 
-    /// Sets the offset of the first record in a new log. The default is 0. Opening an existing log
-    /// fails if the log was created with a different first offset.
+    /// Sets the offset of the first record in a new log. The default is 0. For an existing log,
+    /// `offset` must match the log's original first offset. Otherwise, opening fails.
     pub fn first_offset(mut self, offset: u64) -> Options {
         self.first_offset = Some(offset);
         self
@@ -188,7 +188,7 @@ impl Options {
         self
     }
 
-    /// Returns the disk, with the file mode from these options.
+    /// Returns a disk that applies `file_mode` to new files.
     pub(crate) fn disk_to_use(&self) -> Arc<dyn Disk> {
         let with_mode = self.file_mode.and_then(|mode| self.disk.with_file_mode(mode));
         with_mode.unwrap_or_else(|| self.disk.clone())

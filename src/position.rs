@@ -137,8 +137,8 @@ pub enum Misfit {
         /// Where to continue: the maximum of `end` and the log's first offset.
         next: u64,
     },
-    /// The log does not know the epoch of the position. Either the position belongs to a copy of
-    /// this log, or the log was truncated very often after the position was saved.
+    /// The log does not know the epoch of the position. The position may belong to a copy of this
+    /// log. Or the log has forgotten the epoch after many truncations.
     UnknownEpoch,
 }
 

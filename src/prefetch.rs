@@ -60,8 +60,7 @@ impl Fetcher {
     }
 }
 
-/// If a background thread is already reading these records, returns the running fetch. Otherwise
-/// starts a new fetch.
+/// Starts a fetch at offset `next`, or reuses a running fetch that began at or before `next`.
 fn fetch_from(core: &Arc<Core>, next: u64, reader: &Reader) -> Fetch {
     let mut last = lock(&core.followers.fetch);
     if let Some(fetch) = last.as_ref()

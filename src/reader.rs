@@ -1,9 +1,8 @@
 //! Types that read records in order.
 //!
 //! [`Reader`] returns records without copying them. [`Records`] returns records that the caller can
-//! keep. Invariants: a reader returns only visible records. A reader never skips a record without
-//! returning an error. If one record cannot be read, the reader returns an error, and then
-//! continues with the next record.
+//! keep. Invariants: a reader returns only visible records. A reader never skips a record silently.
+//! For an unreadable record, the reader returns an error before it moves on.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
@@ -108,7 +107,7 @@ impl Reader {
         Reader { next: from, limit: 0, truncations, epoch, walk: None, current: None, core }
     }
 
-    /// The current position. To continue here later, save this position and pass it to
+    /// The current position. To resume reading later, pass the position to
     /// [`Log::resume`](crate::Log::resume).
     pub fn position(&self) -> Position {
         Position { uuid: self.core.place.uuid, epoch: self.epoch, offset: self.next }
@@ -192,7 +191,8 @@ impl Reader {
         }
     }
 
-    /// Finds the next record through the segment's index. This is slower than `walk`.
+    /// Finds the next record through the segment's index. An index lookup is slower than the
+    /// sequential scan in `walk`.
     #[cold]
     fn advance_by_index(&mut self, offset: u64, end: u64) -> Result<Option<(u64, Option<Range<u64>>)>> {
         self.walk = None;
@@ -250,7 +250,7 @@ impl Reader {
         if self.next < wanted && wanted > self.core.written_end.load(Ordering::Acquire) {
             self.core.write_for_readers()?;
         }
-        // `walk` also needs the new end.
+        // Refresh `walk`, so that it sees the new records.
         if let Some(walk) = &mut self.walk {
             walk.refresh();
         }
@@ -268,7 +268,7 @@ impl Reader {
             if offset < front {
                 return Err(Error::OutOfRange { offset, offsets: front..self.core.visible_end().max(front) });
             }
-            // The front of the log may have been truncated too, so the log can begin after `end`.
+            // `truncate_front` may have moved the log's first offset past `end`.
             return Err(Error::Truncated { offset, end: end.max(front) });
         }
         (self.truncations, self.epoch) = (truncations, epoch);

@@ -10,9 +10,9 @@ use crate::error::{Error, Result};
 /// Limits how many records a log keeps, and for how long. Older records are deleted. Without a
 /// limit, the log keeps all records.
 ///
-/// The log applies the limits when it is opened, when a segment is complete, and when the disk is
-/// full. To apply the limits at another time, call [`Log::retain`](crate::Log::retain). For
-/// example, call this method once an hour if the log seldom gets new records.
+/// Three events trigger retention: opening the log, sealing a segment, and a full disk. To apply
+/// the limits at another time, call [`Log::retain`](crate::Log::retain). For example, call this
+/// method once an hour if the log seldom gets new records.
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -87,17 +87,18 @@ impl Retention {
         self
     }
 
-    /// Sets the log size above which expired records are deleted even if a consumer still needs
-    /// them. Set this limit or [`max_held_age`](Retention::max_held_age). Otherwise, a stopped
-    /// consumer can hold records until the disk is full. See
-    /// [`Consumer::hold`](crate::Consumer::hold).
+    /// Sets a size limit that overrides consumer holds. Above this size, the log deletes expired
+    /// records even if a consumer still needs them. Set this limit or
+    /// [`max_held_age`](Retention::max_held_age). Otherwise, a stopped consumer can hold records
+    /// until the disk is full. See [`Consumer::hold`](crate::Consumer::hold).
     #[must_use]
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
         self.held.bytes = Some(bytes);
         self
     }
 
-    /// Sets the age after which expired records are deleted even if a consumer still needs them.
+    /// Sets an age limit that overrides consumer holds. The log deletes expired records above this
+    /// age even if a consumer still needs them.
     #[must_use]
     pub fn max_held_age(mut self, age: Duration) -> Retention {
         self.held.age = Some(age);

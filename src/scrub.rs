@@ -124,8 +124,8 @@ fn end_of(core: &Core, segment: &Segment) -> Option<u64> {
     if mutant::on(Mutant::ScrubUnsealed) { sealed.or(Some(core.offsets().end)) } else { sealed }
 }
 
-/// Reads one segment, and returns the damage in it. `wanted` contains the offsets that the segment
-/// must contain. A missing record counts as damage too.
+/// Reads one segment, and returns the damage in it. `wanted` is the expected offset range of the
+/// segment. A missing record counts as damage too.
 fn look(core: &Core, segment: &Segment, wanted: Range<u64>, rate: u64) -> Result<Vec<Damage>> {
     let damage = |store: &Store, position, offsets, what: String| Damage {
         directory: core.place.directory.clone(),

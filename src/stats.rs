@@ -18,8 +18,7 @@ pub struct SegmentInfo {
     pub end: u64,
     /// Whether the segment is complete. Only the last segment takes new records.
     pub sealed: bool,
-    /// The number of bytes that the records of the segment use on the disk. This number does not
-    /// include reserved space.
+    /// The segment's size on disk in bytes, without preallocated space.
     pub length: u64,
 }
 

@@ -1,8 +1,8 @@
 //! Submits records without waiting for the disk.
 //!
 //! [`Submit`] waits until the log has room for the records. A [`Ticket`] shows when the records are
-//! durable. Invariant: only [`Submit::wait`] blocks the calling thread. If an async task needs
-//! room, a background thread makes room.
+//! durable. Invariant: only [`Submit::wait`] blocks the calling thread. For async callers, a
+//! background thread does the blocking work.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -23,8 +23,7 @@ use crate::ticket::{Ticket, poll_group};
 /// See [`Log::submit`](crate::Log::submit).
 ///
 /// To wait, use `.await` on any runtime, or call [`Submit::wait`], which blocks. Both ways return
-/// the [`Ticket`]. If the log had room during `submit`, the records are already accepted, and
-/// waiting is optional.
+/// the [`Ticket`]. Waiting is optional if `submit` could accept the records at once.
 #[derive(Debug)]
 #[must_use = "without waiting, records for which there was no room are not accepted"]
 pub struct Submit {
@@ -45,7 +44,7 @@ struct Waiting {
     records: Vec<(Vec<u8>, PayloadChecksum)>,
     bytes: u64,
     expected: Option<u64>,
-    /// When this group has a result, try to submit the batch again.
+    /// Tracks the background job that makes room. Retry the batch when the job ends.
     room: Arc<Group>,
     polled: bool,
 }
@@ -138,7 +137,7 @@ enum Tried {
     NoRoom(Obstacle),
 }
 
-/// Accepts a batch if this is possible without waiting for the disk.
+/// Tries to accept a batch without waiting for the disk.
 fn try_submit(core: &CoreRef, batch: &[Hashed<'_>], bytes: u64, expected: Option<u64>) -> Result<Tried> {
     match core.check()?.try_accept(batch, bytes, expected, &|group| group.clone())? {
         Accepted::Yes { offsets, group, has_piece } => {

@@ -1,14 +1,13 @@
 //! The locks, atomics, and threads of the engine.
 //!
 //! In a normal build, these types come from the standard library. In a build with `--cfg shuttle`,
-//! they come from the crate `shuttle`. Shuttle runs a test many times. In each run, the threads run
-//! in a different order. Invariant: in a normal build, this module only re-exports types of the
-//! standard library and of `arc_swap`.
+//! they come from the crate `shuttle`. Shuttle runs a test many times. Each run uses a different
+//! thread schedule. Invariant: in a normal build, this module only re-exports types of the standard
+//! library and of `arc_swap`.
 //!
 //! Under shuttle, only one thread runs at a time. Shuttle switches to another thread only at a
-//! *scheduling point*. There is a scheduling point before each atomic operation, before a thread
-//! takes a lock, and before a thread parks. If you change the engine, remember these facts about
-//! shuttle:
+//! *scheduling point*. A scheduling point precedes each atomic operation, `lock` call, and `park`
+//! call. If you change the engine, remember these facts about shuttle:
 //!
 //! - At a scheduling point, a thread must not hold a lock of the standard library. Otherwise, the
 //!   test could deadlock. `SimDisk` has a lock of the standard library, but releases this lock
@@ -137,7 +136,8 @@ pub(crate) mod time {
 /// Under shuttle, lets other threads run.
 #[cfg(shuttle)]
 pub(crate) fn scheduling_point() {
-    // Some values are dropped after the end of a test, when there are no other threads.
+    // A destructor can call this function after the shuttle test has ended. No other threads exist
+    // at that time.
     if shuttle::current::try_get_current_task().is_some() {
         shuttle::thread::sleep(std::time::Duration::ZERO);
     }

@@ -1,8 +1,8 @@
 //! Tickets, which show when work on the disk is done.
 //!
-//! To wait for a ticket, a caller can block, use `.await`, or set a callback. Invariants: waiting
-//! for a ticket also starts the work of the ticket, in every durability mode. Polling a ticket
-//! never waits for the disk. Dropping a ticket does not cancel the work.
+//! To wait for a ticket, a caller can block, use `.await`, or set a callback. Invariants: in every
+//! durability mode, waiting for a ticket starts its work. Polling a ticket never waits for the
+//! disk. Dropping a ticket does not cancel the work.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -45,7 +45,7 @@ impl<T> Ticket<T> {
     /// Waits until the work is durable, in any durability mode.
     ///
     /// # Errors
-    /// If the work failed, returns the reason.
+    /// Returns the error of the failed work.
     pub fn wait(self) -> Result<T> {
         self.core.check()?;
         match self.work {
@@ -110,7 +110,7 @@ pub(crate) fn demand(core: &Core, work: Work) {
     }
 }
 
-/// Polls a group. `work` is the work that sets the result of the group.
+/// Polls a group. If the group has no result yet, this function requests `work`.
 pub(crate) fn poll_group(
     core: &Core,
     group: &Group,

@@ -1,7 +1,7 @@
 //! Finds records by the time when they were written.
 //!
-//! The methods in this module only call the engine. The methods convert [`SystemTime`] to and from
-//! nanoseconds since the Unix epoch.
+//! The methods in this module are thin wrappers around the engine. The methods convert
+//! [`SystemTime`] to and from nanoseconds since the Unix epoch.
 #![expect(clippy::disallowed_types, reason = "the caller's times. The clock itself is `Disk::now_nanos`")]
 
 use std::ops::{Bound, RangeBounds};
@@ -12,8 +12,8 @@ use crate::log::Log;
 use crate::reader::Records;
 
 impl Log {
-    /// Returns the offset of the first record that was written at `time` or later. If there is no
-    /// such record, returns the offset after the last visible record.
+    /// Returns the offset of the first record that was written at `time` or later. If all records
+    /// are older, the result is the offset after the last visible record.
     ///
     /// ```
     /// # fn main() -> stonelog::Result<()> {
@@ -79,7 +79,7 @@ impl Log {
     }
 }
 
-/// Converts a time to nanoseconds since 1970. An earlier time counts as 1970.
+/// Converts a time to nanoseconds since 1970. Returns 0 for a time before 1970.
 fn nanos_of(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)

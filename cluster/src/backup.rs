@@ -1,8 +1,8 @@
 //! Backs up the data directory of a node. The node may be running.
 //!
-//! Invariants: The copied log contains every entry that the copied checkpoint covers. The copied
-//! snapshot covers all entries before the first entry of the copied log. The node's identity is
-//! copied last. So an interrupted first backup does not look like a complete data directory.
+//! Invariants: In the backup, the log contains every entry that the checkpoint covers. The snapshot
+//! covers everything before the log's first entry. The node's identity is copied last. So an
+//! interrupted first backup does not look like a complete data directory.
 
 use std::io;
 use std::path::Path;
@@ -24,8 +24,8 @@ const MOST_ATTEMPTS: u32 = 16;
 /// backup to the same directory copies only the new data.
 ///
 /// To restore a backup, copy it to a new directory with this function. Then call
-/// [`start_alone`](crate::offline::start_alone) on the new directory. The node is then the only
-/// member of a new cluster.
+/// [`start_alone`](crate::offline::start_alone) on the new directory. The restored node becomes the
+/// only member of a new cluster.
 ///
 /// # Errors
 /// [`Error::Config`] if `directory` is not the data directory of a node. [`Error::Io`] if a file
@@ -50,7 +50,8 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
     };
     let path = Path::new("logs").join(log);
     for _ in 0..MOST_ATTEMPTS {
-        // An interrupted backup looks like the directory of a crashed node.
+        // The order of these steps makes an interrupted backup look like the directory of a crashed
+        // node.
         let checkpoint = file(directory, "checkpoint").load()?;
         let snapshot = file(directory, "snapshot").load()?;
         if let Some(bytes) = &snapshot {

@@ -61,8 +61,8 @@ impl Config {
         self
     }
 
-    /// The address to listen on, as `host:port`. If this is not a loopback address, also set
-    /// [`Config::tls`].
+    /// The address to listen on, as `host:port`. Set [`Config::tls`] if the address is not a
+    /// loopback address.
     pub fn listen(mut self, address: impl ToString) -> Config {
         self.listen = address.to_string();
         self
@@ -92,12 +92,12 @@ impl Config {
         self
     }
 
-    /// Encrypts all connections. The node then accepts only nodes with a certificate from the same
-    /// authority.
+    /// Encrypts all connections. The node accepts a peer only if `authority` has signed the peer's
+    /// certificate.
     ///
-    /// All arguments are in PEM format. `authority` is the certificate of the authority.
-    /// `certificate` is the certificate of this node. It must be valid for this node's advertised
-    /// host name. `key` is the private key of this node.
+    /// All arguments are in PEM format. `authority` is the CA certificate. `certificate` identifies
+    /// this node, and must be valid for its advertised host name. `key` is the private key of this
+    /// node.
     ///
     /// # Errors
     /// [`Error::Config`] if an argument is invalid.
@@ -119,8 +119,8 @@ impl Config {
         self
     }
 
-    /// How long a follower waits for a message from the leader before it can start an election (250
-    /// ms by default). A failover can take about three times this timeout.
+    /// The election timeout (250 ms by default). A follower can start an election if the leader is
+    /// silent for this long. A failover can take about three times this timeout.
     pub fn election_timeout(mut self, timeout: Duration) -> Config {
         self.election = timeout;
         self
@@ -155,8 +155,8 @@ impl Config {
         self
     }
 
-    /// The disk for all files of the node. By default, this is the disk of the operating system.
-    /// Tests can use a simulated disk.
+    /// The disk for all files of the node. The default is the real file system. Tests can use a
+    /// simulated disk.
     pub fn disk(mut self, disk: Arc<dyn Disk>) -> Config {
         self.disk = disk;
         self

@@ -8,8 +8,8 @@ use crate::log::ReplicatedLog;
 
 /// A named position in a log. See [`ReplicatedLog::consumer`].
 ///
-/// [`Config::retention`](crate::Config::retention) keeps the records at or after this position, up
-/// to a limit.
+/// [`Config::retention`](crate::Config::retention) keeps the records at or after this position,
+/// unless they exceed a `max_held_*` limit.
 #[derive(Debug, Clone)]
 pub struct Consumer {
     log: ReplicatedLog,
@@ -25,7 +25,8 @@ impl ReplicatedLog {
 }
 
 impl Consumer {
-    /// The last position that any node has committed. `None` before the first commit.
+    /// Returns the most recently committed position, no matter which node committed it. `None`
+    /// before the first commit.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answers.

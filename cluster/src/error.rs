@@ -151,13 +151,14 @@ impl Unresolved {
         Unresolved(Arc::new(append))
     }
 
-    /// Checks whether the records were appended. If they were not, appends them now. A retry never
+    /// Appends the records, unless an earlier attempt has already appended them. A retry never
     /// appends the records twice.
     ///
     /// # Errors
     /// [`Error::OutcomeUnknown`] if the outcome is still unknown. The cluster remembers the appends
-    /// of the last 4,096 producers (each log handle has one). For an older producer, every retry
-    /// returns this error. In this case, you must look for the records in the log.
+    /// of the last 4,096 producers (each log handle has one). If the cluster has forgotten the
+    /// producer, every retry returns `OutcomeUnknown`. You must then search the log for the
+    /// records.
     pub async fn retry(&self) -> Result<Range<u64>> {
         self.0.retry().await
     }

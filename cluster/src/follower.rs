@@ -1,6 +1,6 @@
 //! Reads the committed records of a log in order, and waits for new records.
 //!
-//! Invariant: no record is skipped without an error.
+//! Invariant: the follower never skips a record silently.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

@@ -22,8 +22,8 @@ impl Io {
         }
     }
 
-    /// With a simulated disk, sleeps for the duration of a sync. If the node crashes during this
-    /// time, it loses the unsynced data. With a real disk, does nothing.
+    /// Sleeps to simulate the duration of a sync. A crash during the sleep loses the unsynced data.
+    /// On a real disk, this function returns immediately.
     pub(crate) async fn latency(self) {
         if let Io::Inline = self {
             let micros = crate::runtime::random() % crate::runtime::sync_micros();
@@ -44,7 +44,7 @@ impl Io {
     }
 }
 
-/// Creates the error for bytes that are damaged, or that this crate did not write.
+/// Creates an `InvalidData` error for damaged or unrecognized bytes.
 pub(crate) fn damaged(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }

@@ -57,8 +57,8 @@ impl AppendOptions {
         self
     }
 
-    /// If too many appends are waiting, the append fails with [`Error::Busy`]. By default, the new
-    /// append waits.
+    /// Makes the call fail with [`Error::Busy`] if too many appends are pending. By default, the
+    /// call waits.
     pub fn fail_when_busy(mut self) -> AppendOptions {
         self.fail_when_busy = true;
         self
@@ -331,13 +331,13 @@ impl ReplicatedLog {
         *seen = seen.start.max(offsets.start)..seen.end.max(offsets.end);
     }
 
-    /// Waits until this node has reached the offsets that this handle has already seen.
+    /// Waits until the local node has caught up with the offsets in `seen`.
     async fn caught_up(&self) -> Result<(Arc<Group>, Progress)> {
         let seen = lock(&self.shared.seen).clone();
         let reached = |now: &Progress| now.first_offset >= seen.start && now.next_offset >= seen.end;
         let (group, now) = self.shared.node.reach(self.name(), self.deadline(), reached).await?;
-        // Remember these offsets for later reads. After a restart of the log, reads wait until this
-        // node has reached these offsets again.
+        // Remember these offsets for later reads. If the log restarts, reads wait until the local
+        // node has caught up with them.
         self.saw(now.offsets());
         Ok((group, now))
     }
@@ -353,7 +353,7 @@ impl ReplicatedLog {
         self.shared.node.group(self.name(), self.deadline()).await
     }
 
-    /// The offset after the last committed record, according to this node.
+    /// The offset after the last record that this node knows to be committed.
     ///
     /// # Errors
     /// The same errors as [`ReplicatedLog::offsets`].
@@ -384,7 +384,7 @@ impl ReplicatedLog {
         Ok(now.offsets())
     }
 
-    /// Returns a token for the log state that this handle sees now. Pass the token to
+    /// Returns a token for this handle's current view of the log. Pass the token to
     /// [`ReplicatedLog::catch_up`] on another node. Later reads on that node never show an older
     /// state.
     ///
@@ -489,8 +489,8 @@ struct Open<'a> {
 }
 
 impl Open<'_> {
-    /// Makes later writes use a new producer. If this write never gets an answer, it blocks the old
-    /// producer.
+    /// Switches later writes to a new producer. A write that never gets an answer would block the
+    /// old producer.
     fn abandon(self) {
         let mut session = lock(&self.shared.session);
         if session.producer == Some(self.producer) {
@@ -508,7 +508,7 @@ impl Drop for Open<'_> {
     }
 }
 
-/// An append without an answer, for [`Unresolved::retry`].
+/// An append that got no answer. [`Unresolved::retry`] repeats it.
 struct Unanswered {
     log: ReplicatedLog,
     write: Write,

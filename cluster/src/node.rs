@@ -26,16 +26,16 @@ use crate::status::Status;
 /// A node of a cluster, in this process.
 ///
 /// Call [`Node::shutdown`] before the process ends. `shutdown` transfers the leadership to other
-/// nodes before this node stops. If you drop a node without `shutdown`, it stops at once, and the
-/// other nodes must elect new leaders.
+/// nodes before this node stops. If you drop a node without `shutdown`, it stops immediately. The
+/// other nodes must then elect new leaders.
 #[derive(Debug)]
 pub struct Node {
     pub(crate) host: Arc<Host>,
 }
 
 impl Node {
-    /// Starts a node. When a node starts for the first time, it joins the cluster of its peers, or
-    /// creates a new cluster with them. This function waits until the node is a member.
+    /// Starts a node. On its first start, a node joins its peers' cluster. If the peers have no
+    /// cluster, the nodes create one together. This function waits until the node is a member.
     ///
     /// # Errors
     /// [`Error::Config`] if the configuration is invalid. [`Error::Refused`] if the cluster rejects
@@ -74,8 +74,8 @@ impl Node {
         Ok(node)
     }
 
-    /// Opens the log with this name. If the log does not exist, creates it on all members. To
-    /// create a log, a majority of the members must be running.
+    /// Opens the log with this name. A missing log is created on all members. To create a log, a
+    /// majority of the members must be running.
     ///
     /// # Errors
     /// [`Error::Config`] if the name is invalid. Other errors are [`Error::TimedOut`] and
@@ -104,8 +104,8 @@ impl Node {
         crate::status::status(&self.host)
     }
 
-    /// Permanently removes a member from the cluster and from all logs. A node with the data
-    /// directory of this member cannot join again.
+    /// Permanently removes a member from the cluster and from all logs. The removed member cannot
+    /// rejoin with its old data directory.
     ///
     /// If the member is running, stop it only after this call has returned `Ok`. The logs may need
     /// its vote to complete the removal.
@@ -117,8 +117,8 @@ impl Node {
         self.host.remove_member(id, Instant::now() + self.host.timeout()).await
     }
 
-    /// If `cut` is true, disconnects this node from the other nodes. Otherwise, connects it again.
-    /// Use this in tests to see how an application behaves when the network fails.
+    /// Disconnects this node from its peers (`true`), or reconnects it (`false`). Use this method
+    /// to test how an application handles a network failure.
     pub fn cut_off(&self, cut: bool) {
         self.host.shared.peers.cut_off(cut);
     }

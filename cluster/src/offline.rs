@@ -4,8 +4,8 @@
 //! nodes is permanently lost. Invariant: `start_alone` never removes entries. It only adds entries
 //! that make this node the only member.
 //!
-//! A leader appends operations only after it has applied its earlier operations. So if the log
-//! contains an entry with operations, all records before this entry are committed.
+//! A leader appends operations only after it has applied its earlier operations. So an entry with
+//! operations proves that all earlier records are committed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -92,8 +92,8 @@ pub fn dump(
     }))
 }
 
-/// Returns the records of a log in order. Reads one entry ahead, because the next entry shows
-/// whether the current entry is committed.
+/// Returns the records of a log in order. The iterator reads one entry ahead, because an entry's
+/// successor shows whether it is committed.
 struct Dump<I> {
     entries: I,
     /// According to the checkpoint, all entries below this index are committed.
@@ -188,9 +188,9 @@ pub fn positions(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Ve
 /// Makes a stopped node the only member of a new cluster. The node keeps all its records. The other
 /// nodes of the old cluster cannot join with their old data. Start them with empty directories.
 ///
-/// Acknowledged records are lost if they had not reached this node yet. The offsets of the lost
-/// records begin at [`Position::next_offset`]. The node keeps the records at or after
-/// [`Position::committed_offset`], but it is unknown whether these records were acknowledged.
+/// The new cluster loses all acknowledged records that this node has not received. The offsets of
+/// the lost records begin at [`Position::next_offset`]. The node keeps even the records at or after
+/// [`Position::committed_offset`]. Those records may never have been acknowledged.
 ///
 /// If the process ends during this call, call the function again.
 ///

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// Limits for the records that each log of a cluster keeps. Older records are deleted on all nodes.
-/// Without a limit, a log keeps all records. See [`Config::retention`].
+/// The retention limits for each log of a cluster. When a log exceeds a limit, all nodes delete its
+/// oldest records. Without a limit, a log keeps all records. See [`Config::retention`].
 ///
-/// A record that a [`Consumer`](crate::Consumer) has not processed yet is deleted only if it exceeds
-/// [`max_held_bytes`](Retention::max_held_bytes) or [`max_held_age`](Retention::max_held_age).
+/// Retention keeps the records that a [`Consumer`](crate::Consumer) has not processed yet, unless
+/// they exceed [`max_held_bytes`](Retention::max_held_bytes) or
+/// [`max_held_age`](Retention::max_held_age).
 ///
 /// ```
 /// use std::time::Duration;
@@ -50,8 +51,8 @@ impl Retention {
         self
     }
 
-    /// The maximum age of a record. The age counts from the time when the leader wrote the record
-    /// to its own disk.
+    /// The maximum age of a record. The age starts when the leader writes the record to its own
+    /// disk.
     pub fn max_age(mut self, age: Duration) -> Retention {
         self.usual.age = Some(age);
         self

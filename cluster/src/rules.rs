@@ -1,8 +1,8 @@
 //! Rules that keep the nodes consistent. Tests break these rules on purpose, to check that the
 //! simulation finds the error.
 //!
-//! Outside of this crate's tests, [`broken`] is always `false`, and the compiler removes the code
-//! that depends on it.
+//! Outside of this crate's tests, [`broken`] is always `false`. So the compiler removes the
+//! rule-breaking code.
 
 /// A rule that keeps the nodes consistent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,8 +12,8 @@ pub(crate) enum Rule {
     /// Before an entry is committed, a majority of the nodes must have it on disk. The leader
     /// counts itself only after the entry is on its own disk.
     FlushedOnly,
-    /// A leader that restarts begins a new term, because followers may have entries that the leader
-    /// has lost.
+    /// A restarted leader begins a new term, because it may have lost entries that its followers
+    /// still have.
     NewTermAfterStart,
     /// A leader appends only after it has applied an entry of its own term. Until then, the leader
     /// may not know all earlier writes.

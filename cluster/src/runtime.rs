@@ -1,8 +1,8 @@
-//! The async runtime: tokio, with two additions for simulated runs.
+//! The async runtime. It extends tokio with two features for simulations.
 //!
-//! In a simulated run, many nodes run in one thread, and all random numbers come from a seed. Each
-//! task belongs to the node that started it. So a test can kill or pause a node with all its tasks.
-//! Outside of tests, these additions do nothing.
+//! A simulation runs many nodes in one thread and derives all random numbers from a seed. Each task
+//! belongs to the node that started it. So a test can kill or pause a node with all its tasks.
+//! Outside of tests, there is no seed and no task ownership.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -96,7 +96,7 @@ impl Tasks {
         lock(&self.stopped).get_or_insert_default();
     }
 
-    /// Continues a paused node.
+    /// Resumes a paused node.
     #[cfg(test)]
     pub(crate) fn go_on(&self) {
         lock(&self.stopped).take().into_iter().flatten().for_each(Waker::wake);
@@ -143,7 +143,8 @@ pub(crate) fn seed(seed: u64) {
     SEED.with(|state| *state.borrow_mut() = Some(seed));
 }
 
-/// Random numbers. In a simulated run they come from the seed, otherwise from the system.
+/// A random number generator. It uses the seed in a simulation, and the system's randomness
+/// otherwise.
 #[derive(Debug)]
 pub(crate) struct Random;
 

@@ -73,8 +73,7 @@ pub struct LogStatus {
     pub first_offset: u64,
     /// The offset after the last committed record.
     pub next_offset: u64,
-    /// The other members of the log, and how far they are behind the leader. Only the leader has
-    /// this list. On all other nodes, it is empty.
+    /// The replication lag of each other member. The list is empty unless this node is the leader.
     pub followers: Vec<FollowerStatus>,
 }
 
@@ -86,8 +85,8 @@ pub struct FollowerStatus {
     pub id: u64,
     /// Whether the member can vote.
     pub voter: bool,
-    /// The number of missing entries. One entry can contain the records of several thousand
-    /// appends.
+    /// The number of Raft entries that the member still lacks. One entry can contain the records of
+    /// several thousand appends.
     pub lag: u64,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! This command reads the log twice. The first pass reads every byte and finds the damage. The
 //! second pass reads only the data needed to open the log, and predicts whether the log will open.
-//! If the log changed between the passes, an unfinished write can look like damage. In that case,
-//! the command repeats the check, and reports only damage that two consecutive checks found.
+//! If the log changed between the passes, an unfinished write can look like damage. So the command
+//! checks a changing log again, and reports damage only if two consecutive checks find it.
 
 use std::io;
 use std::ops::Range;
@@ -27,7 +27,7 @@ use crate::read_only::ReadOnlyDisk;
 use crate::repair::{self, Outlook, RecoveredDocument};
 use crate::{Exit, Failure};
 
-/// The maximum number of checks of a log that keeps changing.
+/// If a log keeps changing, the command stops after this many checks.
 const MOST_LOOKS: usize = 8;
 
 /// Reads every byte of a log and reports all damage. Start here after a crash.
@@ -88,8 +88,8 @@ pub(crate) struct Report {
     pub(crate) outlook: Option<Outlook>,
 }
 
-/// Checks the log in `directory`. If records may be missing, searches for them in `directory` and
-/// in the `--search` paths.
+/// Checks the log in `directory`. Searches `directory` and the `--search` paths if records may be
+/// missing.
 pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> Result<Report, Failure> {
     repair::refuse_unfinished(&ReadOnlyDisk::of(directory), directory)?;
     library::refuse_occupied(&ReadOnlyDisk::of(directory), directory)?;
@@ -110,7 +110,7 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
             break report;
         }
         if looks == MOST_LOOKS {
-            // The log changed during every check, so new damage can be an unfinished write. Keep
+            // The log changed during every check, so unfinished writes can look like damage. Keep
             // only the damage that the previous check also found.
             report.list.retain(|finding| !finding.is_damage() || before.iter().any(|old| old.is(finding)));
             report.lost = findings::unreadable(&report.list);
@@ -161,8 +161,8 @@ fn look_once(directory: &Path, disk: &ReadOnlyDisk, holder: Option<Holder>) -> R
     }
     if is_no_log(&findings) && strays.is_empty() {
         return Err(Failure::Said(format!(
-            "{0} contains no log. Choose the directory that contains MANIFEST. To search for records in a \
-             disk image or in renamed stores, run: log-repair salvage {0} --carve --out DEST",
+            "{0} contains no log. Choose the directory that contains MANIFEST. To search a disk image or \
+             renamed stores for records, run: log-repair salvage {0} --carve --out DEST",
             names::shell(directory)
         )));
     }
@@ -236,9 +236,9 @@ fn state_of(findings: &Findings) -> State {
     }
 }
 
-/// Finds the store files of this log that have a wrong name or are in a subdirectory. Returns an
-/// empty list without a search if the MANIFEST is intact, no store is missing, and all file names
-/// are valid.
+/// Finds the store files of this log that have a wrong name or are in a subdirectory. Skips the
+/// search if the directory looks normal: an intact MANIFEST, no missing store, and no unknown file
+/// name.
 pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
     let listing = &findings.listing;
     let uuid = match &findings.manifest {
@@ -252,7 +252,8 @@ pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
         Reading::Absent | Reading::Damaged(_) => None,
     };
     let mut strays = library::strays(disk, &findings.directory);
-    // If there is no MANIFEST, ignore complete logs in subdirectories, because they are other logs.
+    // Ignore the stores of other logs. Without a MANIFEST, this log's uuid is unknown, so ignore
+    // every subdirectory that contains its own log.
     strays.retain(|stray| uuid.map_or(!stray.is_in_log, |uuid| uuid == stray.head.uuid));
     strays
 }

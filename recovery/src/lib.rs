@@ -2,7 +2,7 @@
 //!
 //! Each command has a module of its own. A command gets its arguments and an `Output`, and returns
 //! an exit code or an error message. Only `repair` and `undo` change a log, and only with
-//! `--apply`. All other commands read logs through `ReadOnlyDisk`, which rejects every write.
+//! `--apply`. The commands that inspect a log use `ReadOnlyDisk`, which rejects every write.
 //!
 //! This crate has a library so that tests can run the commands without starting a new process.
 //! Programs should use the crate `stonelog`, not this library.
@@ -76,7 +76,7 @@ struct Cli {
     /// When to use colours. `auto` uses colours on a terminal, unless NO_COLOR is set.
     #[arg(long, global = true, value_enum, default_value_t = Colour::Auto, value_name = "WHEN")]
     color: Colour,
-    /// Prints only damage, errors, and data that you asked for (stat, dump, --json).
+    /// Prints only damage and errors. Does not hide the results of stat, dump or --json.
     #[arg(long, short, global = true)]
     quiet: bool,
     #[command(subcommand)]
@@ -147,7 +147,7 @@ enum Failure {
     Said(String),
     /// The log is so damaged that the command cannot show anything.
     Damaged(String),
-    /// The log is still damaged, because the command did not change it.
+    /// The command refused to continue, so the log is still damaged or unfinished.
     Left(String),
     /// Invalid arguments.
     Usage(String),
@@ -184,8 +184,8 @@ struct Directory {
 /// The `--search` option.
 #[derive(Debug, Default, clap::Args)]
 struct Search {
-    /// An extra directory tree, file or disk image to search for missing records. The command only
-    /// reads PLACE. You can repeat this option.
+    /// Also searches PLACE for missing records. PLACE is a directory tree, a file or a disk image,
+    /// and is never changed. You can repeat this option.
     #[arg(long, value_name = "PLACE")]
     search: Vec<PathBuf>,
 }

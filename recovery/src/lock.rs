@@ -1,8 +1,8 @@
-//! Finds out whether a program has the log open for writing, without taking the lock.
+//! Detects whether a program has the log open for writing. This module never takes the lock.
 //!
 //! This module reads the kernel's list of file locks. Taking the lock would be simpler, but could
-//! prevent another program from opening the log. Reading the list works only on Linux, and does not
-//! find programs in other containers. So `check` also reads the log twice and compares the results.
+//! prevent another program from opening the log. The list exists only on Linux, and does not show
+//! programs in other containers. So `check` also reads the log twice and compares the results.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ pub(crate) struct Holder {
 /// Finds the program that holds the lock of the log in `directory`. Returns `None` if the log is
 /// not locked, or if `/proc/locks` does not show the lock.
 pub(crate) fn holder(directory: &Path) -> Option<Holder> {
-    // Use a separate disk object, so that these reads are not counted as reads of the log.
+    // Use a separate `ReadOnlyDisk`, so that the caller's `bytes_read` does not grow.
     let disk = &ReadOnlyDisk::of(directory);
     let path = directory.join(names::LOCK);
     let said = read(disk, &path, 16)?;
@@ -36,9 +36,9 @@ pub(crate) fn holder(directory: &Path) -> Option<Holder> {
 }
 
 /// Finds the lock holder in `/proc/locks`. An inode is unique only on one device, and a process may
-/// lock several logs. So a line must match both the lock file's inode and the process id in the
-/// lock file. On btrfs and overlayfs, `/proc/locks` and `stat` report different device numbers, so
-/// this function ignores the device.
+/// lock several logs. So a line must match both `inode` and `said` (the process id from the lock
+/// file). On btrfs and overlayfs, `/proc/locks` and `stat` report different device numbers, so this
+/// function ignores the device.
 fn find(locks: &str, inode: Option<u64>, said: Option<u32>) -> Option<Holder> {
     // 1: FLOCK  ADVISORY  WRITE 16225 fe:00:10010655 0 EOF
     locks.lines().find_map(|line| {

@@ -51,7 +51,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
 /// The name of each page, and the command that it describes.
 fn pages() -> Vec<(String, Command)> {
     let mut tool = Cli::command();
-    // After this call, each command has its full name and the global options.
+    // `build` gives each subcommand its full name and the global options.
     tool.build();
     let name = tool.get_name().to_string();
     let verbs: Vec<_> = tool
@@ -74,8 +74,7 @@ fn page_text(name: &str, command: &Command) -> Result<String, Failure> {
         man.render_subcommands_section(&mut page)?;
     }
     let mut page = String::from_utf8_lossy(&page).into_owned();
-    // The help text ends with the exit codes. The manual page has a separate section for the exit
-    // codes.
+    // Move the exit codes from the help text to the section EXIT STATUS.
     let after = command.get_after_long_help().or(command.get_after_help());
     let after = after.map(ToString::to_string).unwrap_or_default();
     let notes = after.replace(EXIT_CODES, "");
@@ -90,7 +89,7 @@ fn page_text(name: &str, command: &Command) -> Result<String, Failure> {
 fn section(title: &str, text: &str) -> String {
     let mut section = format!(".SH \"{title}\"\n.nf\n");
     for line in text.lines() {
-        // roff reads a line that begins with a dot or a quote as a command.
+        // Escape a leading dot or quote. Otherwise, roff treats the line as a command.
         let command = if line.starts_with(['.', '\'']) { "\\&" } else { "" };
         section += &format!("{command}{}\n", line.replace('\\', "\\e").replace('-', "\\-"));
     }

@@ -1,7 +1,7 @@
 //! Describes what will happen when a log is opened.
 //!
-//! This module gets its answer from the library's recovery plan. The library uses the same plan
-//! when it opens the log.
+//! The prediction comes from the library's recovery plan. The library uses the same plan when it
+//! opens the log.
 
 use stonelog::internals::recovery::{Findings, Planned, Recovery, plan};
 use stonelog::{DamagePolicy, Error};

@@ -50,7 +50,7 @@ impl Streams {
         }
     }
 
-    /// Uses these streams, not the streams of the process. By default, the output has no colours.
+    /// Sends the output to the given writers. By default, the output has no colours.
     pub fn to(stdout: impl Write + Send + 'static, stderr: impl Write + Send + 'static) -> Streams {
         Streams {
             choices: (ColorChoice::Never, ColorChoice::Never),
@@ -80,8 +80,8 @@ impl fmt::Debug for Streams {
     }
 }
 
-/// The stream that text output and raw output share. Only text output passes through the colour
-/// filter.
+/// A shared handle to stdout, for both text and raw bytes. Only text output passes through the
+/// colour filter.
 #[derive(Clone)]
 struct Sink(Arc<Mutex<Box<dyn Write + Send>>>);
 
@@ -171,8 +171,8 @@ impl Output {
         wrapped(text, self.text_columns()).into_iter().try_for_each(|line| self.line(styled(style, line)))
     }
 
-    /// Prints a command that an operator can copy. Wraps a long command, with a backslash before
-    /// each line break.
+    /// Prints a command that an operator can copy. A long command is split into lines with
+    /// backslashes.
     pub(crate) fn command(&mut self, command: &str) -> io::Result<()> {
         command_lines(command).into_iter().try_for_each(|line| self.line(line))
     }
@@ -292,8 +292,8 @@ fn broken(line: &str) -> String {
     text
 }
 
-/// Splits a long command into lines that can be copied. Each new line begins with an option, and
-/// the line before it ends with a backslash.
+/// Splits a long command into lines that can be copied. Breaks the command only before an option.
+/// Every line except the last ends with a backslash.
 fn command_lines(command: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for (number, option) in command.split(" --").enumerate() {
@@ -314,8 +314,7 @@ fn command_lines(command: &str) -> Vec<String> {
     lines
 }
 
-/// Splits a message into lines. If the message ends with a command, the command gets its own line,
-/// so that users can copy it.
+/// Splits a message into lines. A suggested command gets its own line, so that users can copy it.
 fn message_lines(message: &str) -> Vec<String> {
     match message.rsplit_once(RUN) {
         Some((text, command)) => {
@@ -456,8 +455,8 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// Escapes the control characters that serde leaves in a JSON document (those above U+001F). They
-/// occur only inside strings, so the JSON stays valid.
+/// Escapes control characters above U+001F, because serde does not. These characters occur only
+/// inside strings, so the JSON stays valid.
 fn json(text: &str) -> Cow<'_, str> {
     let is_hidden = |character: char| character >= ' ' && names::is_hidden(character);
     if !text.chars().any(is_hidden) {

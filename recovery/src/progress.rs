@@ -28,7 +28,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Creates the progress bar for a command that reads all files of a log about `passes` times.
+    /// Creates a progress bar. Its total is the size of `directory`, multiplied by `passes`.
     pub(crate) fn of_directory(directory: &Path, passes: u64, wanted: bool) -> Progress {
         let length = || total(directory).saturating_mul(passes);
         Progress::new(if wanted { ProgressBar::new(length()) } else { ProgressBar::hidden() }, OF_BYTES)
@@ -44,7 +44,7 @@ impl Progress {
         Progress::new(if wanted { ProgressBar::new(0) } else { ProgressBar::hidden() }, OF_BYTES)
     }
 
-    /// Shows the number of finished bytes, and the total number of bytes.
+    /// Sets the bar to `done` of `total` bytes.
     pub(crate) fn reached(&self, done: u64, total: u64) {
         self.bar.set_length(total);
         self.bar.set_position(done);
@@ -128,7 +128,7 @@ impl Drop for Progress {
 /// The approximate number of bytes in a file, or in a directory and its subdirectories. Errors are
 /// ignored here, because the command reports them later.
 fn total(path: &Path) -> u64 {
-    /// Subdirectories below this depth are not counted. Commands still read them.
+    /// The maximum directory depth. This limit affects only the total of the progress bar.
     const MOST_DEPTH: usize = 16;
     let disk = ReadOnlyDisk::of(path);
     let (mut bytes, mut left) = (0u64, vec![(path.to_path_buf(), 0)]);
@@ -150,8 +150,8 @@ fn total(path: &Path) -> u64 {
 
 /// Wraps the operating system's disk, and reports each read to the progress bar.
 ///
-/// `enter` and `like` must delegate to `inner`. Otherwise, a repair by root would follow links
-/// inside the log, and the new files would belong to root.
+/// `enter` and `like` must delegate to `inner`. Otherwise, a repair that runs as root would follow
+/// symlinks inside the log and create root-owned files.
 struct CountedDisk {
     inner: Arc<dyn Disk>,
     on_read: OnRead,

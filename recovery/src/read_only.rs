@@ -1,12 +1,12 @@
-//! A read-only disk, and `StoreSource`, which reads a store for the scanner.
+//! Read-only file access: `ReadOnlyDisk` for commands, and `StoreSource` for the scanner.
 //!
 //! [`ReadOnlyDisk`] forwards reads to the operating system and refuses everything else: creating,
 //! writing, renaming, removing, locking and mapping. So a command that only reads cannot change a
 //! log, even if the library has a bug.
 //!
-//! The disk keeps the log's directory open, and follows no links inside it. Otherwise, the owner of
-//! a log could create a link to a secret file. If root then checked the log, the tool would read
-//! the secret file.
+//! `ReadOnlyDisk` keeps the log's directory open, and follows no symlinks inside that directory.
+//! Otherwise, the owner of a log could create a link to a secret file. If root then checked the
+//! log, the tool would read the secret file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ pub(crate) struct ReadOnlyDisk {
 impl ReadOnlyDisk {
     /// A disk for the log in `directory`.
     pub(crate) fn of(directory: &Path) -> ReadOnlyDisk {
-        // If the directory cannot be opened, the first call that needs it returns the error.
+        // Ignore an error here. The next access to the directory reports it.
         let log = disk::retry_interrupted(|| OsDisk.enter(directory)).ok().flatten().map(Arc::new);
         ReadOnlyDisk { named: directory.to_path_buf(), log, ..ReadOnlyDisk::default() }
     }

@@ -202,8 +202,8 @@ impl Written {
 /// file in quarantine/.
 fn last_recovery(disk: &ReadOnlyDisk, findings: &Findings, state: &State) -> Option<LastRecovery> {
     let copies = findings.segments.iter().filter_map(|segment| {
-        // The store of a sealed segment was not read yet. Its head shows whether a recovery created
-        // the store.
+        // A store's head shows whether a recovery created the store. `inspect` skipped sealed
+        // stores, so read the head here if necessary.
         let head = match segment.store.head() {
             Some(head) => Some(*head),
             None if segment.state.born.is_some() => {
@@ -305,7 +305,7 @@ fn show(json: &Json, output: &mut Output) -> io::Result<()> {
 
 /// Describes which records were durable, and gives the proof.
 fn durable(json: &Json) -> String {
-    let proven = format!("all records below offset {}: {}", json.proven_end, json.proof);
+    let proven = format!("all records below offset {}. Proof: {}", json.proven_end, json.proof);
     match json.valid_end.saturating_sub(json.proven_end) {
         0 => proven,
         1 => format!("{proven}. One more record is intact, but may never have been acknowledged"),

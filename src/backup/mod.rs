@@ -1,10 +1,9 @@
 //! Backups: copies of a log in another directory. A program can append records during a backup.
 //!
 //! [`target`] runs the steps of a backup in the right order. [`transfer`] adds one segment to the
-//! backup, as a copy or as a hard link. Invariants: after a crash at any moment, the directory
-//! contains the earlier backup, the new backup, or a file that marks the backup as unfinished. The
-//! store files of a backup never change. The log, later backups, and restored logs never write to
-//! these files.
+//! backup, as a copy or as a hard link. Invariants: a crash leaves the earlier backup, the new
+//! backup, or an "unfinished" marker file. The store files of a backup never change. The log, later
+//! backups, and restored logs never write to these files.
 
 mod target;
 mod transfer;
@@ -48,12 +47,10 @@ pub struct Backup {
     pub kept_files: u64,
 }
 
-/// A callback for progress. The first argument is the number of finished bytes. The second argument
-/// is the total number of bytes.
+/// A callback for progress. The arguments are `(finished_bytes, total_bytes)`.
 pub(crate) type OnProgress<'a> = dyn FnMut(u64, u64) + 'a;
 
-/// Makes a backup of the log in `source`, and writes the backup to `directory` on `disk`. `look`
-/// takes a snapshot of the log.
+/// Backs up the log in `source` to `directory` on `disk`. `look` takes a snapshot of the log.
 pub(crate) fn run(
     source: &Place,
     look: impl Fn() -> Result<Snapshot>,
@@ -61,8 +58,8 @@ pub(crate) fn run(
     directory: &Path,
     on_progress: &mut OnProgress<'_>,
 ) -> Result<Backup> {
-    // Take the first snapshot before the directory is created. If the log is unusable, the snapshot
-    // fails and no directory is created.
+    // Take the snapshot before creating the directory, so that an unusable log leaves no directory
+    // behind.
     let mut looks = Looks::begin(source, look)?;
     let mut target = Target::open(disk, directory, &looks.snapshot.state)?;
     loop {
@@ -88,14 +85,13 @@ impl<'a, L: Fn() -> Result<Snapshot>> Looks<'a, L> {
         Ok(Looks { source, snapshot: look()?, look, left: MOST_LOOKS })
     }
 
-    /// Takes another snapshot, because the store `id` differs from the last snapshot. There are two
-    /// possible reasons: the log was truncated after the last snapshot, or the log replaced the
-    /// bytes of a failed write.
+    /// Takes a new snapshot when the store `id` no longer matches the current one. A store can
+    /// change if the log is truncated or overwrites a failed write.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if the segment's state is the same in both snapshots. In that case, only
-    /// damage explains why the store differs. The same error occurs after `MOST_LOOKS` new
-    /// snapshots.
+    /// [`Error::Damaged`] if the segment's state is the same in both snapshots. The log did not
+    /// change that segment, so the store must be damaged. The same error occurs after `MOST_LOOKS`
+    /// new snapshots.
     pub(crate) fn again(&mut self, id: u64, what: &str) -> Result<()> {
         let before = std::mem::replace(&mut self.snapshot, (self.look)()?);
         self.left = self.left.saturating_sub(1);

@@ -1,7 +1,7 @@
 //! The directory to which a backup is written.
 //!
-//! The first backup in a directory creates a file that marks the backup as unfinished. The first
-//! backup writes the MANIFEST after all other files.
+//! The first backup in a directory begins by creating an "unfinished" marker file. It writes the
+//! MANIFEST last.
 //!
 //! A later backup begins by reserving the new segment ids in the old MANIFEST. Next, the backup
 //! adds the new files. If a program opens the old backup, Stonelog ignores the files with the
@@ -66,7 +66,7 @@ impl Target {
         Ok(Target { place, current, generation, _lock: lock })
     }
 
-    /// Writes a backup of the log into the directory. `snapshot` describes the log that is saved.
+    /// Writes a backup of `snapshot` into the directory.
     pub(super) fn save(
         &mut self,
         source: &Place,
@@ -187,8 +187,8 @@ pub(crate) fn parts<'a>(place: &'a Place, state: &'a State) -> impl Iterator<Ite
     })
 }
 
-/// Returns the reason why this directory cannot contain a backup of the log. Returns `None` if the
-/// directory is suitable. `earlier` is the MANIFEST in the directory.
+/// Checks whether a backup of `log` may replace the directory's current MANIFEST, `earlier`.
+/// Returns the reason to refuse, or `None`.
 fn unfit(earlier: &State, log: &State) -> Option<String> {
     let why = if earlier.uuid != log.uuid {
         "it contains another log"
@@ -202,8 +202,7 @@ fn unfit(earlier: &State, log: &State) -> Option<String> {
     Some(why.to_string())
 }
 
-/// Checks whether the unfinished backup in `directory` belongs to another log. If so, returns the
-/// reason to refuse the directory.
+/// Returns the reason to refuse `directory` if it contains an unfinished backup of another log.
 fn other_backup(disk: &dyn Disk, directory: &Path, log: &State) -> Result<Option<String>> {
     let path = directory.join(names::UNFINISHED_BACKUP);
     let mut uuid = [0; 16];
@@ -216,8 +215,8 @@ fn other_backup(disk: &dyn Disk, directory: &Path, log: &State) -> Result<Option
     Ok(is_other.then(|| "it contains an unfinished backup of another log".to_string()))
 }
 
-/// Returns the reason why a directory without a MANIFEST cannot contain a backup. Returns `None` if
-/// the directory is suitable.
+/// Checks whether a directory without a MANIFEST can take a backup. Returns the reason to refuse
+/// it, or `None`.
 fn occupied(listing: &Listing) -> Option<String> {
     let stores = listing.stores.keys().map(|id| names::store(*id));
     let indexes = listing.indexes.keys().map(|id| names::index(*id));

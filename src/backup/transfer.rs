@@ -2,8 +2,8 @@
 //! otherwise.
 //!
 //! Invariants: a store file gets its final name in the backup only after its bytes are durable. The
-//! backup reads and checks a copied file before renaming it. If a new file replaces a file of the
-//! earlier backup, both files begin with the same bytes.
+//! backup reads and checks a copied file before renaming it. A file of the earlier backup is
+//! replaced only by one that begins with the same bytes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::segment::{self, Place, SealedEnd};
 
 /// Files are copied in chunks of this size.
 const PIECE_BYTES: usize = 1 << 20;
-/// `has_store` compares this many bytes at the end of two store files. It compares their first
-/// bytes too.
+/// `has_store` compares two store files by their headers and by one sample of this size. The sample
+/// ends at their common length.
 const SAMPLE_BYTES: u64 = 4 << 10;
 
 /// The reason why a backup stopped.
@@ -129,7 +129,7 @@ impl Part<'_> {
         segment::has_index(place, self.id, self.base, self.sealed)
     }
 
-    /// Writes the index of a store that is already in the backup, if the index is missing.
+    /// Builds the index of an already saved store, unless the index exists.
     pub(crate) fn complete_index(&self) -> Result<Had, Trouble> {
         if self.has_index(self.place) { Ok(Had::Kept) } else { self.build_index(self.store()) }
     }
@@ -184,7 +184,7 @@ impl Transfer<'_> {
     }
 
     /// Whether the backup already contains the complete store. The earlier backup may contain only
-    /// the first part of the store.
+    /// a prefix of the store.
     fn has_store(&self, original: &dyn DiskFile, from: &Path, to: &Path) -> Result<bool> {
         let target = self.part.place;
         let earlier = match disk::retry_interrupted(|| target.disk.open(to, OpenMode::Read)) {
@@ -250,8 +250,8 @@ impl Transfer<'_> {
                 };
             }
         }
-        // Check that the new link points to `file.original`. A hard link is made by path, and after
-        // a rename the path may point to another file.
+        // Check that the new link points to `file.original`. The link call takes a path, and a
+        // concurrent rename may have put another file at that path.
         let identity = |linked: Arc<dyn DiskFile>| linked.identity();
         let linked =
             disk::retry_interrupted(|| disk.open(&file.temporary, OpenMode::Read).and_then(identity));

@@ -1,15 +1,14 @@
 //! Protects open logs when the process is forked.
 //!
-//! A forked child has copies of its parent's logs, but it does not have the parent's threads. If
-//! one of the parent's threads holds a lock during the fork, the lock is never released in the
-//! child. So the child must not use the parent's logs. [`Origin`] detects whether a log belongs to
-//! the parent.
+//! A forked child has copies of its parent's logs, but it does not have the parent's threads. A
+//! parent thread may hold a lock during the fork. In the child, that lock is never released. So the
+//! child must not use the parent's logs. [`Origin`] detects whether a log belongs to the parent.
 //!
 //! The child also has copies of the parent's locked files. The copies would keep the files locked
 //! after the parent has ended. So a fork handler closes the copies in the child. See [`Unshared`].
 //!
-//! Invariants: the handler uses only atomics and async-signal-safe system calls. A file is
-//! registered before it is locked.
+//! Invariants: the handler uses only atomics and async-signal-safe system calls. Stonelog registers
+//! a file with the handler before it locks the file.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -31,8 +30,8 @@ pub(crate) struct Origin(u32);
 impl Origin {
     /// This process.
     pub(crate) fn here() -> Origin {
-        // If the handler cannot be installed, Stonelog does not detect a forked child. Ignore this
-        // error here, because the function that opens the directory returns it.
+        // If the handler cannot be installed, Stonelog does not detect a forked child. Ignore the
+        // error here: opening the log directory reports the same error.
         #[cfg(unix)]
         let _ = unix::install();
         Origin(GENERATION.load(Ordering::Relaxed))
@@ -114,7 +113,7 @@ mod unix {
         }
     }
 
-    /// The number of forks that began, and the number of forks that ended.
+    /// `BEGUN` counts started forks. `ENDED` counts finished forks.
     static BEGUN: AtomicU32 = AtomicU32::new(0);
     static ENDED: AtomicU32 = AtomicU32::new(0);
 
@@ -194,7 +193,7 @@ mod unix {
 mod other {
     use std::io;
 
-    /// Other systems have no forks, so a file is never shared.
+    /// Non-Unix systems have no forks, so a file is never shared.
     #[derive(Debug)]
     pub(in crate::disk) struct Unshared<T>(T);
 

@@ -22,8 +22,8 @@ use super::{
 #[derive(Debug)]
 pub struct Pool {
     limit: AtomicUsize,
-    /// The open files. A file goes to the back when the pool opens it or finds it busy. Some files
-    /// may already be dropped.
+    /// The open files. New and busy files go to the back of the queue. The queue may refer to files
+    /// that were already dropped.
     open: Mutex<VecDeque<Weak<ClosingFile>>>,
 }
 
@@ -197,8 +197,8 @@ struct ClosingFile {
     handle: RwLock<Option<Arc<dyn DiskFile>>>,
     used: AtomicBool,
     holds: AtomicU32,
-    /// The number of changes that need a sync. `synced` counts how many of these changes were
-    /// synced.
+    /// `changes` counts all changes that require a sync. `synced` counts the changes that are
+    /// already synced.
     changes: AtomicU64,
     synced: AtomicU64,
 }
@@ -212,7 +212,7 @@ impl ClosingFile {
         if let Some(handle) = &*self.handle.read().unwrap_or_else(PoisonError::into_inner) {
             return operation(handle.as_ref());
         }
-        // Hold the file during the operation, so that no other thread closes it.
+        // Increment `holds`, so that no other thread closes the file during the operation.
         self.holds.fetch_add(1, Ordering::AcqRel);
         let outcome = self.open_again().and_then(|()| {
             match &*self.handle.read().unwrap_or_else(PoisonError::into_inner) {
@@ -248,8 +248,8 @@ impl ClosingFile {
         }
     }
 
-    /// Like [`with`](Self::with), but for a change that needs a sync. A failed change counts too,
-    /// because the disk may have done a part of it.
+    /// Like [`with`](Self::with), but for a change that needs a sync. A failed change needs a sync
+    /// too, because it may be partly applied.
     fn change<T>(&self, operation: impl FnOnce(&dyn DiskFile) -> io::Result<T>) -> io::Result<T> {
         self.with(|file| {
             let outcome = operation(file);
@@ -310,8 +310,8 @@ impl DiskFile for ClosingFile {
                 }
                 Err(error) => {
                     // After a failed sync, the file must stay open, because a sync through a new
-                    // handle could return success. To keep the file open, count one more change
-                    // that is never synced.
+                    // handle could return success. Increment `changes`, so that the file counts as
+                    // unsynced and stays open.
                     self.changes.fetch_add(1, Ordering::Release);
                     Err(error)
                 }

@@ -35,7 +35,7 @@ impl Map {
         Self { raw, published: AtomicU64::new(0), _counted: Counted::new() }
     }
 
-    /// Allows reading the bytes below `end`. `end` may be after the end of the map.
+    /// Allows reading the bytes below `end`. `end` may exceed the map's length.
     ///
     /// The caller guarantees that these bytes are in the file and never change while the map
     /// exists. If the guarantee is broken, the slices of [`Map::bytes`] cause undefined behaviour.
@@ -68,8 +68,8 @@ impl Map {
         self.raw.len() == 0
     }
 
-    /// The bytes in this range. Returns `None` if the range is invalid, or if it ends after the
-    /// published end or after the end of the map.
+    /// The bytes in this range. Returns `None` if the range is invalid, not fully published, or not
+    /// fully mapped.
     #[inline]
     #[must_use]
     pub fn bytes(&self, range: Range<u64>) -> Option<&[u8]> {

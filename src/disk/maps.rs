@@ -12,7 +12,7 @@ use super::fork::PerProcess;
 use super::{DiskFile, Map, retry_interrupted};
 
 /// The default limit. Each segment needs two maps: store and index. So the limit covers 2,048
-/// segments (128 GiB at the default segment size).
+/// segments. At the default segment size, these segments contain 128 GiB.
 const DEFAULT_LIMIT: usize = 4096;
 
 static COUNT: AtomicUsize = AtomicUsize::new(0);
@@ -54,7 +54,7 @@ pub(in crate::disk) fn set_limit(limit: usize) {
     LIMIT.store(limit, Ordering::Relaxed);
 }
 
-/// Adds a log that can close maps.
+/// Registers a log, so that this module can ask the log to close maps.
 pub(crate) fn add_owner(owner: Weak<dyn Owner>) {
     let owners = OWNERS.get(Arc::default);
     let mut owners = owners.lock().unwrap_or_else(PoisonError::into_inner);
@@ -95,8 +95,8 @@ fn give_back(wanted: usize) {
         // Another thread has locked `OWNERS`. A later call tries again.
         Err(TryLockError::WouldBlock) => return,
     };
-    // The first round closes the files that were not read since the last call. The first round also
-    // marks all other files as not read. So the second round closes nearly all files.
+    // The loop visits each log twice. The first round closes the files that are marked as unread,
+    // and marks the rest. So the second round closes nearly all files.
     for owner in owners.iter().chain(&owners) {
         if count() <= wanted {
             return;

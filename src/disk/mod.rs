@@ -1,7 +1,7 @@
 //! The trait [`Disk`] gives the log access to files, the clock, the process id, and random numbers.
 //!
-//! The same engine runs on the real disk and on the simulated disk, which can fail at every call.
-//! Invariant: only `disk/os/` uses `std::fs`.
+//! The same log code runs on the real disk and on the simulated disk. The simulated disk can fail
+//! at any call. Invariant: only `disk/os/` uses `std::fs`.
 
 mod fork;
 mod handles;
@@ -77,7 +77,7 @@ pub struct Identity {
 pub enum Background {
     /// Stonelog's own threads.
     Threads,
-    /// The threads of the callers. [`Disk::random`] decides when they do this work. So a test can
+    /// The callers' threads. [`Disk::random`] decides when they do background work. So a test can
     /// repeat a simulated run exactly.
     Inline,
 }
@@ -89,7 +89,7 @@ pub enum LockAttempt {
     Acquired(Box<dyn DiskLock>),
     /// Another process (or another handle of this process) holds the lock.
     Held {
-        /// The id of the process that holds the lock, if the lock file contains this id.
+        /// The lock holder's process id, if the lock file contains one.
         pid: Option<u32>,
     },
 }
@@ -110,7 +110,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Inside the directory, the new disk follows no symbolic link and opens only regular files.
     /// The new disk rejects paths outside of the directory.
     ///
-    /// The default implementation returns `None`, and the log then uses this disk and the unchanged
+    /// The default implementation returns `None`. The log then keeps using the original disk and
     /// path.
     fn enter(&self, directory: &Path) -> io::Result<Option<Entered>> {
         let _ = directory;
@@ -144,10 +144,10 @@ pub trait Disk: Send + Sync + fmt::Debug {
 
     /// Checks whether earlier syncs really wrote their data.
     ///
-    /// On ext4, a sync can return success although its data is lost. This happens if another sync
-    /// fails at the same time (see docs/GUARANTEES.md, A1). If this check fails, the caller treats
-    /// the earlier sync as failed. A disk that cannot check its syncs returns `Ok`. [`sync_file`]
-    /// and [`sync_dir`] call this method after every sync.
+    /// On ext4, a successful sync can lose its data if another sync fails at the same time (see
+    /// docs/GUARANTEES.md, A1). If `confirm_sync` fails, the caller treats the earlier sync as
+    /// failed. A disk that cannot check its syncs returns `Ok`. [`sync_file`] and [`sync_dir`] call
+    /// this method after every sync.
     fn confirm_sync(&self) -> io::Result<()>;
 
     /// Renames a file. An existing file with the new name is replaced.
@@ -201,7 +201,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn now_millis(&self) -> u64;
 
     /// The time in nanoseconds since the Unix epoch. The log uses this clock for record timestamps.
-    /// The clock may go back.
+    /// The clock may jump backwards.
     fn now_nanos(&self) -> u64 {
         self.now_millis().saturating_mul(1_000_000)
     }
@@ -216,8 +216,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn background(&self) -> Background;
 }
 
-/// An open file on a [`Disk`]. Every read and write has a position, so several threads can use the
-/// file at the same time.
+/// An open file on a [`Disk`]. Every read and write takes an explicit position, so several threads
+/// can use the file at the same time.
 pub trait DiskFile: Send + Sync + fmt::Debug {
     /// The length in bytes.
     fn length(&self) -> io::Result<u64>;
@@ -241,8 +241,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Writes up to `bytes.len()` bytes at `position`. The file grows if necessary.
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize>;
 
-    /// Like [`write_at`](Self::write_at), but for bytes that may be lost. The file can be closed
-    /// before these bytes are synced.
+    /// Like [`write_at`](Self::write_at), but for bytes that do not need to survive a crash. The
+    /// file can be closed before these bytes are synced.
     fn write_hint_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
         self.write_at(bytes, position)
     }
@@ -335,7 +335,7 @@ pub(crate) fn is_out_of_handles(error: &io::Error) -> bool {
 /// Reads exactly `buffer.len()` bytes at `position`. Repeats interrupted and short reads.
 ///
 /// # Errors
-/// `UnexpectedEof` if the file ends too early, and the errors of the disk.
+/// Returns `UnexpectedEof` if the file ends too early. Also returns the disk's errors.
 pub fn read_exact_at(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<()> {
     let wanted = buffer.len();
     let got = read_up_to(file, buffer, position)?;
@@ -357,8 +357,8 @@ pub(crate) fn read_exact_past_cache_at(
     }
 }
 
-/// Reads up to `buffer.len()` bytes at `position`. Returns the number of bytes. The result is less
-/// than `buffer.len()` only at the end of the file.
+/// Reads up to `buffer.len()` bytes at `position`. Returns how many bytes were read. The result is
+/// less than `buffer.len()` only at the end of the file.
 ///
 /// # Errors
 /// The errors of the disk, except `EINTR`.
@@ -378,8 +378,8 @@ pub fn read_up_to(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::
 /// Writes all bytes at `position`. Repeats interrupted and short writes.
 ///
 /// # Errors
-/// `WriteZero` if the disk accepts no more bytes, and the errors of the disk. After an error, some
-/// of the bytes may have been written.
+/// Returns `WriteZero` if the disk accepts no more bytes. Also returns the disk's errors. After an
+/// error, some of the bytes may have been written.
 pub fn write_all_at(file: &dyn DiskFile, bytes: &[u8], position: u64) -> io::Result<()> {
     let mut done = 0;
     while let Some(rest) = bytes.get(done..).filter(|rest| !rest.is_empty()) {
@@ -456,8 +456,8 @@ pub(crate) fn remove_if_present(disk: &dyn Disk, path: &Path) -> io::Result<()> 
     }
 }
 
-/// Repeats `operation` while it returns `EINTR`. An interrupted sync can be repeated, because it
-/// has not lost any data.
+/// Retries `operation` after each `EINTR`. An interrupted sync can be repeated, because it has not
+/// lost any data.
 ///
 /// # Errors
 /// All errors of `operation`, except `EINTR`.

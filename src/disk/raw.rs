@@ -8,12 +8,11 @@ use std::ops::Range;
 
 use memmap2::MmapRaw;
 
-/// Returns the bytes of a read-only map in this range, or `None` if the range ends after the end of
-/// the map.
+/// Returns the bytes of `map` in `range`, or `None` if the range is out of bounds.
 ///
-/// This is sound only while these bytes are in the file and do not change. The compiler cannot
-/// check this condition. The callers of [`Map::publish`](super::Map::publish) guarantee that the
-/// condition is true.
+/// The returned slice is sound only while these bytes are in the file and do not change. The
+/// compiler cannot check this condition. The callers of [`Map::publish`](super::Map::publish)
+/// guarantee that the condition is true.
 #[inline]
 pub(super) fn map_bytes(map: &MmapRaw, range: Range<usize>) -> Option<&[u8]> {
     if range.start > range.end || range.end > map.len() {
@@ -36,7 +35,7 @@ pub(super) fn on_fork(
     in_parent: extern "C" fn(),
     in_child: extern "C" fn(),
 ) -> std::io::Result<()> {
-    // SAFETY: these are functions of this program without arguments, and they never unwind.
+    // SAFETY: the three handlers belong to this program, take no arguments, and never unwind.
     match unsafe { libc::pthread_atfork(Some(before), Some(in_parent), Some(in_child)) } {
         0 => Ok(()),
         error => Err(std::io::Error::from_raw_os_error(error)),
@@ -47,8 +46,8 @@ pub(super) fn on_fork(
 /// to the root directory. Nothing can be read, written, or locked through it. If the descriptor
 /// were freed, another file could reuse it. The old owner would then close the wrong file.
 ///
-/// Call this only in a forked child. The function is async-signal-safe. The handle's owner must not
-/// use the handle again.
+/// Call this function only in a forked child. The function is async-signal-safe. The old owner must
+/// not use the descriptor again.
 #[cfg(unix)]
 pub(super) fn make_harmless(number: usize) {
     let Ok(handle) = libc::c_int::try_from(number) else { return };

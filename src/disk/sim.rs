@@ -14,7 +14,7 @@
 //! - Every I/O call of [`Disk`] and [`DiskFile`] is exactly one step.
 //!
 //! The disk exists only in memory. A test can copy the disk at any time, and simulate a crash of
-//! the copy. This takes only microseconds.
+//! the copy. The copy and the crash take only microseconds.
 //!
 //! ```
 //! use std::path::Path;
@@ -95,8 +95,8 @@ pub struct SimDisk {
 struct State {
     medium: Medium,
     faults: Faults,
-    /// The random numbers for the disk's own decisions. The tested code uses the separate generator
-    /// `random`, so a fault never changes that code's random numbers.
+    /// The random numbers for the disk's own decisions. The code under test uses the separate
+    /// generator `random`, which faults do not affect.
     chance: Chance,
     random: Chance,
     millis: u64,
@@ -152,7 +152,7 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Returns the same disk, with another setting for background work. The default is
+    /// Sets which threads do background work, and returns the disk. The default is
     /// [`Background::Inline`].
     #[must_use]
     pub fn with_background(self, background: Background) -> Self {
@@ -165,9 +165,8 @@ impl SimDisk {
         self.state().background = background;
     }
 
-    /// Each time the tested code reads the clock, the clock moves forward by this many
-    /// milliseconds. The default is 10. With 0, the time never changes, and two runs can produce
-    /// identical disks.
+    /// Sets how many milliseconds the clock advances each time it is read. The default is 10. A
+    /// `tick` of zero stops the clock, so two test runs can produce identical disks.
     pub fn set_tick_millis(&self, tick: u64) {
         self.state().tick_millis = tick;
     }
@@ -185,8 +184,7 @@ impl SimDisk {
     #[must_use]
     pub fn fork(&self) -> Self {
         let mut state = self.state();
-        // The copy does not get the values in `moments`, because these values belong to the
-        // original disk.
+        // Do not copy `moments`: they belong to the original disk.
         let moments = state.moments.take();
         let mut copy = state.clone();
         state.moments = moments;
@@ -222,14 +220,14 @@ impl SimDisk {
     /// Plans a crash at the n-th mutating call from now, counted from 1. See
     /// [`Operation::is_mutation`]. The crashing call and all later calls fail with "simulated
     /// crash". To start the machine again, call [`process_crash`](Self::process_crash) or
-    /// [`power_loss`](Self::power_loss). Both functions also cancel a planned crash, and so does
-    /// `crash_at_mutation(0)`.
+    /// [`power_loss`](Self::power_loss). Either function, or `crash_at_mutation(0)`, cancels a
+    /// planned crash.
     pub fn crash_at_mutation(&self, nth: u64) {
         self.state().crash_in = (nth > 0).then_some(nth);
     }
 
-    /// Sets whether a crash can leave a partial write. The seed then decides how many bytes are
-    /// written before the crash. The default is `false`.
+    /// Sets whether a crash can leave a partial write. If `partly` is true, the seed decides how
+    /// many bytes are written before the crash. The default is `false`.
     pub fn crash_mid_write(&self, partly: bool) {
         self.state().crash_mid_write = partly;
     }
@@ -288,8 +286,8 @@ impl SimDisk {
         state.has_lied = false;
     }
 
-    /// Sets how many bytes all files together can use, in whole pages of 4096 bytes. With `None`,
-    /// the limit is 4 GiB.
+    /// Sets the disk's capacity in bytes. Files use space in whole pages of 4096 bytes. With
+    /// `None`, the limit is 4 GiB.
     ///
     /// Written and reserved pages use space. Extending a file with `set_length` uses no space. If
     /// only a part of a write fits, the write is short. If no byte fits, the write fails with
@@ -308,7 +306,8 @@ impl SimDisk {
 
     // ---- trace -------------------------------------------------------------------------------
 
-    /// Starts to record every step. `false` stops the recording and deletes the recorded steps.
+    /// `true` starts recording every step. `false` stops the recording and deletes the recorded
+    /// steps.
     pub fn record_trace(&self, on: bool) {
         let mut state = self.state();
         state.trace = on.then(|| state.trace.take().unwrap_or_default());
@@ -321,8 +320,8 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // If a thread of a test panicked, the state is still consistent, because only complete
-        // calls change it.
+        // Ignore mutex poisoning. Only complete calls change the state, so it stays consistent
+        // after a panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -375,7 +374,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The result of a call, with the `count` and `hash` for its `TraceEntry`.
+/// The result of a call. `count` and `hash` go into the call's `TraceEntry`.
 struct Done<T> {
     value: T,
     count: u64,

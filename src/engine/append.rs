@@ -37,7 +37,7 @@ pub(crate) enum Obstacle {
     /// size in bytes.
     Unwritten(u64),
     NoSpaceReserved(Space),
-    /// This many spare segments must be prepared.
+    /// The log needs spare segments. The value is the required count.
     NoSpares(usize),
 }
 
@@ -68,8 +68,8 @@ impl Core {
     /// Waits until the log has room for a batch. Then gives each record its offset, and encodes the
     /// records.
     ///
-    /// A caller that will wait for the commit clones the `Group` in `take`. Other callers skip the
-    /// clone, because it is as slow as locking the tail.
+    /// The callback `take` receives the commit's `Group`. Clone the group only if you will wait for
+    /// it, because cloning is as slow as locking the tail.
     pub(crate) fn accept<G>(
         &self,
         batch: &[Hashed<'_>],
@@ -90,7 +90,7 @@ impl Core {
         }
     }
 
-    /// Accepts a batch if this is possible without I/O. Otherwise returns the obstacle.
+    /// Tries to accept a batch without I/O. Returns an `Obstacle` if the batch must wait.
     #[inline]
     pub(crate) fn try_accept<G>(
         &self,
@@ -150,8 +150,8 @@ impl Core {
         }
     }
 
-    /// If the disk is full, deletes the files of dropped segments, and then expired records. `Ok`
-    /// after a deletion means that the caller must retry.
+    /// Frees space if `outcome` is `NoSpace`. Deletes the files of dropped segments, or expired
+    /// records if no files are queued. `Ok` after a deletion means that the caller must retry.
     fn or_remove_files(&self, outcome: Result<()>) -> Result<()> {
         match outcome {
             Err(error)
@@ -193,8 +193,8 @@ impl Core {
         Ok(segment.read(offset, self.options.verify_reads)?.0)
     }
 
-    /// Returns the error for a failed read. Returns `OutOfRange` if the record was truncated during
-    /// the read, and otherwise `error`.
+    /// Returns the error for a failed read. Replaces `error` with `OutOfRange` if a concurrent
+    /// truncation removed the record.
     #[cold]
     pub(crate) fn truncated_or(&self, offset: u64, error: Error) -> Error {
         let mut offsets = self.view.load().front..self.visible_end();

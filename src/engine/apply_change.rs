@@ -18,7 +18,7 @@ use crate::mutant::{self, Mutant};
 use crate::sync::{MutexGuard, TryLockError};
 
 impl Core {
-    /// Makes a change. Waits until the change is durable, unless the change is lazy.
+    /// Makes a change. A lazy change returns at once. All others wait until they are durable.
     pub(crate) fn change(&self, change: &Change) -> Result<()> {
         match change.truncation {
             Some(truncation) => self.truncate(truncation, change),
@@ -108,8 +108,8 @@ impl Core {
         Ok((tail.next_offset() != self.durable_end()).then(|| tail.group().clone()))
     }
 
-    /// Waits until a group of values has a result. If no other thread writes the values, this
-    /// thread writes them.
+    /// Waits until the values of `group` are durable or their write has failed. If no other thread
+    /// writes the values, this thread writes them.
     pub(crate) fn wait_for_values(&self, group: &Arc<Group>) -> Result<()> {
         self.wait_or_lead(group, Some(&self.values.arrivals), || self.try_to_lead_values())
     }
@@ -172,8 +172,8 @@ pub(crate) struct Writing<'a> {
 }
 
 impl Writing<'_> {
-    /// If `outcome` is `Ok`, makes the written values visible. Otherwise, discards these values.
-    /// Then wakes the waiting callers.
+    /// Publishes the written values on success, or discards them on failure. Wakes the waiting
+    /// callers in both cases.
     pub(crate) fn finish(self, outcome: &Result<()>) {
         let mut wakes = self.core.wakes();
         wakes.settle(self.core.values.finish(outcome), outcome);

@@ -1,10 +1,8 @@
-//! Delays the start of a commit for a short time, so that the commit contains the records of more
-//! threads.
+//! Delays a commit briefly, so that more threads can join it.
 //!
-//! When a commit ends, the threads that waited for it wake up. Usually, these threads append new
-//! records at once. If the next commit started immediately, it would contain the records of only
-//! about half of these threads. So the first threads wait briefly for the other threads. The last
-//! expected thread appends its record and leads the commit.
+//! A finished commit wakes its waiting threads. Usually, these threads append new records at once.
+//! Without a delay, about half of the threads would miss the next commit. So the early threads wait
+//! briefly for the late ones. The last expected thread appends its record and leads the commit.
 //!
 //! Invariants: this module decides only when a commit starts, not which records the commit
 //! contains. The maximum delay is twice the duration of the last commit, capped at 1 ms.
@@ -37,13 +35,13 @@ const ENOUGH: u64 = 24;
 /// Decides when the next commit starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Plan {
-    /// How many threads had arrived when the last commit took its records.
+    /// The arrival count at the start of the last commit.
     taken: u64,
     /// The next commit starts when the total number of arrived threads reaches this value. 0 means
     /// that the commit starts at once.
     expected: u64,
-    /// The backoff. If too few threads arrive, the wait fails, and this many commits start without
-    /// a delay. A failed wait doubles the backoff, and a successful wait halves it.
+    /// The backoff: how many commits start without a delay after a failed wait. A wait fails if too
+    /// few threads arrive. A failed wait doubles the backoff, and a successful wait halves it.
     penalty: u32,
     /// The number of commits that remain in the current backoff.
     skipped: u32,
@@ -51,8 +49,8 @@ struct Plan {
 
 impl Plan {
     /// Returns the plan for the next commit. `taken` is the arrival count at the start of the last
-    /// commit. `arrived` is the current count. The threads of the last commit are still asleep, and
-    /// the plan expects all of them to append again.
+    /// commit. `arrived` is the current count. The plan expects every thread of the last commit to
+    /// wake up and append again.
     fn next(self, taken: u64, arrived: u64) -> Plan {
         let came = taken.saturating_sub(self.taken);
         let wanted = self.expected.saturating_sub(self.taken);
@@ -70,8 +68,8 @@ impl Plan {
     }
 }
 
-/// Counts the threads that wait for commits. These counters do not decide which records are
-/// committed. So they always use the standard library's atomics and lock.
+/// Counts the threads that wait for commits. The counters affect only timing. So they use the
+/// standard library's atomics and mutex even under shuttle.
 #[derive(Debug)]
 pub(crate) struct Arrivals {
     count: AtomicU64,
@@ -128,12 +126,13 @@ impl Arrivals {
         (left > 0).then(|| Duration::from_nanos(left))
     }
 
-    /// Call this when a commit takes its records.
+    /// Returns the current time and arrival count. The leader calls `take` when a commit starts.
     pub(crate) fn take(&self) -> Taken {
         Taken { arrived: self.count.load(Ordering::SeqCst), nanos: self.now() }
     }
 
-    /// Call this after the sync of a commit, and before the waiting threads are woken.
+    /// Plans the next commit. The leader must call `finish` between the sync and waking the
+    /// waiters.
     pub(crate) fn finish(&self, taken: &Taken) {
         let now = self.now();
         let longest = u64::try_from(LONGEST.as_nanos()).unwrap_or(u64::MAX);
@@ -149,8 +148,8 @@ impl Arrivals {
 mod tests {
     use super::*;
 
-    /// Returns the plan after a commit of `covered` threads. During this commit, `since` other
-    /// threads arrived.
+    /// Returns the plan after one commit. `covered` counts the threads in the commit. `since`
+    /// counts the threads that arrived during the commit.
     fn after(covered: u64, since: u64) -> Plan {
         Plan::default().next(covered, covered + since)
     }
@@ -187,7 +186,8 @@ mod tests {
         }
     }
 
-    /// Returns the plan after a commit that expected four threads and got `came` threads.
+    /// Returns the plan after a commit that expected four threads. `came` counts the threads that
+    /// arrived.
     fn four_expected(mut plan: Plan, came: u64) -> Plan {
         (plan.taken, plan.expected) = (100, 104);
         plan.next(100 + came, 104)

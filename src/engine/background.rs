@@ -8,7 +8,7 @@
 //! Invariant: a task may run at any time, even after the log was closed. In a closed log, a task
 //! has nothing to do.
 //!
-//! `write` is a separate task, because `commit` often waits for a sync.
+//! `write` is separate from `commit`, so that writing can continue during a sync.
 
 use std::sync::{Arc, Weak};
 
@@ -122,8 +122,7 @@ fn commit(core: &Core) {
 }
 
 fn keep(core: &Core) {
-    // Do not report a full disk here, because the append that needs the spare segment returns the
-    // error.
+    // Only log the error here. An append reports a full disk when it needs the spare segment.
     if let Err(error) = core.keep(None) {
         tracing::debug!(%error, "the next segment could not be prepared yet");
     }
@@ -142,7 +141,7 @@ fn write(core: &Core) {
 
 impl Core {
     /// Runs the requested tasks on this thread. This function is only for disks without background
-    /// threads. The disk's random numbers decide whether a task runs now or in a later call.
+    /// threads. `Disk::random` decides whether a task runs now or in a later call.
     pub(crate) fn run_background(&self) {
         if self.background != Background::Inline {
             return;

@@ -1,8 +1,8 @@
 //! Lists the background threads that are using a log.
 //!
 //! These threads keep the log's files open. When the last handle of a log is dropped, Stonelog
-//! waits until these threads have finished. After that, no file is open, and the filesystem can be
-//! unmounted. Invariant: a thread never waits for itself.
+//! waits until these threads have finished. So no open file prevents unmounting the filesystem.
+//! Invariant: a thread never waits for itself.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::sync::EXPLORED;
 use crate::sync::thread::{self, ThreadId};
 
-/// The maximum time to wait for the background threads. The limit prevents a deadlock: a background
-/// thread may run a caller's waker, and the waker may wait for the thread that drops the log.
+/// The maximum time to wait for the background threads. A background thread may run a caller's
+/// waker. The waker may block until the log is dropped. The timeout breaks this deadlock.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// See the module's documentation. `state` uses the standard library's lock, even under shuttle.

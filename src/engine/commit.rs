@@ -7,8 +7,8 @@
 //! Each sync must have begun after the record was written. After a failed sync, no more records are
 //! acknowledged.
 //!
-//! The leader is a waiting thread. If a background thread were the leader, each record would need
-//! two more context switches. If no caller waits, a background thread writes the records. See
+//! The leader is a waiting thread. A background leader would cost two more context switches per
+//! record. If no caller waits, a background thread writes the records. See
 //! docs/decisions/0015-a-scribe-writes-ahead.md.
 //!
 //! A thread that takes several locks must take them in this order: `manifest`, `sync_stage`,
@@ -84,9 +84,8 @@ impl Core {
             }
             match early {
                 Some(time) => group.nap(time),
-                // Try once more, because the last leader may have finished before this thread was
-                // registered as a waiter. A leader that finishes later sees this thread and wakes
-                // it.
+                // Retry `try_lead`, because the previous leader may have finished before the
+                // `register` call. A leader that finishes later sees this thread and wakes it.
                 None if try_lead() => {}
                 None => thread::park(),
             }
@@ -176,8 +175,8 @@ impl Core {
         Ok(())
     }
 
-    /// Frees the reserved space that a sealed store does not use. Does nothing if this space is
-    /// small. Syncs the new file length, so that it survives a crash.
+    /// Frees the unused preallocated space of a sealed store, unless the gain is small. Syncs the
+    /// new file length, so that it survives a crash.
     pub(crate) fn trim(&self, store: &Store, end: u64) {
         const WORTH: u64 = 512;
         if store.reserved().saturating_sub(end) <= end / WORTH {
@@ -199,7 +198,7 @@ impl Core {
             }
             leader.done();
         }
-        // If a thread started to wait meanwhile, wake it to lead the next commit.
+        // Wake a waiting thread, if any, to lead the next commit.
         self.hand_over();
     }
 
@@ -237,8 +236,9 @@ impl Core {
         Ok(taken.end)
     }
 
-    /// Handles a failed write. If all affected appends are still waiting, overwrites their records
-    /// with zeros. The next records reuse the offsets. In all other cases, poisons the log.
+    /// Handles a failed write. If no affected append has returned yet, this function tries a
+    /// rollback. The rollback zeroes the records and frees their offsets. If a rollback is
+    /// impossible, this function poisons the log.
     fn write_failed(
         &self,
         stage: &mut WriteStage,
@@ -247,8 +247,8 @@ impl Core {
         error: Error,
         wakes: &mut Wakes,
     ) -> Error {
-        // Do not overwrite the records in three cases: an append has already returned, the write
-        // spans two segments, or other groups are written but not synced.
+        // A rollback requires `Durability::Always`, so that no affected append has returned. The
+        // write must touch only the active segment. No earlier write may still wait for a sync.
         let cuts_group_only = |tail: &Tail| {
             self.options.durability == Durability::Always
                 && alone
@@ -303,8 +303,8 @@ impl Core {
         }
     }
 
-    /// Writes encoded records, so that a batch of `bytes` bytes fits into the buffers. With
-    /// [`Durability::Always`], commits the records too.
+    /// Flushes the buffers to make room for a batch of size `bytes`. With [`Durability::Always`],
+    /// commits the records too.
     pub(crate) fn relieve(&self, bytes: u64) -> Result<()> {
         if self.options.durability == Durability::Always {
             return self.commit_now();
@@ -312,9 +312,9 @@ impl Core {
         self.write_bounded(|tail| tail.is_full(bytes))
     }
 
-    /// Call this when the buffers reach `WRITE_EVERY_BYTES`. Usually, a background task writes the
-    /// records. If the frames are `large`, this thread writes them itself, unless another thread is
-    /// already writing.
+    /// Starts a write after the buffers have reached `WRITE_EVERY_BYTES`. Usually, a background
+    /// task writes the records. If the frames are `large`, this thread writes them itself, unless
+    /// another thread is already writing.
     pub(crate) fn write_piece(&self, large: bool) -> Result<()> {
         if !large {
             self.tasks.write.demand();
@@ -337,8 +337,8 @@ impl Core {
         if self.write_only(wanted)? > MOST_UNSYNCED_BYTES { self.commit_now() } else { Ok(()) }
     }
 
-    /// Writes encoded records without a sync. Calls `wanted` after locking `write_stage`, and
-    /// writes nothing if `wanted` returns `false`. Returns the number of unsynced bytes.
+    /// Writes encoded records without a sync. The predicate `wanted` decides whether to write. It
+    /// runs under the `write_stage` lock. Returns the number of unsynced bytes.
     pub(crate) fn write_only(&self, wanted: impl FnOnce(&Tail) -> bool) -> Result<u64> {
         let mut wakes = self.wakes();
         let leader = Leader::new(self, None);
@@ -435,12 +435,12 @@ impl Core {
             // The change failed, and did not sync the written records. So sync them now.
             let _ = self.commit_now();
         }
-        // If a thread started to wait meanwhile, wake it to lead the next commit.
+        // Wake a waiting thread, if any, to lead the next commit.
         self.hand_over();
         outcome
     }
 
-    /// Syncs those changed stores for which `kept` returns `true`.
+    /// Syncs the dirty stores that match the predicate `kept`.
     pub(crate) fn sync_written(
         &self,
         stage: &WriteStage,
@@ -489,7 +489,7 @@ impl Drop for Leader<'_> {
             self.core.poison(&mut stage, error, &mut wakes);
         }
         self.sync = None;
-        // If a thread started to wait meanwhile, wake it to lead the next commit.
+        // Wake a waiting thread, if any, to lead the next commit.
         self.core.hand_over();
     }
 }

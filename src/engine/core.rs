@@ -32,8 +32,8 @@ use crate::segment::Place;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::{ArcSwap, Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// The counters for `Log::stats`. The counters do not influence the engine. So they always use the
-/// standard library's atomics.
+/// The counters for `Log::stats`. The counters do not influence the engine. So they use the
+/// standard library's atomics even under shuttle.
 #[derive(Default)]
 pub(crate) struct Counters {
     pub(crate) written_bytes: std::sync::atomic::AtomicU64,
@@ -77,8 +77,8 @@ pub(crate) struct Core {
     pub(crate) removal: Removal,
     pub(crate) truncations: Truncations,
     pub(crate) followers: Followers,
-    /// What this process knows about the files that another process writes. `None` if no other
-    /// process can write to the log.
+    /// The last known file state of a read-only log. `None` if no other process can write to the
+    /// log.
     pub(crate) live: Option<Live>,
     pub(crate) next_offset: AtomicU64,
     pub(crate) durable_end: AtomicU64,
@@ -254,7 +254,7 @@ impl Core {
             && self.view.load().segment_of(offset).is_some_and(|segment| segment.is_mapped_and_unsealed())
     }
 
-    /// The end of the records that readers may see.
+    /// The offset after the last visible record.
     pub(crate) fn visible_end(&self) -> u64 {
         if self.options.readers_see_appended || mutant::on(Mutant::UndurableVisible) {
             self.next_offset.load(Ordering::Acquire)
@@ -291,7 +291,7 @@ impl Core {
             let mut stage = lock(&self.write_stage);
             self.poison(&mut stage, error, &mut wakes)
         };
-        // If a thread started to wait meanwhile, wake it to lead the next commit.
+        // Wake a waiting thread, if any, to lead the next commit.
         self.hand_over();
         error
     }
@@ -319,14 +319,14 @@ impl Core {
         Some(self.holders.guard(lock(self.manifest.as_ref()?)))
     }
 
-    /// Creates an empty list of threads and tasks to wake. The threads and tasks are woken when the
-    /// list is dropped. The caller must release its locks before it drops the list.
+    /// Creates an empty list of threads and tasks to wake. Dropping the list wakes them. The caller
+    /// must release its locks before it drops the list.
     pub(crate) fn wakes(&self) -> Wakes<'_> {
         Wakes::new(&self.holders)
     }
 
-    /// Waits until no thread changes the log's files. Call this after the log was closed. After
-    /// this function returns, another process may open the log.
+    /// Waits until no thread changes the log's files. The log must already be closed. After this
+    /// function returns, another process may open the log.
     ///
     /// This function waits only for the locks, not for the background tasks. Waiting for a task
     /// could deadlock: the task may run a caller's waker that waits for this function.
@@ -354,8 +354,8 @@ impl Core {
         }
     }
 
-    /// Call this after a change to the manifest has failed. Poisons the log if it is unknown what
-    /// was written. Returns the error for the caller.
+    /// Handles a failed manifest change. Poisons the log if the state on disk is unknown. Returns
+    /// the error for the caller.
     pub(crate) fn failed(&self, failure: Failure) -> Error {
         match failure {
             Failure::Refused(error) => error,

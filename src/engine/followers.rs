@@ -15,8 +15,8 @@ const NOBODY: u64 = u64::MAX;
 
 /// The waiting followers of one open log.
 pub(crate) struct Followers {
-    /// The lowest offset that a follower waits for. If no follower waits, a commit reads this field
-    /// and does not lock `list`.
+    /// The lowest offset that a follower waits for. This field lets a commit skip locking `list`
+    /// when no follower waits.
     lowest: AtomicU64,
     list: Mutex<List>,
     /// The last background read for async followers.
@@ -86,9 +86,9 @@ impl Followers {
         self.lowest.load(Ordering::Relaxed) == NOBODY
     }
 
-    /// Removes and returns the followers that wait for a record below `end`. Before this call, the
-    /// caller must set the durable end to `end`. The caller must release its locks before it wakes
-    /// the followers.
+    /// Removes and returns the followers that wait for a record below `end`. The caller must
+    /// already have stored `end` in `Core::durable_end`. The caller must release its locks before
+    /// it wakes the followers.
     #[inline]
     pub(crate) fn reached(&self, end: u64) -> Vec<Waiter> {
         fence(Ordering::SeqCst);

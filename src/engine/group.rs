@@ -1,12 +1,12 @@
-//! A group: the result of one commit, and the threads and tasks that wait for this result.
+//! A `Group` delivers the result of one commit to the waiting threads and tasks.
 //!
 //! Invariant: the result is set only once. Every registered waiter gets the result.
 //!
 //! Waking a thread takes some microseconds. So the leader wakes all tasks, but only two of the
 //! threads. Each of these threads wakes two more threads ([`Waiting`]).
 //!
-//! A waiting thread must use the result of its group, and not the durable end. After a failed
-//! write, other records can get the same offsets.
+//! After a failed write, other records can reuse the offsets. So a waiting thread must check its
+//! group's result, not `durable_end`.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -32,7 +32,7 @@ impl Waiter {
     }
 }
 
-/// Which work sets the result of a group.
+/// The operation that a group waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Work {
     /// Committing records.
@@ -120,7 +120,7 @@ impl Group {
         // Wake threads before tasks, because a task runs a caller's waker, which may be slow.
         let mut first = self.next_threads(&mut state);
         first.extend::<Vec<_>>(tasks);
-        // Store `settled` last, so that a thread that sees the result sees all earlier changes too.
+        // Set `settled` last, because this release store publishes all earlier changes.
         self.settled.store(settled, Ordering::Release);
         first
     }
@@ -133,8 +133,9 @@ impl Group {
         next
     }
 
-    /// Registers a waiter, or returns the result if there is one. `again` means that the waiter may
-    /// be registered already. A registered waiter is not added twice.
+    /// Registers a waiter. If the group is already settled, this function returns the result
+    /// instead. `again` means that the waiter may be registered already. A registered waiter is not
+    /// added twice.
     pub(crate) fn register(&self, waiter: Waiter, again: bool) -> Option<Result<()>> {
         let mut state = self.state();
         if state.outcome.is_none() {

@@ -1,8 +1,8 @@
 //! Prepares and seals segments, and closes the log.
 //!
 //! Invariants: the log adds a new file to the manifest only after the file and its name are
-//! durable. Before the log deletes a file, it removes the file from the manifest, and makes this
-//! edit durable. A manifest operation that fails after a partial change poisons the log.
+//! durable. The log deletes a file only after a durable edit has removed it from the manifest. A
+//! manifest operation that fails after a partial change poisons the log.
 
 use std::sync::Arc;
 
@@ -40,8 +40,8 @@ impl Core {
         Ok(manifest)
     }
 
-    /// Appends edits to the manifest. If the disk is full, deletes the files of dropped segments
-    /// and tries again.
+    /// Appends edits to the manifest. If the disk is full, this function deletes the files of
+    /// dropped segments and retries.
     pub(crate) fn append_edits(&self, manifest: &mut ManifestFile, edits: Vec<Edit>) -> Result<(), Failure> {
         match manifest.append(edits.clone()) {
             Err(Failure::Refused(error)) if error.is_no_space() && self.removal.remove_all(&self.place) => {
@@ -51,7 +51,7 @@ impl Core {
         }
     }
 
-    /// Appends edits to the manifest. If it is unknown whether they were written, poisons the log.
+    /// Appends edits to the manifest. Poisons the log if the outcome of the write is unknown.
     pub(crate) fn edit(&self, manifest: &mut ManifestFile, edits: Vec<Edit>) -> Result<()> {
         let appended = self.append_edits(manifest, edits);
         // Even a rejected change may have used the manifest's reserved space, so always check that
@@ -118,7 +118,8 @@ impl Core {
     }
 
     /// Creates stores for new segments and makes their names durable. The caller must append the
-    /// edits. Returns the stores. If some stores could not be created, also returns the error.
+    /// edits. Returns the created stores. If the disk filled up, the result also contains the
+    /// `NoSpace` error.
     fn prepare(
         &self,
         manifest: &ManifestFile,
@@ -244,8 +245,7 @@ impl Core {
     }
 
     /// Writes a segment's index. Ignores most errors, because the index can be rebuilt from the
-    /// store. Returns an error only if a sync fails, because other files may then have lost data
-    /// too.
+    /// store. Returns only sync errors, because a failed sync can mean data loss in other files.
     pub(crate) fn write_index_of(&self, segment: &Segment, seal: Seal, durable: bool) -> Result<(), Failure> {
         let count = u32::try_from(seal.next_offset.saturating_sub(segment.base)).unwrap_or(u32::MAX);
         match segment.write_index(count, seal.length, durable) {
@@ -347,7 +347,7 @@ pub(crate) fn times_of(rolled: &Rolled) -> (u64, u64) {
     rolled.segment.time_range(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// Returns the Seal edit for a full segment, with its first and last timestamp.
+/// Builds the `Seal` for a full segment.
 pub(crate) fn seal_of(rolled: &Rolled, (first_millis, last_millis): (u64, u64)) -> Seal {
     Seal { next_offset: rolled.end, length: rolled.length, first_millis, last_millis }
 }

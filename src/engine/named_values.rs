@@ -1,4 +1,4 @@
-//! Keeps the durable named values in memory, and keeps a queue of changes to these values.
+//! Caches the durable named values, and queues changes to them.
 //!
 //! `Log::meta` reads durable values from memory. Invariants: a value can be read only after it is
 //! durable. Batches are written one after another, in order. If a batch fails, all later changes in
@@ -19,7 +19,7 @@ use crate::sync::{Mutex, MutexGuard, PoisonError};
 
 type Bytes = Arc<[u8]>;
 
-/// The names of the changed values, and their new values. `None` removes a value.
+/// Maps each changed key to its new value. `None` removes a value.
 type Changed = BTreeMap<String, Option<Bytes>>;
 
 /// The named values of a log. See the module's documentation.
@@ -41,7 +41,7 @@ struct Queue {
     writing: Option<(Changed, Arc<Group>)>,
     /// Whether the queue contains a lazy change. No caller waits for a lazy change.
     lazy: bool,
-    /// The error, if lazy values were lost. The next sync returns this error.
+    /// The error that made the log discard lazy values. The next sync returns this error.
     lost: Option<Error>,
     /// The total size that all names and values will have after the queued changes.
     total: usize,
@@ -132,7 +132,7 @@ impl Values {
         queue.waiting.is_empty() && queue.writing.is_none()
     }
 
-    /// Returns the error if lazy values were lost since the last call.
+    /// Returns and clears the error that made the log discard lazy values.
     pub(crate) fn take_lost(&self) -> Option<Error> {
         lock(&self.queue).lost.take()
     }
@@ -156,8 +156,8 @@ impl Values {
         edits
     }
 
-    /// Call this after a batch was written. Makes the batch visible, or discards it after an error.
-    /// Returns the groups that must get the result.
+    /// Publishes the batch after a successful write, or discards it after a failed write. Returns
+    /// the groups that must get the result.
     pub(crate) fn finish(&self, outcome: &Result<()>) -> Vec<Arc<Group>> {
         let mut queue = lock(&self.queue);
         if let Err(error) = outcome {

@@ -68,8 +68,8 @@ pub(crate) fn open(options: &Options, directory: &Path) -> Result<Opened> {
     Ok(Opened { core, recovery, lock: Some(held) })
 }
 
-/// Opens `directory`. Returns the options with a new disk, which can access only this directory.
-/// Also returns the path that the new disk uses for the directory.
+/// Opens `directory`. Returns new options whose disk can access only `directory`. Also returns the
+/// directory's path on that disk.
 fn enter(options: &Options, directory: &Path) -> Result<(Options, PathBuf)> {
     let entered = log_directory::enter(&options.disk_to_use(), directory)?;
     Ok((Options { disk: entered.disk, ..options.clone() }, entered.directory))
@@ -225,8 +225,8 @@ fn recover(
         if end == next_offset {
             tail.active = Some(Active { segment: active, store, position: length });
         } else {
-            // The next offset is higher than the end of this segment. So the segment is sealed, and
-            // the next record goes into a new segment.
+            // This segment ends before `next_offset`, so queue it for sealing. The next record
+            // starts a new segment.
             tail.rolled.push_back(Rolled { segment: active, end, length });
         }
     }
@@ -274,7 +274,7 @@ fn sealed_view(place: &Arc<Place>, state: &State) -> View {
 }
 
 /// Inspects a log while another process may write to it. Repeats the inspection if the files have
-/// changed in the meantime. If the inspection finds damage, repeats it to confirm the damage.
+/// changed in the meantime. Confirms any damage with a second inspection.
 fn settled_findings(disk: &dyn Disk, directory: &Path) -> Result<Findings> {
     let mut before: Option<(u64, u64, u64)> = None;
     for _ in 0..MOST_ATTEMPTS {

@@ -1,13 +1,13 @@
 //! Reads the files of a log while another process writes to these files.
 //!
 //! Invariant: the MANIFEST decides which segments belong to the log. There is one special case: the
-//! MANIFEST does not contain the first offset of a prepared segment. The records of a prepared
-//! segment are valid only if this segment begins where the previous segment ends.
+//! MANIFEST does not contain the first offset of a prepared segment. A prepared segment is valid
+//! only if it begins at the end offset of its predecessor.
 //!
-//! After a commit, the writer writes a mark after the last record, unless another commit follows at
-//! once. So one read at the position of the next frame detects new records. After a crash, it may
-//! be unknown whether some records were durable. The writer then copies these records into a new
-//! store, and replaces the MANIFEST.
+//! Each commit leaves a mark after the last record, unless another commit follows at once. So one
+//! read at the position of the next frame detects new records. A crash can leave records that are
+//! not proven durable. The writer's recovery copies these records into a new store, and replaces
+//! the MANIFEST.
 
 use std::sync::Arc;
 
@@ -25,13 +25,13 @@ use crate::sync::atomic::AtomicBool;
 pub(crate) struct Live {
     /// `None` until the first refresh.
     pub(crate) files: Mutex<Option<Files>>,
-    /// Whether a thread regularly checks for changes. See `watch`.
+    /// Whether a thread polls the files. See `watch`.
     pub(crate) is_watched: AtomicBool,
-    /// The error, if the last checks failed.
+    /// The error for followers after repeated refresh failures.
     pub(crate) trouble: Mutex<Option<Error>>,
 }
 
-/// What the files contained when this process last read them.
+/// The state of the log's files at the last refresh.
 pub(crate) struct Files {
     pub(crate) state: State,
     generation: u64,
@@ -135,8 +135,7 @@ impl Files {
     pub(crate) fn segments(&self, place: &Arc<Place>, before: &[Arc<Segment>]) -> Vec<Arc<Segment>> {
         let state = &self.state;
         let sealed = state.sealed().map(|(id, segment, seal)| (id, segment.base, seal));
-        // A Seal edit contains the end of its segment. A Close edit contains the end of the first
-        // unsealed segment.
+        // In a closed log, treat the Close edit like a Seal for the first unsealed segment.
         let last = state.closed.filter(|close| close.length > 0).and_then(|close| {
             let (id, segment) = state.unsealed().next()?;
             let Close { next_offset, length } = close;

@@ -1,8 +1,8 @@
 //! Updates a read-only log after another process has changed its files.
 //!
 //! [`other_process`](crate::engine::other_process) reads the files. Invariants: readers see only
-//! records that the files prove to be durable. If records were truncated, a reader gets an error
-//! before it can see other records at the same offsets.
+//! records that the files prove to be durable. After a truncation, a reader gets an error before it
+//! can see new records at reused offsets.
 
 use std::sync::Arc;
 
@@ -87,7 +87,8 @@ impl Core {
             self.values.replace(&files.state.meta);
         }
         if let Some(cut) = cut {
-            // Remember the truncation a second time, for readers that still use an old segment.
+            // Call `note` again, because a reader may have loaded an old segment after the first
+            // call.
             self.truncations.note(cut);
             wakes.add(self.followers.all());
         }

@@ -11,7 +11,7 @@ use crate::disk::DiskFile;
 use crate::segment::Place;
 use crate::sync::{Mutex, PoisonError, TryLockError};
 
-/// The waiting files. See the module's documentation.
+/// The queue of files to delete or close. See the module's documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Removal {
     waiting: Mutex<Waiting>,
@@ -37,8 +37,8 @@ impl Removal {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).unlinked.extend(files);
     }
 
-    /// Deletes and closes all waiting files. Returns `true` if there were waiting files, even if
-    /// another thread deleted them.
+    /// Deletes and closes all queued files. Returns `true` if the queue had files, or if this call
+    /// waited for another thread's deletion.
     pub(crate) fn remove_all(&self, place: &Place) -> bool {
         let (waited, _removing) = match self.removing.try_lock() {
             Ok(removing) => (false, removing),

@@ -37,7 +37,7 @@ impl Core {
         let expired = self.first_to_keep(&self.options.retention.usual)?;
         self.expired_end.store(expired, Ordering::Relaxed);
         let end = self.held_back(expired)?.max(front);
-        // The log can free the space of the active segment only after it has sealed this segment.
+        // The log must seal the active segment before deleting it.
         let retired = end == self.durable_end() && lock(&self.tail).retire(end);
         if end > front || retired {
             self.drop_front(&mut manifest, end, Vec::new())?;

@@ -28,7 +28,7 @@ pub(crate) struct Snapshot {
     pub(crate) growing: BTreeSet<u64>,
 }
 
-/// The end of a segment that is not sealed.
+/// The offset range and length of an unsealed segment.
 struct Tail {
     id: u64,
     base: u64,
@@ -114,8 +114,7 @@ impl Core {
     }
 }
 
-/// Returns the unsealed segments of a log that another process writes, and the offset after the
-/// last record.
+/// Returns the unsealed segments in `files`, and the offset after the last record.
 fn tails_of(files: &Files, durable_end: u64) -> (Vec<Tail>, u64) {
     let state = &files.state;
     if let Some(close) = state.closed {

@@ -1,8 +1,7 @@
 //! Gives each new record its offset, and encodes the record into a buffer.
 //!
-//! When the active segment is full, this module activates the next segment. This is called
-//! *rolling*. This module does no I/O. So a thread that waits for the lock of the tail never waits
-//! for the disk.
+//! When the active segment is full, this module activates the next segment. The switch is called
+//! *rolling*. This module does no I/O. So locking the tail never waits for the disk.
 //!
 //! Invariants: offsets have no gaps. All records of a batch are in the same segment. A record gets
 //! an offset only if space for the record is reserved. A recovery must also have enough space to
@@ -36,17 +35,17 @@ use chunk::FrameAt;
 /// When this many encoded bytes are buffered, the log writes them without waiting for a commit.
 const WRITE_EVERY_BYTES: u64 = if EXPLORED { 128 } else { 1 << 20 };
 /// The limit for buffered bytes. The tail accepts a larger batch only if the buffers are empty. The
-/// limit excludes a running write, so the total memory can be twice as large.
+/// buffers of a write in progress do not count. So memory use can reach twice the limit.
 pub(crate) const MOST_PENDING_BYTES: u64 = if EXPLORED { 256 } else { 3 << 19 };
-/// If this many full segments wait to be sealed, the log starts no new segment. With the active and
-/// spare segments, a log has at most eight unsealed segments.
+/// If this many full segments wait to be sealed, the log starts no new segment. So a log has at
+/// most eight unsealed segments, including the active one and the spares.
 pub(crate) const MOST_ROLLED: usize = 4;
 /// The number of spare segments for a log that will soon need a new segment.
 const MOST_SPARES: usize = 3;
 /// The number of spare segments for a log that will not need a new segment soon. Without a spare
 /// segment, the log accepts no records.
 const FIRST_SPARES: usize = 1;
-/// The space that is reserved in each spare segment if the log will soon need a new segment.
+/// The bytes to preallocate in each spare segment of a growing log.
 const SPARE_RESERVE: u64 = 16 << 20;
 
 /// The space that is kept free for a mark after the last record of a store. With this mark, even a
@@ -56,8 +55,8 @@ fn room_for_mark() -> u64 {
     if mutant::on(Mutant::MarkWithoutRoom) { 0 } else { frame::HEADER_BYTES }
 }
 
-/// Returns how much space must be reserved after `position`. A large store gets more space than a
-/// small store, so that a small log stays small.
+/// Returns how much space must be reserved after `position`. The amount grows with the store, so
+/// that a small log wastes little space.
 pub(crate) fn space_ahead(position: u64) -> u64 {
     position.clamp(16 << 10, 8 << 20)
 }
@@ -114,12 +113,12 @@ pub(crate) enum Room {
     Ready,
     /// The batch fits, but more space should be reserved soon.
     ReserveAhead,
-    /// This many spare segments must exist, and full segments must be sealed.
+    /// The log must seal full segments and prepare spares. The value is the required spare count.
     NeedsSpares(usize),
     /// The batch does not fit until the buffers are written to the file. The value is the batch
     /// size in bytes.
     NeedsRelief(u64),
-    /// More space must be reserved in a store first.
+    /// The batch needs more preallocated space in a store.
     NeedsSpace(Space),
 }
 
@@ -155,7 +154,7 @@ pub(crate) struct Tail {
     group: Arc<Group>,
     recycled: Buffers,
     pub(crate) gate: Gate,
-    /// Whether the log is being truncated or closed. While this is `true`, appends wait for the
+    /// Whether the log is being truncated or closed. During the pause, appends wait for the
     /// manifest's lock.
     pub(crate) paused: bool,
     grows: bool,
@@ -233,10 +232,9 @@ impl Tail {
         self.active.as_ref().is_some_and(|active| Arc::ptr_eq(&active.store, store))
     }
 
-    /// Returns how many more spare segments must be prepared, and how much space must be reserved
-    /// in each of them. A log that has filled a quarter of a segment gets more spare segments. A
-    /// log without new records gets only the `needed` spare segments, because a process may have
-    /// many idle logs.
+    /// Returns (spare segments to create, bytes to preallocate in each). A log gets extra spares
+    /// after it has filled a quarter of a segment. An idle log gets only `needed` spares, because a
+    /// process may have many idle logs.
     pub(crate) fn wants_spares(&self, needed: usize) -> (usize, u64) {
         let (spares, reserve) =
             if self.grows { (MOST_SPARES, SPARE_RESERVE) } else { (FIRST_SPARES, FIRST_RESERVE) };
@@ -265,8 +263,8 @@ impl Tail {
     }
 
     /// Checks whether the log has room for a batch. `bytes` is the batch size, and `records` is the
-    /// record count. If the active segment is full, activates the next segment. `on_roll` makes the
-    /// new segment visible to readers.
+    /// record count. Activates the next segment if the active one is full. `on_roll` makes the new
+    /// segment visible to readers.
     ///
     /// # Errors
     /// [`Error::InvalidOption`] if the log has reached the largest possible offset.
@@ -342,9 +340,8 @@ impl Tail {
         Ok(Room::Ready)
     }
 
-    /// If the disk is full, a recovery deletes the last spare segment, and uses its space to copy
-    /// records. So the last spare segment must be large enough. If it is too small, this function
-    /// returns the space that must be reserved.
+    /// Returns the space to preallocate if the last spare segment is too small for a recovery. On a
+    /// full disk, a recovery deletes that segment to make room for copied records.
     #[inline]
     fn lacks_for_recovery(&self, bytes: u64) -> Option<Space> {
         let spare = self.spares.back()?;
@@ -419,7 +416,7 @@ impl Tail {
         }
         for (index, (payload, checksum)) in batch.iter().enumerate() {
             let offset = self.next_offset;
-            // `make_room` has checked the length and the ordinal.
+            // `batch_bytes` has checked the length. `make_room` has checked the ordinal.
             let length = u32::try_from(payload.len()).unwrap_or(frame::MAX_PAYLOAD_BYTES);
             let ordinal = u32::try_from(offset - active.segment.base).unwrap_or(u32::MAX);
             // If a record is too large to leave room for a timestamp, it shares the timestamp of
@@ -536,7 +533,7 @@ impl Tail {
         true
     }
 
-    /// Moves the end of the log, and starts a new epoch. The log continues in `active`, or in a
+    /// Sets the log's next offset, and starts a new epoch. The log continues in `active`, or in a
     /// spare segment if `active` is `None`.
     pub(crate) fn restart(&mut self, epoch: Epoch, next_offset: u64, active: Option<Active>) {
         if active.is_some() {
@@ -553,7 +550,8 @@ impl Tail {
 }
 
 /// The maximum number of bytes that a batch needs for timestamps. The first record of each write
-/// has a timestamp, and so does one in every [`frame::TIMED_EVERY`] records.
+/// has a timestamp. A record also has a timestamp if its ordinal is a multiple of
+/// [`frame::TIMED_EVERY`].
 #[inline]
 const fn most_time_bytes(records: usize) -> u64 {
     (records as u64 / frame::TIMED_EVERY as u64 + 2) * frame::TIME_BYTES as u64

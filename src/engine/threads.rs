@@ -1,8 +1,8 @@
 //! The threads for the background work of all logs in this process.
 //!
-//! A *worker* runs tasks in the order in which they were requested. A worker ends after it was idle
-//! for some seconds. The *supervisor* sleeps until the next deadline. The supervisor starts
-//! workers, and replaces workers that are stuck in a disk call.
+//! A *worker* runs tasks in FIFO order. A worker ends after it was idle for some seconds. The
+//! *supervisor* sleeps until the next deadline. The supervisor starts workers, and replaces workers
+//! that are stuck in a disk call.
 //!
 //! Invariants: a task never runs twice at the same time. If a task is requested while it runs, it
 //! runs once more. The supervisor runs a task only if it cannot start a worker.
@@ -42,7 +42,7 @@ const IDLE: Duration = Duration::from_secs(5);
 pub(crate) struct Task {
     /// A combination of [`DEMANDED`], [`ACTIVE`] and [`TIMED`].
     state: AtomicU32,
-    /// `None` if callers do the work themselves, as on a simulated disk.
+    /// `None` if callers do the work themselves, for example on a simulated disk.
     pool: Option<Arc<Pool>>,
     work: Box<dyn Fn() + Send + Sync>,
 }
@@ -81,7 +81,7 @@ impl Task {
         if self.state.load(Ordering::Acquire) & TIMED == 0
             && self.state.fetch_or(TIMED, Ordering::AcqRel) & TIMED == 0
             && let Some(pool) = &self.pool
-            // If the deadline is too far in the future for the clock, there is no deadline.
+            // Set no deadline if `delay` overflows `Instant`.
             && let Some(deadline) = Instant::now().checked_add(delay)
         {
             pool.shared.add_deadline(deadline, self);
@@ -222,7 +222,7 @@ struct State {
     last_number: u64,
     /// `None` after the pool ended.
     supervisor: Option<Thread>,
-    /// The time of the supervisor's next check, unless it is woken earlier.
+    /// The supervisor's next scheduled wake-up time.
     next_look: Option<Instant>,
     ended: bool,
 }
@@ -247,8 +247,8 @@ impl State {
         self.queue.len().saturating_sub(self.called)
     }
 
-    /// If tasks wait in the queue, marks workers as stuck after they have spent `PATIENCE` on one
-    /// task. A stuck worker becomes a normal worker again when it finishes its task.
+    /// Marks a worker as stuck after it has spent `PATIENCE` on one task. Does nothing unless
+    /// queued tasks need a worker. The mark lasts until the slow task ends.
     fn replace_stuck(&mut self, now: Instant) {
         while self.unserved() > 0
             && self.workers >= MOST_WORKERS
@@ -354,8 +354,7 @@ impl Shared {
             state.stuck -= 1;
             state.workers += 1;
         }
-        // If the task must run again, it goes to the end of the queue, after the tasks of other
-        // logs.
+        // If the task must run again, queue it behind the tasks of other logs.
         state.queue.extend(task);
         state
     }

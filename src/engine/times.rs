@@ -71,8 +71,8 @@ impl Core {
         Ok(time.or(segment.last_written().map(|(last, _)| last)))
     }
 
-    /// Returns the offset of the first visible record that was written at `nanos` or later. If
-    /// there is no such record, returns the end of the visible records.
+    /// Returns the offset of the first visible record that was written at `nanos` or later. If all
+    /// records are older, the result is the end of the visible records.
     pub(crate) fn offset_at(&self, nanos: u64) -> Result<u64> {
         self.while_viewing(|view| {
             let end = self.visible_end().min(self.written_end.load(Ordering::Acquire)).max(view.front);
@@ -97,8 +97,8 @@ impl Core {
         })
     }
 
-    /// Calls `look` with the current segments. If `look` fails, and the segments have changed in
-    /// the meantime, calls `look` again.
+    /// Calls `look` with the current segments. Retries a failed call if the segments changed during
+    /// the call.
     fn while_viewing<T>(&self, look: impl Fn(&View) -> Result<T>) -> Result<T> {
         loop {
             let view = self.view.load_full();

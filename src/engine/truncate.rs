@@ -1,7 +1,7 @@
 //! Truncates a log at the front or at the back, or resets it.
 //!
 //! Invariants: a truncation takes effect when its manifest edits are durable. The log syncs the
-//! remaining records before it writes the edits, and deletes files only after the edits are
+//! remaining records before it writes the edits. The log deletes files only after the edits are
 //! durable. Removed records are hidden from readers before they are deleted. `truncate_back` starts
 //! a new epoch.
 //!
@@ -28,10 +28,10 @@ use crate::segment::store::{self, Base, FIRST_FRAME, FIRST_RESERVE, Head, Origin
 use crate::segment::{SealedEnd, Segment};
 use crate::sync::atomic::Ordering;
 
-/// `truncate_back` joins the small segments at the end of the log if there are at least this many.
+/// The minimum number of small trailing segments that `truncate_back` joins into one store.
 const MANY_SMALL: usize = 4;
-/// The maximum total size of the small segments that `truncate_back` joins. If `segment_bytes / 4`
-/// is lower, that limit applies.
+/// The maximum total size of the small segments that `truncate_back` joins. The total is also
+/// capped at `segment_bytes / 4`.
 const MOST_JOINED_BYTES: u64 = 8 << 20;
 
 /// The last segments of the log after `truncate_back`.
@@ -191,7 +191,7 @@ impl Core {
         Ok(())
     }
 
-    /// Makes `end` the new end of the log. Returns the segments whose files can be deleted.
+    /// Truncates the log to the offset `end`. Returns the ids of the dropped segments.
     fn cut_back(
         &self,
         manifest: &mut Guard<'_>,
@@ -209,8 +209,8 @@ impl Core {
         let joined = segments.split_off(segments.len() - small);
         let is_joined = |store: &Store| joined.iter().any(|kept| kept.segment.id == store.id());
         self.sync_kept(stage, |store| !is_cut(store.id()) && !is_joined(store))?;
-        // A full manifest must be rewritten, which needs as many syncs as joining segments. To
-        // avoid both costs in one call, leave the join to the next truncation.
+        // Rewriting a full manifest needs as many syncs as joining segments. If the manifest is
+        // full, leave the join to the next truncation.
         let has_room = manifest.has_room_for(&edits, dropped.len() + segments.len() + small);
         let joins = small >= MANY_SMALL && has_room;
         let copy = if joins { self.join(manifest, &view, &joined, epoch) } else { None };
@@ -267,7 +267,7 @@ impl Core {
         for reached in [&self.written_end, &self.next_offset, &self.durable_end] {
             reached.store(end, Ordering::Release);
         }
-        // Remember the truncation a second time, for readers that still use an old segment.
+        // Call `note` again, because a reader may have loaded an old segment after `readers_leave`.
         self.truncations.note(end);
         Ok(dropped)
     }

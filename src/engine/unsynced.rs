@@ -1,8 +1,8 @@
 //! The write stage: records that are written but not synced yet.
 //!
 //! To write records, a thread must hold the lock of this stage. Invariant: every group of waiting
-//! callers stays in this stage until the result of the sync is known. So a thread that poisons the
-//! log can give all these callers the error.
+//! callers stays in this stage until the result of the sync is known. So `Core::poison` can pass
+//! its error to all waiting callers.
 
 use std::sync::Arc;
 
@@ -35,9 +35,9 @@ pub(crate) struct WriteStage {
 }
 
 impl WriteStage {
-    /// Writes zeros after the last record, where the next records will be written. These zeros make
-    /// later syncs faster. See [`Store::zero_ahead`]. Does nothing if the last group is large or
-    /// the store is small, because zeros would not help.
+    /// Fills the space for the next records with zeros. These zeros make later syncs faster. See
+    /// [`Store::zero_ahead`]. Does nothing if the last group is large or the store is small,
+    /// because zeros would not help.
     pub(crate) fn zero_ahead(&self) {
         const LARGEST_GROUP: u64 = 128 << 10;
         const SMALLEST_STORE: u64 = 32 << 10;

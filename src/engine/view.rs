@@ -66,8 +66,8 @@ impl View {
         .into()
     }
 
-    /// Returns the first offset at or after `offset` whose record may be readable. Returns `end` if
-    /// there is none.
+    /// Searches from `offset` for the first record that may be readable. Returns that record's
+    /// offset, or `end` if the search finds nothing.
     pub(crate) fn readable_from(&self, offset: u64, end: u64) -> u64 {
         let mut offset = offset.max(self.front);
         while offset < end {
@@ -149,7 +149,7 @@ impl Truncations {
         self.epoch.load(Ordering::Acquire)
     }
 
-    /// Remembers that the log was truncated, and that its new end was `end`.
+    /// Remembers a truncation to the offset `end`.
     pub(crate) fn note(&self, end: u64) {
         let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
         let epoch = self.epoch() + 1;
@@ -166,7 +166,7 @@ impl Truncations {
         self.epoch.store(epoch, Ordering::Release);
     }
 
-    /// Returns the lowest end offset of all truncations with a sequence number above `epoch`.
+    /// Returns the lowest truncation offset after sequence number `epoch`.
     pub(crate) fn lowest_since(&self, epoch: u64) -> Option<u64> {
         let ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
         ends.iter().find(|(at, _)| *at > epoch).map(|(_, end)| *end)

@@ -12,8 +12,8 @@ use crate::manifest::file::ManifestFile;
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{MutexGuard, PoisonError};
 
-/// The threads and tasks that are woken when this value is dropped. Before the owner drops this
-/// value, it must release the locks `sync_stage`, `write_stage`, and `tail`.
+/// A list of waiting threads and tasks. Dropping the list wakes them. Release the locks
+/// `sync_stage`, `write_stage`, and `tail` before the drop.
 pub(crate) struct Wakes<'a> {
     holders: &'a Holders,
     waiters: Vec<Waiter>,
@@ -30,7 +30,7 @@ impl<'a> Wakes<'a> {
         }
     }
 
-    /// Adds waiting followers that were removed from the list of followers.
+    /// Adds followers to wake. The caller has already removed them from `Followers`.
     pub(crate) fn add(&mut self, followers: Vec<Waiter>) {
         self.waiters.extend(followers);
     }

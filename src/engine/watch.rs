@@ -1,7 +1,7 @@
 //! Polls the files for new records from another process, on behalf of waiting followers.
 //!
-//! Each read-only log with followers has one thread for these checks. Invariant: while a follower
-//! waits, a thread checks the files.
+//! Each read-only log with followers has one polling thread. Invariant: while a follower waits, a
+//! thread checks the files.
 //!
 //! The log does not use the file notifications of the operating system, because they do not work on
 //! all filesystems. A check takes only a few microseconds.
@@ -24,12 +24,12 @@ const SHORTEST: Duration = Duration::from_micros(100);
 const LONGEST: Duration = Duration::from_millis(4);
 /// The thread ends after this many consecutive checks without a waiting follower.
 const LOOKS_ALONE: u32 = 250;
-/// If this many checks in a row fail, the followers get the error. A single failed check is not an
-/// error, because a file may have changed during the check.
+/// If this many checks in a row fail, the followers get the error. A single failure is ignored,
+/// because a concurrent file change can cause it.
 const MOST_FAILURES: u32 = 100;
 
 impl Core {
-    /// Starts a thread that checks for changes, unless such a thread is already running.
+    /// Starts the polling thread, unless it is already running.
     pub(crate) fn watch(self: &Arc<Core>) -> Result<()> {
         let Some(live) = &self.live else { return Ok(()) };
         if self.background == Background::Inline {
@@ -80,7 +80,7 @@ impl Core {
         }
         live.is_watched.store(false, Ordering::SeqCst);
         // Check the list again, because a new follower may have registered just now. That follower
-        // saw that this thread was still running, and did not start another thread.
+        // found `is_watched` set, so it relies on this thread.
         !self.followers.is_empty()
             && self.check_over().is_ok()
             && !live.is_watched.swap(true, Ordering::SeqCst)

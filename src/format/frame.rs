@@ -5,8 +5,8 @@
 //! from another segment or another log never has a valid checksum.
 //!
 //! The checksum covers the payload first, and then the header. So a thread can compute the checksum
-//! of the payload before it locks the end of the log. If the header changes later, only 16 bytes
-//! must be hashed again.
+//! of the payload before it takes the lock for appending. If the header changes later, only 16
+//! bytes must be hashed again.
 
 pub(crate) mod flip;
 mod tail;
@@ -27,7 +27,7 @@ pub const MAX_PAYLOAD_BYTES: u32 = (1 << 28) - 1;
 /// The length in bytes of the timestamp at the end of a payload.
 pub const TIME_BYTES: u32 = 8;
 /// A frame contains a timestamp if its record's ordinal is a multiple of this constant. A search by
-/// time uses these timestamps. The largest records are an exception: they have no space for a
+/// time uses these timestamps. Exception: a record near the maximum size has no room for a
 /// timestamp.
 pub const TIMED_EVERY: u32 = 256;
 
@@ -37,9 +37,9 @@ const LAG_NONE: u32 = u32::MAX;
 /// The kind of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The last record of a batch. A record that was appended separately is a batch of one record.
+    /// The last record of a batch. A single append counts as a batch of one.
     Record,
-    /// A record that is followed by another record of the same batch.
+    /// A record that is not the last of its batch.
     RecordMore,
     /// A frame without payload. This frame proves that all earlier records are durable.
     Mark,
@@ -92,7 +92,7 @@ impl Lag {
         }
     }
 
-    /// The number of records that were not durable, or `None` if the number is unknown.
+    /// The lag in records, or `None` if it is unknown.
     pub const fn records(self) -> Option<u32> {
         if self.0 == LAG_NONE { None } else { Some(self.0) }
     }
@@ -136,7 +136,7 @@ impl Seed {
         Seed(last_word(hasher.finalize(), word_at(bytes, 0)))
     }
 
-    /// Computes the seed from `checksum`. This checksum covers `body`, and then the seed.
+    /// Recovers the seed from `checksum`, which is the CRC of `body` followed by the seed.
     pub(crate) fn of_checksum(body: &[u8], checksum: u32) -> Seed {
         Seed(last_word(crc32fast::hash(body), checksum))
     }
@@ -158,8 +158,8 @@ impl Seed {
 
     fn number(self, uuid: &[u8; 16], domain: &[u8]) -> Option<u64> {
         // Undo the checksum steps for the known bytes: `domain`, and the upper half of the segment
-        // id or generation. The upper half is zero. After that, only the 4 bytes of the lower half
-        // are unknown.
+        // id or generation. The upper half is zero. So only the 4 bytes of the lower half are
+        // unknown.
         let mut register = !self.0;
         for byte in domain.iter().rev() {
             register = unshifted(register, 8) ^ u32::from(*byte);
@@ -169,7 +169,7 @@ impl Seed {
     }
 }
 
-/// Undoes the effect of `bits` zero bits on a CRC-32. This is always possible.
+/// Undoes the effect of `bits` zero bits on a CRC-32. Every CRC step is reversible.
 fn unshifted(mut register: u32, bits: u32) -> u32 {
     const POLYNOMIAL: u32 = 0xEDB8_8320;
     for _ in 0..bits {
@@ -193,8 +193,7 @@ pub struct Header {
     pub timed: bool,
     /// The payload's length in bytes. The length includes the timestamp, but not the padding.
     pub length: u32,
-    /// The record's ordinal in its file. A frame without a record has the ordinal of the next
-    /// record.
+    /// The record's ordinal in its file. A `Mark` frame has the next record's ordinal.
     pub ordinal: u32,
     /// The number of earlier records that were not durable when the frame was written.
     pub lag: Lag,
@@ -219,12 +218,12 @@ impl Header {
     }
 }
 
-/// The number of bytes that a frame with a payload of `length` bytes uses on the disk.
+/// Returns the frame size on disk for a payload of `length` bytes.
 pub const fn frame_bytes(length: u32) -> u64 {
     HEADER_BYTES + (length as u64).next_multiple_of(ALIGNMENT)
 }
 
-/// The number of zero bytes after a payload of `length` bytes.
+/// Returns the padding size for a payload of `length` bytes.
 pub(crate) const fn padding_bytes(length: usize) -> usize {
     length.wrapping_neg() & 7
 }
@@ -342,7 +341,8 @@ pub(crate) fn set_time(
     payload
 }
 
-/// Splits a payload into the record and its timestamp, in nanoseconds since the Unix epoch.
+/// Splits a payload into the record and its timestamp. The timestamp is in nanoseconds since the
+/// Unix epoch.
 pub fn split_time<'a>(header: &Header, payload: &'a [u8]) -> (&'a [u8], Option<u64>) {
     match payload.split_last_chunk::<{ TIME_BYTES as usize }>() {
         Some((record, time)) if header.timed => (record, Some(u64::from_le_bytes(*time))),

@@ -1,13 +1,14 @@
 //! The names of files in a log directory.
 //!
-//! Invariant: a file has exactly one valid name. Stonelog never changes files with other names.
+//! Invariant: a file has exactly one valid name. Stonelog never changes a file whose name it does
+//! not recognise.
 
 use std::path::Path;
 
 /// The highest valid segment id.
 pub const MAX_ID: u64 = 1 << 62;
-/// The highest valid offset. The first offset of a log is at most 2^62, and a log has fewer than
-/// 2^61 records. With this limit, an offset plus a record count cannot overflow.
+/// The highest valid offset. A log's first offset is at most 2^62. A log has fewer than 2^61
+/// records. So an offset plus a record count cannot overflow.
 pub const LARGEST_END: u64 = 3 << 61;
 /// The name of the lock file. A program locks this file before it changes the log.
 pub const LOCK: &str = "LOCK";
@@ -91,7 +92,8 @@ pub fn shell(path: &Path) -> String {
     }
 }
 
-/// `log-repair` can break a line before these strings. So a printed path must not contain them.
+/// `log-repair` can insert a line break before each of these strings. So a printed path must not
+/// contain them.
 const CUTS: [&str; 2] = ["run: ", " --"];
 
 /// Whether a terminal would hide the character, or would change the order of the text around it.

@@ -10,11 +10,10 @@
 //! records in the gap were durable. In that case, acknowledged records are damaged, so the cause is
 //! not a crash.
 //!
-//! The scanner has two ways to check a payload. Usually, the scanner hashes the payload. But an
-//! attacker can write a header at every eighth byte. Each header can contain a length that reaches
-//! to the end of the file. The scanner would then hash the same bytes again and again. So the
-//! scanner counts the bytes that it hashed without finding a valid frame. When this number exceeds
-//! the size of the file, the scanner starts to use prefix checksums.
+//! The scanner usually checks a payload by hashing it. But an attacker can write a header at every
+//! eighth byte. If every header claims the rest of the file as its payload, the scanner hashes the
+//! same bytes repeatedly. So the scanner counts the bytes that it hashed without finding a valid
+//! frame. When this count exceeds the file size, the scanner switches to prefix checksums.
 
 pub(crate) mod prefix;
 pub(crate) mod window;
@@ -30,7 +29,7 @@ use window::{Ahead, Window};
 /// The scanner reads this many bytes at once.
 pub const WINDOW_BYTES: usize = 1 << 20;
 /// A run is a sequence of frames without a gap. The scanner reports at most this many runs for each
-/// file. Records in later runs cannot be read.
+/// file. Records beyond this limit cannot be read.
 pub const MOST_RUNS: usize = 1 << 16;
 /// The scanner keeps at most this many prefix checksums in memory (16 MiB).
 pub const MOST_PREFIXES: u64 = 1 << 22;
@@ -102,7 +101,7 @@ pub struct Frame {
     pub position: u64,
     /// The header of the frame.
     pub header: Header,
-    /// The defect at the start of the gap before this frame. `None` if there is no gap.
+    /// If a gap precedes this frame, the gap's first defect. Otherwise `None`.
     pub gap: Option<Defect>,
 }
 
@@ -122,18 +121,18 @@ pub struct Run {
 }
 
 impl Run {
-    /// Whether the run ends inside a batch.
+    /// Whether this `Run` ends inside a batch.
     pub fn has_unfinished_batch(&self) -> bool {
         self.whole_ordinal != self.ordinals.end
     }
 }
 
 /// A frame can prove that all records below an offset were durable. The watermark is the highest
-/// proven offset in a file.
+/// offset that any frame in the file proves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermark {
-    /// The proven offset minus the first offset of the file. The number is negative if the proven
-    /// offset belongs to an earlier file.
+    /// The watermark's offset minus the file's first offset. Negative if the watermark lies in an
+    /// earlier file.
     pub relative: i64,
     /// The position of the frame that contains the proof.
     pub position: u64,
@@ -146,15 +145,14 @@ pub struct Outcome {
     pub runs: Vec<Run>,
     /// The highest [`Watermark`] in the intact frames.
     pub watermark: Option<Watermark>,
-    /// The position and the defect at the end of the first `Run`. `None` if that run reaches
-    /// `Extent::ordinal_end`.
+    /// Where and why the first `Run` ends. `None` if that run reaches `Extent::ordinal_end`.
     pub broken: Option<Broken>,
     /// The range of non-zero bytes after the last complete batch of the first `Run`.
     pub tail: Option<Range<u64>>,
     /// Ranges that the disk could not read.
     pub unreadable: Vec<Range<u64>>,
-    /// The number of bytes that the scanner hashed. For files of up to 64 MiB, it is at most a
-    /// small multiple of the scanned size.
+    /// The number of bytes that the scanner hashed. For files of up to 64 MiB, this count is at
+    /// most a small multiple of the scanned size.
     pub hashed_bytes: u64,
 }
 
@@ -199,8 +197,8 @@ impl Defect {
 }
 
 impl Outcome {
-    /// Returns the run that starts with the first record of the file. Returns `None` if this record
-    /// is not intact.
+    /// Returns the `Run` that starts with the first record of the file. Returns `None` if this
+    /// record is not intact.
     pub fn chain(&self) -> Option<&Run> {
         self.runs.first().filter(|run| run.ordinals.start == 0)
     }
@@ -230,9 +228,9 @@ pub fn frame_at(
     Ok(header)
 }
 
-/// Reads frames, beginning at `position`, and stops at the first position without a valid frame.
-/// The first frame must contain the record `ordinal`. Use this function for a file that is still
-/// growing. Returns the highest watermark in the frames that it read.
+/// Reads frames from `position` until a frame is missing or invalid. The first frame must contain
+/// the record `ordinal`. Use this function for a file that is still growing. Returns the highest
+/// watermark in the frames that it read.
 pub(crate) fn follow(
     source: &(impl Source + ?Sized),
     extent: &Extent,
@@ -250,12 +248,12 @@ struct Scanner<'a, S: Source + ?Sized> {
     extent: Extent,
     /// The window for scanning the bytes in order. This window only moves forward.
     window: Window<'a, S>,
-    /// The window for checks at other positions, so that these checks do not move `window`.
+    /// A second window for random access, so that `window` does not have to move.
     probe: Window<'a, S>,
-    /// All bytes at or after this position are zeros, so the search ends at this position.
+    /// The search stops at this position, because only zeros follow.
     zeros_from: u64,
-    /// The number of bytes that the scanner may still hash without finding a frame. When this
-    /// number is 0, the scanner starts to use `prefixes`.
+    /// The remaining budget for hashing invalid frames, in bytes. At 0, the scanner switches to
+    /// `prefixes`.
     credit: u64,
     prefixes: Option<Prefixes>,
     hashed_bytes: u64,
@@ -367,8 +365,7 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
     }
 
     /// The fast path for the usual case: the frame of record `ordinal` is intact, and the whole
-    /// frame is in memory. In all other cases, this function returns `None`, and the caller finds
-    /// out the reason.
+    /// frame is in memory. Otherwise returns `None`, and the caller uses the slow path.
     #[inline]
     fn next_in_memory(&mut self, position: u64, ordinal: u32) -> Option<Header> {
         let (bytes, header, payload) = self.window.held_frame(position)?;
@@ -426,8 +423,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
             }
         }
         let mut position = gap.checked_add(frame::ALIGNMENT)?;
-        // The last field of a header can be 0, so a header can extend beyond `zeros_from`. Check
-        // every position below `zeros_from`.
+        // A header can end with zeros, so it can extend beyond `zeros_from`. Check every position
+        // below `zeros_from`.
         while position < self.zeros_from && position.checked_add(HEADER_BYTES)? <= self.extent.end {
             let bytes = self.window.bytes_from(position)?;
             // Skip zeros. A frame never begins with 8 zero bytes, because the kind 0 is invalid.
@@ -460,8 +457,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
             && self.plausible(header)
     }
 
-    /// Verifies the checksum of the frame at `position`. The caller must check first that the frame
-    /// ends within the file.
+    /// Verifies the checksum of the frame at `position`. The caller must already have checked that
+    /// the frame ends within the file.
     #[inline]
     fn verify(&mut self, position: u64, header: &Header) -> Result<(), Defect> {
         if self.prefixes.is_some() {
@@ -543,8 +540,8 @@ pub(crate) fn leading_zero_words(bytes: &[u8]) -> usize {
 }
 
 /// Returns the position after the last record in `ordinals`. The frame of the record
-/// `ordinals.start` must be at `position`. This function reads only headers, so call it only for
-/// frames that a scan has found intact.
+/// `ordinals.start` must be at `position`. This function reads only headers. A scan must already
+/// have verified the frames.
 pub fn locate(source: &(impl Source + ?Sized), position: u64, ordinals: Range<u32>) -> Option<u64> {
     let mut window = Window::new(source, source.length(), WINDOW_BYTES, Ahead::Yes);
     let (mut position, mut next, mut behind) = (position, ordinals.start, position);

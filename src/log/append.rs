@@ -43,11 +43,10 @@ impl Log {
         self.core()?.append(&hashed, bytes, None)
     }
 
-    /// Appends records if the first record will get the offset `expected`. Otherwise appends
-    /// nothing.
+    /// Appends records only if the log's next offset is `expected`.
     ///
     /// # Errors
-    /// [`Error::UnexpectedOffset`] if the first record would get another offset. For other errors,
+    /// [`Error::UnexpectedOffset`] if the log's next offset is not `expected`. For other errors,
     /// see [`Log::append`].
     pub fn append_at<I, R>(&self, expected: u64, records: I) -> Result<Range<u64>>
     where
@@ -92,8 +91,8 @@ impl Log {
         self.submit_where(None, records)
     }
 
-    /// Submits several records without waiting for the disk, but only if the first record gets the
-    /// offset `expected`. See [`Log::append_at`] and [`Log::submit`].
+    /// Submits several records only if the log's next offset is `expected`. Does not wait for the
+    /// disk. See [`Log::append_at`] and [`Log::submit`].
     pub fn submit_at<I, R>(&self, expected: u64, records: I) -> Submit
     where
         I: IntoIterator<Item = R>,

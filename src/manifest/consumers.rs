@@ -12,8 +12,8 @@ use crate::position::Position;
 const POSITION: &str = "consumer/";
 /// The key prefix for a hold. A hold makes the log keep a consumer's uncommitted records.
 const HOLD: &str = "hold/";
-/// The maximum length of a consumer's name. The key, which is a prefix plus the name, must fit into
-/// 255 bytes.
+/// The maximum length of a consumer's name. The key prefix and the name together must fit into 255
+/// bytes.
 pub(crate) const MAX_NAME_BYTES: usize = 200;
 
 /// A consumer of a log.
@@ -22,8 +22,7 @@ pub(crate) const MAX_NAME_BYTES: usize = 200;
 pub struct ConsumerInfo {
     /// The name of the consumer.
     pub name: String,
-    /// The position of the next record for the consumer, or `None` if the consumer has not
-    /// committed a position yet.
+    /// The position of the consumer's next record. `None` before the first commit.
     pub position: Option<Position>,
     /// Whether `truncate_front` must keep the records that the consumer has not committed. If the
     /// consumer has no position, `truncate_front` must keep all records.

@@ -19,8 +19,9 @@ pub const MAX_META_BYTES: usize = 4 << 20;
 /// The maximum length of the value of an [`Edit::Meta`], in bytes.
 pub const MAX_META_VALUE_BYTES: usize = 64 << 10;
 
-/// The records that were already durable when the segment's Create edit was written. They were
-/// copied into the segment, or date from before the log was last closed.
+/// The records that were already durable when the segment's Create edit was written. Either
+/// Stonelog copied these records into the segment, or they already existed when the log was last
+/// closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Born {
     /// The offset after the last durable record.
@@ -29,7 +30,7 @@ pub struct Born {
     pub length: u64,
 }
 
-/// The end of a sealed segment.
+/// The final size and the timestamps of a sealed segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seal {
     /// The offset after the segment's last record.
@@ -45,7 +46,7 @@ pub struct Seal {
     pub last_millis: u64,
 }
 
-/// The end of a log that was closed.
+/// The byte position and the offset at which a closed log ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Close {
     /// The position after the last frame of the active segment, or 0 if there is no active segment.
@@ -74,8 +75,8 @@ pub enum Edit {
     Create {
         /// The id of the segment.
         id: u64,
-        /// The offset of the segment's first record. `None` if the segment begins at the end of the
-        /// previous segment.
+        /// The offset of the segment's first record. `None` if the segment begins where its
+        /// predecessor ends.
         base: Option<u64>,
         /// The segment's records that were durable before this edit, if there are any.
         born: Option<Born>,
@@ -91,8 +92,8 @@ pub enum Edit {
     Drop {
         /// The id of the segment.
         id: u64,
-        /// Whether the segment's store is moved to `quarantine/`. A store must move there if it
-        /// contains bytes that recovery removed from the log.
+        /// Whether the segment's store is moved to `quarantine/`. Quarantine is required if
+        /// recovery removed some of the store's bytes from the log.
         quarantine: bool,
     },
     /// Removes the records below this offset.

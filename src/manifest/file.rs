@@ -1,11 +1,11 @@
 //! Reads and writes the MANIFEST file.
 //!
-//! Invariants: a process appends only to a MANIFEST that the process has written itself. A new
-//! MANIFEST is durable before it is used. Each change is synced. After a crash, the MANIFEST
-//! contains either all edits of a batch or none.
+//! Invariants: only the process that created a MANIFEST appends to it. A new MANIFEST is durable
+//! before it is used. Each change is synced. After a crash, the MANIFEST contains either all edits
+//! of a batch or none.
 //!
-//! A log always gets a new MANIFEST when it is opened for writing. The old MANIFEST may not be
-//! durable, so it could be lost in a power cut.
+//! Opening a log for writing always creates a new MANIFEST, because the old one may not be durable
+//! yet.
 //!
 //! The file `MANIFEST.next` reserves disk space for the next MANIFEST. This space is called the
 //! *ballast*. With the ballast, the next MANIFEST can be written even if the disk is full.
@@ -25,8 +25,7 @@ use crate::mutant::{self, Mutant};
 
 /// The file name of the manifest.
 pub const FILE_NAME: &str = "MANIFEST";
-/// The file name of a new manifest before it replaces the old manifest. At all other times, the
-/// file only reserves disk space for the next manifest.
+/// The temporary file name of a new manifest. Between rewrites, this file only reserves disk space.
 pub const NEXT_NAME: &str = "MANIFEST.next";
 /// The format version that this build writes and reads.
 pub(crate) const FORMAT_VERSION: u32 = 1;
@@ -71,8 +70,8 @@ pub enum Reading {
 /// Reads the MANIFEST in `directory`.
 ///
 /// # Errors
-/// Returns an error if the file cannot be read, or if a newer version of Stonelog wrote it. If the
-/// file is damaged, the function returns [`Reading::Damaged`], which is not an error.
+/// Returns an error if the file cannot be read, or if a newer version of Stonelog wrote it. A
+/// damaged file is not an error: the result is [`Reading::Damaged`].
 pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Reading> {
     read_from(disk, directory, FILE_NAME)
 }
@@ -148,7 +147,7 @@ pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Resul
         .map_err(|error| Error::io("measuring", &path, None, error))?;
     let mut bytes = vec![0; usize::try_from(length.min(MAX_FILE_BYTES)).unwrap_or(0)];
     for (piece, at) in bytes.chunks_mut(SECTOR).zip((0u64..).step_by(SECTOR)) {
-        // Ignore errors. If bytes are unreadable, the buffer contains zeros, and zeros are never an
+        // Ignore errors. Unreadable bytes stay zero in the buffer, and zeros never decode as an
         // edit.
         let _ = disk::read_up_to(file.as_ref(), piece, at);
     }
@@ -172,8 +171,8 @@ pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Resul
     Ok(Remains { uuid: Some(head.uuid), generation: Some(head.generation), edits })
 }
 
-/// Returns the uuid of the log whose MANIFEST begins with these bytes. Returns `None` if the bytes
-/// are not the start of a MANIFEST.
+/// Reads the log's uuid from the first bytes of a MANIFEST. Returns `None` if the header is
+/// invalid.
 pub(crate) fn uuid_of(bytes: &[u8]) -> Option<[u8; 16]> {
     Head::parse(bytes).map(|head| head.uuid)
 }
@@ -265,8 +264,8 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     Ok(Reading::Whole { state, generation: head.generation, tail, length, edits: whole })
 }
 
-/// Decodes the edits in these frames. If an edit is invalid, the error contains the position of its
-/// frame, and the reason.
+/// Decodes the edits in these frames. For an invalid edit, the error contains the frame's position
+/// and the reason.
 fn decode_edits<'a>(
     bytes: &[u8],
     frames: impl Iterator<Item = &'a Frame>,
@@ -306,7 +305,8 @@ pub(crate) struct Encoded {
     batch: Vec<u8>,
     /// The position after the last edit.
     position: u64,
-    /// The planned length of the file. At least half of this length is free for new edits.
+    /// The planned length of the file. At least half of it is free for new edits, unless
+    /// `MAX_FILE_BYTES` caps the length.
     pub(crate) reserved: u64,
     edits: u32,
 }
@@ -335,8 +335,8 @@ impl Encoded {
 /// Encodes a new MANIFEST for this state.
 ///
 /// # Errors
-/// Returns an error if the new MANIFEST would be unreadable. A state that was computed from damaged
-/// files can cause this error.
+/// Returns an error if the new MANIFEST would be unreadable. This error can occur if `state` comes
+/// from damaged files.
 pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result<Encoded> {
     let edits = state.edits();
     check_readable(directory, &edits).map_err(Failure::into_error)?;
@@ -349,8 +349,8 @@ pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result
     if position > MAX_FILE_BYTES {
         return Err(Error::TooLarge { what: "manifest", bytes: position, limit: MAX_FILE_BYTES });
     }
-    // Reserve at least the size of the encoded state for new edits, so that the MANIFEST is rarely
-    // rewritten.
+    // Leave as much space for new edits as the encoded state takes, or more. So rewrites of the
+    // MANIFEST are rare.
     let reserved = (position + position.max(ROOM_BYTES)).min(MAX_FILE_BYTES);
     Ok(Encoded { batch, position, reserved, edits: u32::try_from(edits.len()).unwrap_or(u32::MAX) })
 }
@@ -393,7 +393,7 @@ pub(crate) struct ManifestFile {
     reserved: u64,
     /// The space that `MANIFEST.next` reserves for the next manifest.
     ballast: u64,
-    /// The error that occurred when there was not enough space for `MANIFEST.next`.
+    /// The error from the last attempt to preallocate `MANIFEST.next`, if that attempt failed.
     shortage: Option<Error>,
 }
 
@@ -496,16 +496,16 @@ impl ManifestFile {
         self.position + bytes + LARGEST_OTHER * (others as u64 + AND_A_FEW) <= self.reserved
     }
 
-    /// Appends edits as one batch, and syncs them. If the file has no space for them, writes a new
-    /// MANIFEST.
+    /// Appends edits as one batch, and syncs them. Writes a new MANIFEST if the edits do not fit
+    /// into the current file.
     pub(crate) fn append(&mut self, edits: Vec<Edit>) -> Result<(), Failure> {
         check_readable(&self.directory, &edits)?;
         let bytes = encode_batch(&edits, self.ordinal, self.seed);
         let count = u32::try_from(edits.len()).unwrap_or(u32::MAX);
         let has_room = self.position + bytes.len() as u64 <= self.reserved;
         // Usually, `append` checks the edits on a copy of the state before it writes them. Copying
-        // is too slow for named values, which change often. While the log is open, changes of named
-        // values are always valid, so they need no check.
+        // is too slow for named values, which change often. Meta edits need no check, because they
+        // are always valid in an open log.
         let values_only = edits.iter().all(|edit| matches!(edit, Edit::Meta { .. }));
         if has_room && values_only && self.state.closed.is_none() {
             self.write(&bytes, count)?;
@@ -552,7 +552,7 @@ impl ManifestFile {
         Ok(())
     }
 
-    /// Replaces this manifest by a new manifest with `state`.
+    /// Replaces this manifest with a new one that contains `state`.
     fn checkpoint(&mut self, state: State) -> Result<(), Failure> {
         let generation = self.generation.saturating_add(1);
         let fresh = ManifestFile::create(self.disk.clone(), &self.directory, state, generation);

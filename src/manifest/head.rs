@@ -1,6 +1,6 @@
 //! Encodes and parses the first sector of a MANIFEST.
 //!
-//! All functions are pure. Invariant: a head with a checksum mismatch is never returned.
+//! All functions are pure. Invariant: `Head::parse` rejects a header with a wrong checksum.
 
 const MAGIC: [u8; 8] = *b"STONEMAN";
 pub(super) const HEAD_BYTES: usize = 52;
@@ -11,8 +11,7 @@ pub(super) struct Head {
     pub(super) version: u32,
     pub(super) uuid: [u8; 16],
     pub(super) generation: u64,
-    /// The length that the file had when it became the MANIFEST. The file never shrinks below this
-    /// length.
+    /// The file's length when it was renamed to MANIFEST. The file never shrinks below this length.
     pub(super) length: u64,
 }
 

@@ -1,8 +1,8 @@
 //! The epochs of a log, which show whether a saved position is still valid.
 //!
-//! After a truncation at the end of the log, new records reuse the removed offsets. So the
-//! truncation starts a new epoch. Invariant: an invalid position never becomes valid again, even if
-//! the log has forgotten old epochs.
+//! After the log's tail is truncated, new records reuse the removed offsets. So the truncation
+//! starts a new epoch. Invariant: an invalid position never becomes valid again, even if the log
+//! has forgotten old epochs.
 
 use crate::position::{Misfit, Position};
 
@@ -38,8 +38,8 @@ impl History {
         self.later.last().copied().unwrap_or(self.first)
     }
 
-    /// Starts an epoch. If there are too many epochs, forgets the oldest one in `later`. The log's
-    /// first epoch is always kept.
+    /// Starts an epoch. A full history drops the oldest epoch in `later`. The log's first epoch is
+    /// always kept.
     pub fn push(&mut self, epoch: Epoch) {
         self.later.push(epoch);
         if self.later.len() > MOST_EPOCHS {
@@ -75,8 +75,8 @@ impl History {
     /// Checks that a saved position is valid for the log `uuid`. `front` is the log's first offset.
     ///
     /// # Errors
-    /// If the position is not valid, returns the reason. The reason can contain the offset at which
-    /// the reader must continue.
+    /// Returns a `Misfit` if the position is invalid. `Misfit::CutBack` contains the offset at
+    /// which the reader must continue.
     pub fn check(&self, uuid: &[u8; 16], position: Position, front: u64) -> Result<(), Misfit> {
         if position.uuid != *uuid {
             return Err(Misfit::OtherLog);
@@ -88,10 +88,9 @@ impl History {
         }
     }
 
-    /// Returns the offset of the first record that a reader has not read yet. `position` is the
-    /// saved position of the reader. If the log was truncated below `position`, returns the offset
-    /// at which the reader must continue. For a missing or otherwise invalid position, returns
-    /// `front`.
+    /// Returns the first unread offset for a reader's saved `position`. If a tail truncation
+    /// removed that position, the result is the truncation point. For a missing or otherwise
+    /// invalid position, the result is `front`. The result is never below `front`.
     pub fn unseen_from(&self, uuid: &[u8; 16], position: Option<Position>, front: u64) -> u64 {
         match position.map(|position| self.check(uuid, position, front).map(|()| position.offset)) {
             Some(Ok(offset)) => offset.max(front),

@@ -50,8 +50,8 @@ pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()>
     }
     for ancestor in above {
         match disk::sync_dir(disk, ancestor) {
-            // Skip a directory if this process has no read permission. Another user created this
-            // directory, and this process cannot sync it.
+            // Skip an ancestor that another user created and this process may not read. A sync
+            // needs read permission.
             Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
             synced => synced.map_err(|error| Error::failed_sync(ancestor, error))?,
         }
@@ -96,8 +96,8 @@ static REACHED: Reached = Reached(Mutex::new(BTreeSet::new()));
 struct Reached(Mutex<BTreeSet<Identity>>);
 
 impl Reached {
-    /// The maximum number of directories to remember. A full cache is cleared, which only causes
-    /// repeated syncs.
+    /// The maximum number of directories to remember. The cache is emptied when it is full. The
+    /// only cost is some repeated syncs.
     const MOST: usize = 1024;
 
     /// Uses `try_lock`, because waiting could deadlock in a child process after a fork.

@@ -12,7 +12,7 @@ use super::edit::{Born, Close, Edit, Seal};
 use super::history::{Epoch, History};
 use crate::mutant::{self, Mutant};
 
-/// A set of offsets: sorted ranges that do not touch each other.
+/// A set of offsets, stored as sorted ranges. The ranges never overlap or touch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OffsetRanges(BTreeMap<u64, u64>);
 
@@ -96,7 +96,7 @@ pub struct SegmentState {
     pub base: Option<u64>,
     /// The records that were already durable when the segment's Create edit was written.
     pub born: Option<Born>,
-    /// The end of a sealed segment.
+    /// The data of the Seal edit, or `None` if the segment is unsealed.
     pub seal: Option<Seal>,
 }
 
@@ -111,7 +111,7 @@ pub struct State {
     pub first_offset: u64,
     /// The highest segment id that was ever used.
     pub last_id: u64,
-    /// The offset of the first record that no truncation has removed.
+    /// The log's current first offset. All earlier records were truncated.
     pub front: u64,
     /// The segments, sorted by id. Id order is also offset order.
     pub segments: BTreeMap<u64, SegmentState>,
@@ -182,8 +182,8 @@ impl State {
     /// Applies one more edit.
     ///
     /// # Errors
-    /// If the edit contradicts the state, returns a description. After an error, do not use the
-    /// state any more.
+    /// Returns the reason if the edit contradicts the state. After an error, do not use the state
+    /// any more.
     pub fn apply(&mut self, edit: Edit) -> Result<(), &'static str> {
         if self.closed.is_some() {
             return Err("an edit follows a Close");
@@ -281,7 +281,7 @@ impl State {
     }
 
     fn seal(&mut self, id: u64, seal: Seal) -> Result<(), &'static str> {
-        // All sealed segments come first, so it is enough to check the previous segment.
+        // Sealed segments always precede unsealed ones, so checking the predecessor is enough.
         if self.segments.range(..id).next_back().is_some_and(|(_, before)| before.seal.is_none()) {
             return Err("a Seal before its predecessor's");
         }

@@ -13,9 +13,9 @@ use crate::manifest::{self, Reading, State};
 
 /// The format version that this build writes and reads.
 const VERSION: u32 = 1;
-/// The text at the start of the object. The version follows this text.
+/// The text that precedes the version at the start of a catalog.
 const TITLE: &str = "stonelog backup, version ";
-/// The maximum size of the object. The object contains a MANIFEST of at most 64 MiB.
+/// The maximum size of a catalog. The MANIFEST inside it takes at most 64 MiB.
 pub(super) const MOST_BYTES: u64 = 128 << 20;
 
 /// Returns the catalog name for the backup id `number`.
@@ -37,7 +37,7 @@ pub(super) struct StoreObject {
 }
 
 impl StoreObject {
-    /// Returns the name of the object. The name depends on the content of the object.
+    /// Returns the object's name, which consists of the segment id, the length, and the checksum.
     pub(super) fn name(self, id: u64) -> String {
         format!("{id:016x}-{:x}-{:08x}", self.length, self.checksum)
     }

@@ -23,7 +23,7 @@ use crate::options::Options;
 use crate::sync::scoped;
 use catalog::{Catalog, MOST_BYTES};
 
-/// Objects that are larger than this are uploaded and downloaded in parts of this size.
+/// The default part size for multipart uploads and downloads.
 const PART_BYTES: u64 = 16 << 20;
 
 /// Backups of one log in object storage, such as S3, Google Cloud, Azure, or local files. The crate
@@ -67,8 +67,8 @@ impl ObjectBackups {
         ObjectBackups { store, prefix: prefix.into(), part_bytes: PART_BYTES, options: Options::new() }
     }
 
-    /// Sets the size of a part. Objects that are larger than one part are uploaded and downloaded
-    /// in several parts. The default is 16 MiB. S3 needs parts of at least 5 MiB.
+    /// Sets the part size for multipart uploads and downloads. Larger objects are split into parts
+    /// of this size. The default is 16 MiB. S3 needs parts of at least 5 MiB.
     #[must_use]
     pub fn part_bytes(mut self, bytes: u64) -> ObjectBackups {
         self.part_bytes = bytes.clamp(1, 1 << 30);
@@ -83,8 +83,8 @@ impl ObjectBackups {
     }
 
     /// Adds a backup of the log. The program can append records during the backup. The backup is a
-    /// snapshot of the log's records and named values. The call uploads only new data, and checks
-    /// each record before it uploads the record.
+    /// snapshot of the log's records and named values. The call uploads only new data and checks
+    /// each record before the upload.
     ///
     /// After an error, the earlier backups are unchanged. To continue, call this method again. The
     /// second call does not repeat finished uploads.
@@ -98,8 +98,8 @@ impl ObjectBackups {
         self.save_with(log, |_, _| {})
     }
 
-    /// Like [`ObjectBackups::save`]. Calls `on_progress` with the number of finished bytes, and the
-    /// total number of bytes.
+    /// Like [`ObjectBackups::save`]. Reports progress by calling `on_progress(finished_bytes,
+    /// total_bytes)`.
     ///
     /// # Errors
     /// The same errors as [`ObjectBackups::save`].
@@ -107,8 +107,8 @@ impl ObjectBackups {
         wait(save::save(self, log, &mut on_progress))
     }
 
-    /// Restores the newest backup into a new directory. If `end` is set, restores only the records
-    /// below `end`, and uses the newest backup that contains them.
+    /// Restores the newest backup into a new directory. If `end` is set, the method restores only
+    /// the records below `end`. It uses the newest backup that contains those records.
     ///
     /// This method checks every object and every record. After an error, call the method again to
     /// continue.
@@ -122,8 +122,8 @@ impl ObjectBackups {
         self.restore_with(directory, end, |_, _| {})
     }
 
-    /// Like [`ObjectBackups::restore`]. Calls `on_progress` with the number of finished bytes, and
-    /// the total number of bytes.
+    /// Like [`ObjectBackups::restore`]. Reports progress by calling `on_progress(finished_bytes,
+    /// total_bytes)`.
     ///
     /// # Errors
     /// The same errors as [`ObjectBackups::restore`].
@@ -136,7 +136,7 @@ impl ObjectBackups {
         wait(restore::restore(self, directory.as_ref(), end, &mut on_progress))
     }
 
-    /// Returns the path of the object that contains the catalog of backup `number`.
+    /// Returns the catalog's object path for the backup id `number`.
     fn catalog_path(&self, number: u64) -> Path {
         self.prefix.clone().join("backups").join(catalog::name(number))
     }

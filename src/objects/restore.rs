@@ -61,8 +61,8 @@ pub(super) async fn restore(
     Ok(backup)
 }
 
-/// Returns the newest backup. If `end` is set, returns the newest backup that contains the records
-/// up to `end`.
+/// Returns the newest backup. If `end` is set, only backups that contain the records up to `end`
+/// qualify.
 async fn choose(backups: &ObjectBackups, end: Option<u64>) -> Result<Catalog> {
     let mut newest = None;
     for number in backups.numbers().await?.into_iter().rev() {

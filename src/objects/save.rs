@@ -53,8 +53,7 @@ pub(super) async fn save(
     }
 }
 
-/// Returns the reason why a backup of this log cannot be added to the earlier backups. Returns
-/// `None` if the backup can be added.
+/// Checks whether a backup of `log` may follow `earlier`. Returns the reason to refuse, or `None`.
 fn unfit(earlier: &Catalog, log: &Snapshot) -> Option<&'static str> {
     if earlier.state.uuid != log.state.uuid {
         Some("there are backups of another log. Choose a new prefix")
@@ -111,8 +110,8 @@ impl Upload<'_> {
         Ok((stores, backup))
     }
 
-    /// Returns the newest backup's object for this store. Returns `None` if there is no such
-    /// object, or if the store may have changed after that backup.
+    /// Looks up this store in the newest backup. Returns `None` if the store is missing there or
+    /// may have changed since that backup.
     fn known(&self, part: &Part<'_>, snapshot: &Snapshot) -> Option<StoreObject> {
         let earlier = self.earlier?;
         let same_to = snapshot.state.history.holds_to(earlier.state.history.current().id)?;
@@ -175,8 +174,8 @@ impl Upload<'_> {
         }
         .await;
         if sent.is_err() {
-            // Abort the upload, because S3 would otherwise keep the uploaded parts. If this request
-            // fails too, a lifecycle rule in S3 must remove the parts.
+            // Abort the upload, because S3 would otherwise keep the uploaded parts. If the abort
+            // fails, an S3 lifecycle rule must remove the parts.
             let _ = upload.abort().await;
         }
         sent

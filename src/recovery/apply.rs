@@ -1,10 +1,9 @@
 //! Applies a recovery plan.
 //!
-//! The first step copies records, and syncs the copy. The second step writes the new MANIFEST. The
-//! last step moves and removes files. Invariants: a file that is in the old MANIFEST does not
-//! change before the new MANIFEST is durable. After that, recovery removes only files that are not
-//! in the new MANIFEST. So after a crash, either the old log or the new log is complete, and
-//! recovery can start again.
+//! Recovery copies and syncs records, and then writes the new MANIFEST. The last step moves and
+//! removes files. Invariant: the files in the old MANIFEST do not change until the new MANIFEST is
+//! durable. Recovery never removes a file that the new MANIFEST lists. So a crash leaves either the
+//! complete old log or the complete new log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,8 +27,8 @@ pub(crate) const QUARANTINE_FILES: usize = 64;
 /// The maximum total size of the stores in `quarantine/`. Above this limit, recovery removes the
 /// oldest stores, but never the newest one.
 pub(crate) const QUARANTINE_BYTES: u64 = 1 << 30;
-/// The maximum number of deleted store files that stay open. The limit covers a typical recovery,
-/// and does not exhaust the file handles of a typical process.
+/// The maximum number of deleted store files that stay open. The limit is high enough for a typical
+/// recovery, and below the usual limit on open files.
 const MOST_UNLINKED: usize = 16;
 
 /// A complete and durable copy of records.
@@ -76,7 +75,7 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     for moved in &plan.quarantine {
         match quarantine(disk.as_ref(), directory, moved) {
             // Leave the store in the log's directory. The manifest still says that this store must
-            // move to `quarantine/`. So a later open moves the store, once the disk has space.
+            // move to `quarantine/`. So a later recovery moves the store when the disk has space.
             Err(error) if error.is_no_space() => {
                 tracing::warn!(%error, "the disk is full, so a file could not be moved to quarantine yet")
             }
@@ -106,7 +105,7 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
 }
 
 /// Removes the unused space at the end of a store, and syncs the store. Without the sync, a power
-/// cut could restore the old length. No later recovery would shorten the store.
+/// cut could restore the old length permanently.
 fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<()> {
     let path = directory.join(names::store(shortened.id));
     let cut = disk::retry_interrupted(|| {
@@ -166,7 +165,8 @@ pub(crate) fn copy_records(
         created_millis: disk.now_millis(),
     };
     // Make the head durable before the first frame is written. So a crash never leaves a copy with
-    // frames but without an intact head. Only later damage can cause that state.
+    // frames but without an intact head. If a copy has frames but no intact head, the copy was
+    // damaged later.
     let fresh = Store::create(disk, target, head, copy.bytes())?;
     fill_copy(disk, directory, target, state, copy, fresh).inspect_err(|_| {
         // Remove the incomplete copy. The next attempt writes a new copy.
@@ -196,8 +196,8 @@ fn fill_copy(
     Ok(Copied { store, index })
 }
 
-/// Copies the frames of `piece`, and checks each frame again. In the copy, the last record of
-/// `piece` ends a batch.
+/// Copies the frames of `piece`, and checks each frame again. Marks the last copied record as the
+/// end of a batch.
 pub(crate) fn copy_piece(
     writer: &mut SegmentWriter,
     disk: &dyn Disk,
@@ -270,7 +270,8 @@ impl PieceBytes<'_> {
         };
         if position < self.start || wanted > held {
             let take = length.max(READ_BYTES).min(self.end.saturating_sub(position));
-            // The buffer holds `READ_BYTES` or one larger frame, and never extends beyond `end`.
+            // Read `READ_BYTES` bytes, or the whole frame if the frame is larger. Never read beyond
+            // `end`.
             self.buffer.resize(usize::try_from(take).unwrap_or(usize::MAX), 0);
             self.start = position;
             disk::read_exact_at(self.file.as_ref(), &mut self.buffer, position)
@@ -300,7 +301,7 @@ fn quarantine(disk: &dyn Disk, directory: &Path, moved: &Moved) -> Result<()> {
     );
     let note_path = aside.join(format!("{name}.json"));
     remove_if_present(disk, &note_path)?;
-    // The note file is optional, because the log must open even on a full disk.
+    // Continue if the JSON file cannot be written. The log must open even on a full disk.
     let written = disk::retry_interrupted(|| disk.open(&note_path, OpenMode::CreateNew)).and_then(|file| {
         disk::write_all_at(file.as_ref(), note.as_bytes(), 0)
             .and_then(|()| disk::sync_file(disk, file.as_ref()))

@@ -1,7 +1,7 @@
-//! The result of checking a log: the end of the log, the proof for this end, and all damage. This
-//! module contains only data types. [`verdict`](super::verdict) creates the assessment, and
-//! [`plan`](super::plan()) uses it. An [`Assessment`] describes the unsealed segments, and the
-//! damage in all segments.
+//! The result of checking a log: where the log ends, which records were durable, and what is
+//! damaged. This module contains only data types. [`verdict`](super::verdict) creates the
+//! assessment, and [`plan`](super::plan()) uses it. An [`Assessment`] lists the damage in all
+//! segments, but has details only for unsealed segments.
 
 use std::ops::Range;
 
@@ -54,8 +54,7 @@ pub enum Proof {
 }
 
 impl Proof {
-    /// Describes the proof in words. The proof shows that the records below the offset `end` were
-    /// durable.
+    /// Returns a message that explains why the records below offset `end` were durable.
     pub fn describe(&self, end: u64) -> String {
         match self {
             Proof::Start => format!("the log starts at offset {end}"),
@@ -88,7 +87,7 @@ impl Proof {
 pub struct Assessment {
     /// The proven end: every record below this offset was durable.
     pub proven_end: u64,
-    /// The proof that the records below the proven end were durable.
+    /// The evidence for `proven_end`.
     pub proof: Proof,
     /// The valid end: below this offset, all batches are complete, and no record is missing.
     pub valid_end: u64,
@@ -100,7 +99,7 @@ pub struct Assessment {
     pub unplaced: Vec<u64>,
     /// All damage in the log.
     pub damage: Vec<DamageFound>,
-    /// Whether the log was closed, and its end is known without reading the frames.
+    /// Whether the Close edit was trusted, so that no scan was needed to find the end of the log.
     pub close_holds: bool,
     /// Whether the number of lost records is known.
     pub loss_is_bounded: bool,
@@ -134,7 +133,7 @@ pub struct Placed {
 pub enum DamageKind {
     /// The manifest lists a store, but the file does not exist.
     StoreMissing,
-    /// The disk cannot read a store, or the first sectors of a store.
+    /// A store exists, but cannot be opened.
     StoreUnreadable,
     /// A store is shorter than the manifest says.
     StoreShort,
@@ -157,9 +156,9 @@ pub struct DamageFound {
     pub kind: DamageKind,
     /// The id of the segment.
     pub id: u64,
-    /// The position in the store, if the damage has a position.
+    /// The position of the damage in the store, if known.
     pub position: Option<u64>,
-    /// The offsets of the records that cannot be read, if they are known.
+    /// The offsets of the unreadable records, if known.
     pub offsets: Option<Range<u64>>,
     /// A description of the damage.
     pub what: String,

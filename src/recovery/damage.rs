@@ -42,7 +42,7 @@ pub fn gaps(base: u64, runs: &[Run], wanted: Range<u64>) -> Vec<Gap> {
     gaps
 }
 
-/// Returns the kind of damage at the start of a gap, and a description.
+/// Classifies and describes the damage at the start of `gap`.
 pub(crate) fn describe_gap(broken: Option<Broken>, gap: &Gap) -> (DamageKind, String) {
     let first = broken.filter(|broken| broken.position == gap.position).map(|broken| broken.defect);
     let defect = gap.defect.or(first);

@@ -22,7 +22,7 @@ pub struct Listing {
     pub stores: BTreeMap<u64, u64>,
     /// The lengths of the indexes in bytes, by segment id.
     pub indexes: BTreeMap<u64, u64>,
-    /// Files with temporary names, which a crash left behind.
+    /// Temporary files that a crash left behind.
     pub temporary: Vec<String>,
     /// Files that do not belong to Stonelog, and are ignored.
     pub strange: Vec<String>,
@@ -62,15 +62,14 @@ pub enum StoreFindings {
         head: Option<Head>,
         /// The offset of the store's first record, if the store's base sector is intact.
         base: Option<u64>,
-        /// The epoch in which the store's first records were written, if the store's base sector is
-        /// intact.
+        /// The epoch of the store's first records. `None` if the base sector is not intact.
         epoch: Option<u64>,
     },
 }
 
 impl StoreFindings {
-    /// Parses the first two sectors of a store of `length` bytes. The store should contain segment
-    /// `id` of the log `uuid`. Use this function if there is no manifest.
+    /// Parses the first two sectors of a store. `length` is the file size. The store should contain
+    /// segment `id` of the log `uuid`. Use this function if there is no manifest.
     pub fn of_sectors(length: u64, sectors: &[u8], uuid: &[u8; 16], id: u64) -> StoreFindings {
         let base = usize::try_from(store::BASE_POSITION)
             .ok()
@@ -84,7 +83,7 @@ impl StoreFindings {
         StoreFindings::Present { length, head, base, epoch }
     }
 
-    /// The length of the file, if there is one.
+    /// Returns the file size, or `None` if the file is missing or unreadable.
     pub fn length(&self) -> Option<u64> {
         match self {
             StoreFindings::Listed { length } | StoreFindings::Present { length, .. } => Some(*length),
@@ -100,8 +99,7 @@ impl StoreFindings {
         }
     }
 
-    /// Returns the epoch in which the store's first records were written, if the base sector is
-    /// intact.
+    /// Returns the epoch of the store's first records, or `None` if the base sector is not intact.
     pub fn epoch(&self) -> Option<u64> {
         match self {
             StoreFindings::Present { epoch, .. } => *epoch,

@@ -1,8 +1,8 @@
 //! Reads a log directory, without changing it.
 //!
-//! An inspection takes no lock, and reads files only with `pread`. So an inspection works even if
-//! the log is in use, if the disk is read-only, or if the disk cannot read some files. A file that
-//! cannot be read is not an error: the inspection reports the file in its result.
+//! An inspection takes no lock, and reads files only with `pread`. So an inspection also works on a
+//! log that is in use, and on a read-only or failing disk. The inspection reports an unreadable
+//! store in its result, and continues.
 //!
 //! [`Depth`] decides how much is read. If the log was closed, the inspection reads only a small
 //! part of the log. After a crash, the inspection reads all unsealed segments.
@@ -53,8 +53,8 @@ pub fn inspect(disk: &dyn Disk, directory: &Path, depth: Depth) -> Result<Findin
 /// Inspects the log in `directory`, but uses `manifest` as its manifest.
 ///
 /// # Errors
-/// Returns an error if a newer version of Stonelog wrote a store, or if the store that contains the
-/// proven end cannot be opened.
+/// Returns an error if a newer version of Stonelog wrote a store. Also fails if the store with the
+/// last proven record cannot be opened.
 pub(crate) fn inspect_as(
     disk: &dyn Disk,
     directory: &Path,
@@ -65,8 +65,8 @@ pub(crate) fn inspect_as(
     inspect_again(disk, directory, listing, manifest, depth, &Before::default())
 }
 
-/// The results of an earlier inspection of the same files. With these results, only changed
-/// segments are scanned again.
+/// The results of an earlier inspection of the same files. The next inspection reuses these
+/// results, and scans only changed segments.
 #[derive(Debug, Default)]
 pub(crate) struct Before<'a> {
     /// The earlier results for each segment.
@@ -76,7 +76,7 @@ pub(crate) struct Before<'a> {
 }
 
 impl Before<'_> {
-    /// Returns the earlier result of a scan, if a new scan would give the same result.
+    /// Returns the earlier findings for `segment` if they are still valid.
     fn scan(&self, segment: &SegmentFindings, next_base: Option<u64>) -> Option<&SegmentFindings> {
         let number = self.segments.binary_search_by_key(&segment.id, |before| before.id).ok()?;
         let before = self.segments.get(number).filter(|_| !self.changed.contains(&segment.id))?;
@@ -215,7 +215,7 @@ impl Inspector<'_> {
 
     /// Opens a store. Returns `None` if the file is missing, or if the disk cannot read it. Returns
     /// an error if the system refuses to open the file, for example because of missing permissions.
-    /// Skipping that store would be unsafe, because it may contain acknowledged records.
+    /// A refused store may contain acknowledged records, so the inspection must not skip it.
     fn open(&self, id: u64) -> Result<Option<(Arc<dyn DiskFile>, u64)>> {
         match open(self.disk, self.directory, id) {
             Err(error) if disk::is_refusal(&error) => {
@@ -265,8 +265,8 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// Reads missing base sectors a second time. Another process can write a base sector after the
-    /// first read, but before the scan of the frames. Without the second read, the sector would
+    /// Reads a base sector again if the first read found none. A concurrent writer can add the
+    /// sector between the first read and the frame scan. Without the second read, the sector would
     /// look damaged.
     fn look_for_bases(&self, segments: &mut [SegmentFindings]) -> Result<()> {
         let holds =
@@ -451,7 +451,8 @@ pub(crate) fn position_behind(
     let path = directory.join(names::store(id));
     let failed = |error| Error::io("opening", &path, None, error);
     let file = match disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)) {
-        // Another process removed the store after the scan. The caller then inspects the log again.
+        // Another process removed the store after the scan. In that case, the caller inspects the
+        // log again.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         file => file.map_err(failed)?,
     };

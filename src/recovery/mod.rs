@@ -6,8 +6,8 @@
 //! [`plan()`] are pure functions.
 //!
 //! Recovery makes the new MANIFEST durable before it removes or shortens obsolete files. So a crash
-//! during a recovery does no harm. Bytes that recovery removes from the log stay in their file.
-//! Recovery can move this file to `quarantine/`.
+//! during a recovery does no harm. When recovery removes bytes from the log, it does not erase them
+//! from the store file. Recovery can move this file to `quarantine/`.
 
 pub(crate) mod apply;
 mod assessment;

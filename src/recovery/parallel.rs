@@ -1,8 +1,8 @@
 //! Calls a function for many files, on several threads.
 //!
-//! The results have the same order as the files. Files differ in size, so each thread takes the
-//! next file as soon as it is idle. [`Background::Inline`] uses no additional threads, so that
-//! tests are deterministic.
+//! The results have the same order as the files. An idle thread takes the next file, which balances
+//! the load between large and small files. [`Background::Inline`] uses no additional threads, so
+//! that tests are deterministic.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

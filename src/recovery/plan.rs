@@ -19,8 +19,8 @@ use crate::mutant::{self, Mutant};
 use crate::options::DamagePolicy;
 use crate::segment::store::{FIRST_FRAME, Origin};
 
-/// A segment of at most this size is copied completely. Otherwise, frequent power cuts would create
-/// many tiny segments.
+/// Recovery copies the whole last segment if the segment is intact and has at most this size.
+/// Otherwise, frequent power cuts would create many tiny segments.
 pub(crate) const COPY_WHOLE_BYTES: u64 = 1 << 20;
 
 /// What recovery must do with a log directory.
@@ -40,7 +40,7 @@ pub enum Planned {
 pub struct Moved {
     /// The segment id of the store.
     pub id: u64,
-    /// The reason, which is written into a file next to the store.
+    /// The reason for the move. Recovery writes the reason into a JSON file next to the store.
     pub why: String,
 }
 
@@ -82,8 +82,8 @@ impl Copy {
 pub struct Plan {
     /// The records to copy before the new manifest is written.
     pub copy: Option<Copy>,
-    /// The state for the new manifest. The store with the copied records is added later, when its
-    /// length is known.
+    /// The state for the new manifest. The state does not list the store for `copy` yet, because
+    /// that store's length is still unknown.
     pub state: State,
     /// The generation of the new manifest.
     pub generation: u64,
@@ -98,7 +98,7 @@ pub struct Plan {
     pub quarantine: Vec<Moved>,
     /// The files that are removed after the new manifest is durable.
     pub remove: Vec<String>,
-    /// The active segment and the length of its store, if there is an active segment.
+    /// The id and the store length of the active segment, if any.
     pub active: Option<(u64, u64)>,
     /// The report about the recovery.
     pub recovery: Recovery,
@@ -107,8 +107,8 @@ pub struct Plan {
 /// Makes a plan.
 ///
 /// # Errors
-/// [`Error::Damaged`](crate::Error::Damaged) if `policy` does not allow this damage, or if the
-/// manifest is damaged.
+/// [`Error::Damaged`](crate::Error::Damaged) if the manifest is damaged, or if `policy` rejects the
+/// damage in `findings`.
 pub fn plan(findings: &Findings, policy: DamagePolicy) -> Result<Planned> {
     plan_with(findings, policy, Thrift::Comfortable)
 }
@@ -184,19 +184,19 @@ fn begin(findings: &Findings) -> Result<Planned> {
 }
 
 /// Whether a store proves that the manifest has lost an edit. The store's id must be higher than
-/// all known ids. Its content must show that a manifest once listed the store.
+/// all known ids. The store's content must show that an earlier manifest listed it.
 ///
-/// Usually, a store gets frames only after a manifest lists it, so any frame is proof. A store with
-/// copied records is the exception: it gets frames before it is listed. For a copy, a frame must
-/// prove that records in the copy were durable.
+/// Usually, the manifest lists a store before the store gets frames. So any frame proves that the
+/// store was listed. A store with copied records is the exception: it gets frames before it is
+/// listed. A copy counts as listed only if a frame marks some of its records as durable.
 fn proves_a_lost_edit(store: &UnnamedStore, state: &State) -> bool {
     let may_be_copy = store.head.is_none_or(|head| head.origin == Origin::Copy && head.uuid == state.uuid);
     let was_named = store.in_service || (store.has_frames && !may_be_copy);
     store.id > state.last_id && was_named && !mutant::on(Mutant::UnnamedStoreRemoved)
 }
 
-/// Returns the error for a manifest that has lost an edit. No `DamagePolicy` allows opening the log
-/// in that state.
+/// Returns the error for a manifest that has lost an edit. This error prevents opening the log
+/// under every `DamagePolicy`.
 pub(crate) fn lost_edit(findings: &Findings, state: &State) -> Option<Damage> {
     let store = findings.unnamed.iter().find(|store| proves_a_lost_edit(store, state))?;
     Some(Damage {
@@ -241,7 +241,8 @@ pub(crate) fn standing_damage(findings: &Findings, state: &State, assessment: &A
     })
 }
 
-/// Returns the end of the intact batches that directly follow the proven end.
+/// Follows consecutive intact batches from the offset `proven`. Returns the offset after the last
+/// batch.
 pub(crate) fn reach_beyond(assessment: &Assessment, proven: u64) -> u64 {
     if assessment.verdict != Verdict::Damage {
         return assessment.valid_end.max(proven);
@@ -306,8 +307,8 @@ impl Planner<'_> {
         } else {
             self.recover(&mut plan);
         }
-        // New records get offsets that start at `next_offset`, so these offsets are not damaged or
-        // lost any more.
+        // New records reuse the offsets from `next_offset` on. So remove these offsets from
+        // `damaged` and `lost`.
         let next_offset = plan.recovery.next_offset;
         plan.state.damaged.remove(next_offset..u64::MAX);
         plan.state.lost.remove(next_offset..u64::MAX);
@@ -407,8 +408,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Seals every unsealed segment that contains proven records. A segment that is copied
-    /// completely is not sealed.
+    /// Seals every segment with proven records, except the segment `whole`, which recovery copies
+    /// completely.
     fn seal_proven(&self, plan: &mut Plan, last: Option<usize>, whole: Option<u64>) {
         let proven = self.assessment.proven_end;
         let last_id = last.and_then(|index| self.assessment.placed.get(index)).map(|place| place.id);
@@ -453,8 +454,8 @@ impl Planner<'_> {
         if let Some(position) = place.limit_position.filter(|_| place.limit == Some(end)) {
             return position;
         }
-        // If the last complete batch ends at offset `end`, seal after it. Any later frames belong
-        // to an incomplete batch.
+        // If the last complete batch ends at offset `end`, seal the segment after this batch. Any
+        // later frames belong to an incomplete batch.
         let whole = place.runs.iter().rfind(|run| {
             place.base.saturating_add(u64::from(run.whole_ordinal)) == end
                 && run.whole_ordinal > run.ordinals.start
@@ -498,8 +499,8 @@ impl Planner<'_> {
         pieces
     }
 
-    /// Removes the remaining unsealed segments from the log. If a segment contains bytes that were
-    /// not copied, moves its store to `quarantine/`.
+    /// Removes the remaining unsealed segments from the log. A store with uncopied data is marked
+    /// for `quarantine/`.
     fn let_go(&self, plan: &mut Plan, end: u64) {
         for segment in self.unsealed() {
             let sealed = plan.state.segments.get(&segment.id).is_some_and(|s| s.seal.is_some());
@@ -571,8 +572,8 @@ impl Planner<'_> {
         head.is_some_and(|head| head.id != id || head.uuid != self.old.uuid)
     }
 
-    /// Whether a store has frames but no intact head. The most likely reason is a crash during a
-    /// truncation that copied records.
+    /// Whether a store has frames but no intact head. The most likely cause is that a truncation
+    /// crashed while it was copying records.
     fn has_frames_without_head(&self, id: u64) -> bool {
         let mut unnamed = self.findings.unnamed.iter();
         unnamed.any(|store| store.id == id && store.head.is_none() && store.has_frames)

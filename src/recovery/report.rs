@@ -1,19 +1,18 @@
-//! The report of a recovery, for the program and the operator. The report can be used as data or
-//! printed as text.
+//! The report of a recovery. A program can read its fields, or print it for an operator.
 
 use std::fmt;
 use std::ops::Range;
 
 use super::assessment::Verdict;
 
-/// Bytes that recovery removed from the log, and the file that contains them now.
+/// A byte range that recovery removed from the log. The bytes are still in their file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CutTail {
     /// The name of the file that contained the bytes.
     pub file: String,
     /// The range of positions in that file.
     pub positions: Range<u64>,
-    /// Whether the file was moved to `quarantine/`. Otherwise, the file is still in the log's
+    /// Whether the file was moved to `quarantine/`. If `false`, the file is still in the log's
     /// directory.
     pub quarantined: bool,
 }
@@ -21,7 +20,7 @@ pub struct CutTail {
 /// What Stonelog found and did when it opened the log. See [`Log::recovery`](crate::Log::recovery).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {
-    /// Whether the log is new, because the directory contained no log.
+    /// Whether Stonelog created a new log, because the directory had none.
     pub begun: bool,
     /// Whether the log was closed after its last use. If so, Stonelog did not scan the frames.
     pub clean: bool,

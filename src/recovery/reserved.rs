@@ -1,8 +1,8 @@
 //! Finds unused space at the end of store files. After a crash, a store gets no more records, but
 //! can still have preallocated space.
 //!
-//! This module does no I/O. Invariant: a store keeps every non-zero byte, unless the recovery has
-//! copied this byte.
+//! This module does no I/O. Invariant: recovery removes non-zero bytes from a store only after
+//! copying them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,9 +24,8 @@ pub struct Shortened {
     pub length: u64,
 }
 
-/// Selects the stores that must be shortened. A store can be shortened only if the store is sealed
-/// in `state`, or if it must move to `quarantine/`. `copied` maps each segment id to the byte range
-/// that recovery copies.
+/// Selects the stores that must be shortened. The only candidates are the stores that `state` marks
+/// as sealed or quarantined. `copied` maps each segment id to the byte range that recovery copies.
 pub(super) fn unused<'a>(
     segments: impl Iterator<Item = &'a SegmentFindings>,
     state: &State,

@@ -28,8 +28,8 @@ pub enum StoreFile {
     Ours,
     /// There is no file, or the file cannot be opened.
     Missing,
-    /// The file has no valid head for this segment. The head is always durable before the manifest
-    /// lists the store, so an invalid head means damage.
+    /// The file has no valid head for this segment. A crash cannot cause an invalid head, because
+    /// Stonelog syncs the head before the manifest lists the store.
     Strange,
 }
 
@@ -150,7 +150,7 @@ impl<'a> Walk<'a> {
         self.check_sectors(segment, is_ours);
         let holds_frames = segment.scan.as_ref().is_some_and(|scan| !scan.runs.is_empty());
         if !is_ours && !holds_frames {
-            // The store is missing, and it is unknown how many records it contained.
+            // The store is missing or unusable, so its record count is unknown.
             (self.gapless, self.loss_is_bounded) = (false, false);
         }
         let Some(scan) = &segment.scan else { return };
@@ -182,25 +182,25 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// If a segment's base sector is damaged, infers its first offset from the end of the previous
-    /// segment.
+    /// Infers the first offset of a segment whose base sector is damaged. Uses the end of the
+    /// previous segment.
     ///
-    /// This offset is correct only if the previous segment is complete. So two conditions must be
-    /// true. First, a frame must prove that all records below this offset were durable. Second, the
-    /// store of the previous segment must look complete.
+    /// The inferred offset is correct only if the previous segment is complete. So two conditions
+    /// must be true. First, a frame must prove that all records below this offset were durable.
+    /// Second, the store of the previous segment must look complete.
     fn base_after_previous(&self, scan: &Outcome) -> Option<u64> {
         let was_complete = scan.watermark.is_some_and(|mark| mark.relative >= 0);
         (was_complete && self.gapless && self.ended).then_some(self.valid_end)
     }
 
-    /// Adds a segment whose first offset is known. If the segment begins at `valid_end`, advances
-    /// `valid_end` to the end of the segment.
+    /// Adds a segment whose first offset is known. If no gap precedes the segment, `valid_end`
+    /// advances over the segment's consecutive intact batches.
     fn place(&mut self, id: u64, base: u64, scan: &Outcome) {
         if base > self.valid_end && base <= self.state.front {
             // The missing records before this segment were truncated, so they are not damage.
             (self.valid_end, self.gapless) = (base, true);
         }
-        // This segment's first offset is an upper bound for the offsets of earlier lost records.
+        // All records that were lost before this segment have offsets below `base`.
         self.loss_is_bounded |= base > self.valid_end;
         if let Some(previous) = self.placed.last_mut() {
             previous.limit = Some(base);
@@ -226,13 +226,14 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Skips records that a repair marked as lost, because they do not count as missing.
+/// Advances `offset` past records that a repair marked as lost. These records do not count as
+/// missing.
 fn after_lost(state: &State, offset: u64) -> u64 {
     state.lost.end_of(offset).filter(|_| !mutant::on(Mutant::RepairLostMissed)).unwrap_or(offset)
 }
 
-/// Returns the proven end and its proof. The proven end is the highest offset below which all
-/// records are proven durable.
+/// Returns the highest offset below which all records were certainly durable. Also returns the
+/// proof.
 fn prove(
     state: &State,
     unsealed: &[&SegmentFindings],
@@ -326,8 +327,8 @@ fn store_file(state: &State, segment: &SegmentFindings) -> StoreFile {
     match &segment.store {
         StoreFindings::Missing | StoreFindings::Unreadable { .. } => StoreFile::Missing,
         StoreFindings::Listed { .. } => StoreFile::Ours,
-        // A store has at least `FIRST_FRAME` bytes before the MANIFEST lists it, so a shorter store
-        // is damaged.
+        // The MANIFEST lists a store only after the store has `FIRST_FRAME` bytes. So a shorter
+        // file is damaged.
         StoreFindings::Present { length, .. } if *length < FIRST_FRAME => StoreFile::Strange,
         StoreFindings::Present { head: Some(head), .. }
             if head.uuid == state.uuid && head.id == segment.id =>
@@ -446,7 +447,7 @@ fn claims_too_much(state: &State, base: Option<u64>, seal: &Seal, records: Optio
         })
 }
 
-/// Whether a segment has too many records for its number of bytes.
+/// Whether the records `base..end` cannot fit into a store of `length` bytes.
 fn holds_too_many(base: Option<u64>, end: u64, length: u64) -> bool {
     base.is_some_and(|base| end.saturating_sub(base) > most_records(length))
 }

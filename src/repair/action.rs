@@ -25,30 +25,31 @@ impl Loss {
         self.offsets.is_empty() && self.open_from.is_none()
     }
 
-    /// Returns the ranges that the caller must accept. `end` is the end of the repaired log.
+    /// Returns the offset ranges whose loss the caller must accept. `end` is the next offset of the
+    /// repaired log.
     pub fn ranges(&self, end: u64) -> Vec<Range<u64>> {
         let mut all = self.offsets.clone();
         if let Some(from) = self.open_from {
             all.insert(from..end);
         }
         let mut ranges: Vec<Range<u64>> = all.iter().collect();
-        // If the end of the log is unknown, the caller uses the last range to state the end. So
-        // keep the last range, even if it is empty.
+        // Keep the last range even if it is empty. The caller needs this range to state where the
+        // log ended.
         ranges.extend(self.open_from.filter(|from| *from == end).map(|from| from..from));
         ranges
     }
 }
 
-/// This error occurs if the caller has accepted the wrong ranges. The caller must accept exactly
-/// those records that the repair will lose.
+/// This error occurs if the caller has accepted the wrong ranges. The accepted ranges must match
+/// the lost records exactly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LossRefused {
-    /// The ranges that must be accepted.
+    /// The offset ranges whose loss the caller must accept.
     pub wanted: Vec<Range<u64>>,
     /// The ranges that the caller has accepted.
     pub named: Vec<Range<u64>>,
-    /// The first offset that may be lost, if the number of lost records is unknown. In that case,
-    /// the caller must find out and state where the log ended.
+    /// Set if the end of the log is unknown. All records from this offset on may be lost. The
+    /// caller must state where the log ended.
     pub open_from: Option<u64>,
 }
 
@@ -85,8 +86,8 @@ impl fmt::Display for LossRefused {
             false => write!(f, ", but you accepted the loss of records {}", words(&self.named, ""))?,
         }
         write!(f, ". Nothing was changed. To accept this loss, use: {add}")?;
-        // Print the letter B and not a number, because an operator would copy a number without
-        // checking it.
+        // Print the placeholder B for the end offset. An operator would copy a suggested number
+        // without checking it.
         self.open_from
             .map_or(Ok(()), |_| write!(f, ". Replace B with the offset after the last record of the log"))
     }
@@ -133,7 +134,7 @@ pub enum Action {
         /// The reason.
         why: &'static str,
     },
-    /// Mark records as lost. Reading such a record returns `Error::Lost`.
+    /// Mark records as lost. Reading a lost record returns `Error::Lost`.
     DeclareLost {
         /// The offsets of the records.
         offsets: Range<u64>,
@@ -145,7 +146,7 @@ pub enum Action {
         /// The id of the segment.
         id: u64,
     },
-    /// Move a file into `repair/` without replacing it.
+    /// Move a file into `repair/`. The log gets no replacement for this file.
     TakeOut {
         /// The name of the file.
         name: String,

@@ -1,8 +1,8 @@
 //! Restores a store from its own intact frames and from frames that the search found.
 //!
 //! Frames are contiguous and contain their ordinals, so this module restores the records in order.
-//! For each record, the repair looks for an intact frame at the expected position and in the search
-//! results. If there is no intact frame, the repair tries to correct one flipped bit. If the
+//! The repair looks for each record's frame at its expected position in the store, and among the
+//! search results. If there is no intact frame, the repair tries to correct one flipped bit. If the
 //! correction fails, the repair tries to join the two halves of a split frame. A record stays
 //! missing only if all these attempts fail.
 //!
@@ -32,11 +32,10 @@ pub enum How {
     Moved(String),
     /// The records were found in this file, and begin at this position.
     Found(FileAt, u64),
-    /// The records are at the right position in the right file. The scan missed these records,
-    /// because misplaced frames precede them.
+    /// The records are still at their original position in their own store. The scan missed these
+    /// records, because misplaced frames precede them.
     Hidden,
-    /// A frame was cut in two. The second half of the frame was found in this file, at this
-    /// position.
+    /// A frame was cut in two. The values are the file and the position of the displaced half.
     Joined(FileAt, u64),
     /// One flipped bit was corrected.
     Corrected {
@@ -62,7 +61,7 @@ pub struct Back {
 pub(super) struct Assembled {
     pub(super) patched: Patched,
     pub(super) back: Vec<Back>,
-    /// Whether it is certain that all records were restored.
+    /// Whether the restored store is known to be complete.
     pub(super) is_whole: bool,
 }
 
@@ -87,7 +86,7 @@ pub(super) struct Stream {
     pub(super) shift: i64,
 }
 
-/// The store's own file. In this file, every byte is at the right position.
+/// The store's own file. Positions in this file equal positions in the store.
 const OWN: Stream = Stream { file: 0, shift: 0 };
 
 impl Stream {
@@ -110,8 +109,8 @@ struct Part {
     is_known: bool,
 }
 
-/// Restores a store in which records are missing. `own` is the file of this store, if the file
-/// exists. Returns `None` if no record can be restored.
+/// Restores a store in which records are missing. `own` is the store's existing file, if any.
+/// Returns `None` if no record can be restored.
 pub(super) fn assemble(
     reach: Reach<'_>,
     own: Option<&FileAt>,
@@ -125,16 +124,16 @@ pub(super) fn assemble(
 
 struct Assembler<'a> {
     lacking: &'a Lacking,
-    /// The open files. If `has_own` is true, the first file is the store's own file.
+    /// The open files. If `has_own` is true, `files[0]` is the store's own file.
     files: Vec<Opened>,
     has_own: bool,
-    /// Whether the store's own file has gained or lost bytes.
+    /// Whether bytes were inserted into the store's own file, or deleted from it.
     is_shifted: bool,
     /// The parts, sorted by their first ordinals.
     parts: Vec<Part>,
-    /// The indexes of the parts that contain the record `ordinal`.
+    /// The indexes of all elements of `parts` that contain the record `ordinal`.
     active: Vec<usize>,
-    /// The number of parts that begin at or before `ordinal`.
+    /// How many elements of `parts` begin at or before `ordinal`.
     seen: usize,
     position: u64,
     ordinal: u32,
@@ -159,7 +158,7 @@ impl<'a> Assembler<'a> {
             Some(Opened { at: at.clone(), file, length })
         };
         let is_own = |block: &Block| Some(&block.file) == own;
-        // If a file contains no frame of this segment, the file belongs to another segment.
+        // Use `own` only if it contains the head or a frame of this segment.
         let has_own = !lacking.runs.is_empty() || lacking.has_head || pieces.blocks.iter().any(is_own);
         let mut files: Vec<Opened> = own.filter(|_| has_own).and_then(open).into_iter().collect();
         let has_own = !files.is_empty();
@@ -253,7 +252,7 @@ impl<'a> Assembler<'a> {
         scan::locate(&source, block.positions.start, block.ordinals.start..ordinal)
     }
 
-    /// Takes intact records. Prefers records in the store's own file.
+    /// Adds the next intact records to the restored store. Prefers records in the store's own file.
     fn take(&mut self) -> bool {
         let candidates = self.active.iter().filter_map(|number| {
             let part = self.parts.get(*number)?;
@@ -350,8 +349,8 @@ impl<'a> Assembler<'a> {
         false
     }
 
-    /// Whether `lag` is possible at the current position. A frame's lag is the number of earlier
-    /// records that were not durable yet.
+    /// Whether `lag` is possible at the current position. The lag counts the earlier records that
+    /// were not yet durable when the frame was written.
     fn is_plausible(&self, lag: Option<u32>) -> bool {
         match (self.lacking.base, lag) {
             (Some(base), Some(lag)) => u64::from(lag) <= base.saturating_add(u64::from(self.ordinal)),
@@ -407,14 +406,14 @@ impl<'a> Assembler<'a> {
         let least = self.position.saturating_add(lost * HEADER_BYTES);
         let in_place =
             candidates().find(|part| part.file == 0 && self.has_own && part.block.positions.start >= least);
-        // A complete copy of a store preserves the distances between its records.
+        // If the file is a complete copy of the store, the same `shift` applies after the gap.
         let like_before = || {
             let part = candidates().find(|part| part.file == self.stream.file)?;
             part.block.positions.start.checked_add_signed(self.stream.shift.checked_neg()?)
         };
         let position = in_place.map(|part| part.block.positions.start);
         let position = position.or_else(|| like_before().filter(|position| *position >= least));
-        // If a file has gained or lost bytes, its frames are no longer at their original positions.
+        // If bytes were inserted or deleted, the frames are no longer at their original positions.
         let position =
             position.filter(|at| !self.is_shifted && at.is_multiple_of(ALIGNMENT)).unwrap_or(least);
         // Misplaced frames in the gap would hide the later frames from a scan. So fill the gap with

@@ -30,7 +30,7 @@ pub enum Cause {
         /// The offset after the last record in the copy.
         end: u64,
     },
-    /// A store was copied as text, so its line endings or its encoding were changed.
+    /// A program copied a store in text mode, and changed its line endings or its encoding.
     TextCopy {
         /// The id of the segment.
         id: u64,
@@ -45,7 +45,7 @@ pub enum Cause {
         /// The ids of the segments.
         ids: Vec<u64>,
     },
-    /// A store contains blocks of another store, or contains its own blocks at a wrong position.
+    /// Disk blocks are in the wrong store, or at a wrong position in their own store.
     Misplaced {
         /// The segment to which the blocks belong.
         of: u64,
@@ -186,9 +186,8 @@ fn other_log(state: &State, segment: &SegmentFindings) -> Option<Cause> {
     Some(Cause::OtherLog { id: segment.id, uuid: head.uuid })
 }
 
-/// After the last record of the log, Stonelog writes a mark: a frame without a record. So if a
-/// store is too short but ends with a mark, the store is an old copy. When the copy was made, the
-/// log ended at this mark.
+/// After the last record of the log, Stonelog writes a mark: a frame without a record. So a store
+/// that ends with a mark but lacks later records is an outdated copy.
 fn older_copy(state: &State, segment: &SegmentFindings) -> Option<Cause> {
     let run = segment.scan.as_ref()?.chain()?;
     let close = state.closed.filter(|_| state.unsealed().next().is_some_and(|(id, _)| id == segment.id));

@@ -13,15 +13,15 @@ use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{self, PROBE_BYTES, Source, prefix};
 use crate::segment::store::FileSource;
 
-/// Other damage can look like one flipped bit. The chance is 1 in N, and N depends on the length of
-/// the frame. The repair corrects a bit only if N is at least `LEAST_ODDS`.
+/// Other damage can look like one flipped bit. The chance of a wrong correction is 1 in N, where N
+/// depends on the frame length. The repair corrects a bit only if N is at least `LEAST_ODDS`.
 pub(super) const LEAST_ODDS: u64 = 10_000;
 /// The blocks of a disk begin at multiples of this number.
 const BLOCK_BYTES: u64 = 512;
 /// The byte range of the ordinal in a frame.
 const ORDINAL: Range<u64> = 8..12;
-/// The maximum number of cut positions to try. The repair does not join a frame with more possible
-/// cut positions.
+/// The maximum number of split points to try in one frame. The repair does not join a frame that
+/// exceeds this limit.
 const MOST_CUTS: u64 = 1 << 20;
 
 /// A frame with one corrected bit.
@@ -52,8 +52,8 @@ pub(super) fn corrected(
         fits.then_some(Corrected { flip, bytes, lag: header.lag.records(), odds })
     };
     let length = u64::from(length_of(&bytes));
-    // The ids of two segments may differ in only one bit. So a frame of another segment can look
-    // like a frame with a flipped bit in its ordinal. To distinguish the two cases, check the next
+    // The ids of two segments may differ in only one bit. So an intact frame of another segment can
+    // appear to have one flipped bit in its ordinal. To distinguish the two cases, check the next
     // record.
     let follows = |header: &Header| {
         let behind = at.saturating_add(header.frame_bytes());
@@ -116,8 +116,8 @@ fn flipped(bytes: &[u8; HEADER_LENGTH], flip: Flip) -> Option<Header> {
 /// A file that contains a part of a frame.
 pub(super) struct Half<'a> {
     pub(super) source: FileSource<'a>,
-    /// The position in the file at which the frame would begin. The position is negative if the
-    /// file begins inside the frame.
+    /// The start of the frame, relative to the start of the file. The value is negative if the file
+    /// lacks the frame's first bytes.
     pub(super) at: i64,
 }
 
@@ -151,7 +151,7 @@ pub(super) fn frame_bytes(half: &Half<'_>) -> Option<u64> {
 
 /// Finds the position at which a frame was cut in two. The bytes before the cut come from `first`,
 /// and the rest comes from `second`. A cut is right if the checksum of the joined frame matches.
-/// `position` is the position of the frame in its store.
+/// The frame starts at `position` in its store.
 pub(super) fn cut(
     first: &Half<'_>,
     second: &Half<'_>,

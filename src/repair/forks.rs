@@ -1,5 +1,4 @@
-//! Detects forks. A fork is a copy of a store that has diverged: a program appended different
-//! records to the copy.
+//! Detects forks. A fork is a copy of a store to which a program later appended different records.
 //!
 //! A fork has valid checksums, and can have the same epoch as the log. Invariant: the repair takes
 //! nothing from a file that contradicts an intact record of the log.
@@ -34,8 +33,8 @@ pub(super) fn remove(
             position = position.checked_add(HEADER_BYTES)?;
         }
     };
-    // A fork begins with the same records as the original. So compare the record with the highest
-    // ordinal that both files contain.
+    // A fork begins with the same records as the original. So compare the two files at their
+    // highest common ordinal.
     let differs = |block: &Block| {
         let run = store
             .runs

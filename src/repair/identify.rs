@@ -19,7 +19,7 @@ use crate::manifest::{self, Reading, State};
 use crate::recovery::{Listing, sectors};
 use crate::segment::store::Head;
 
-/// The facts about a log that are known before its stores are read.
+/// What the repair knows about a log before it scans the stores.
 #[derive(Debug, Clone)]
 pub(super) struct Known {
     /// The MANIFEST at its usual path, or an intact MANIFEST from another path.
@@ -33,7 +33,7 @@ pub(super) struct Known {
     pub(super) uuid: Option<[u8; 16]>,
     /// The stores that have a wrong name or are in a wrong directory.
     pub(super) misnamed: Misnamed,
-    /// Whether the active store was replaced by a copy that may be older than the log.
+    /// Whether the active store comes from a subdirectory, and so may be an outdated copy.
     pub(super) may_be_old: bool,
 }
 
@@ -96,7 +96,8 @@ struct Names {
 }
 
 impl Looker<'_> {
-    /// Looks for a misnamed or misplaced MANIFEST. If there is no MANIFEST, uses only the stores.
+    /// Looks for a misnamed or misplaced MANIFEST. If none is found, the result is based only on
+    /// the stores.
     fn without_manifest(&self, strays: &Strays, mut known: Known) -> Result<Known> {
         let at_its_place = self.entries(known.entries_in.as_deref())?;
         known.uuid = match at_its_place.uuid {
@@ -149,8 +150,7 @@ impl Looker<'_> {
         })
     }
 
-    /// Finds the stores of the log `uuid`. `state` is the state in the log's MANIFEST, if there is
-    /// a MANIFEST.
+    /// Finds the stores of the log `uuid`. `state` is `None` if the log has no usable MANIFEST.
     fn arrange(&self, strays: &Strays, uuid: &[u8; 16], state: Option<&State>) -> Result<Names> {
         let listing = self.listing;
         let mut ids: BTreeSet<u64> = listing.stores.keys().chain(listing.indexes.keys()).copied().collect();
@@ -165,7 +165,7 @@ impl Looker<'_> {
             }
         });
         let chosen = misplaced::choose(&strays.stores, uuid, wanted.as_ref(), &held);
-        // An active store from a subdirectory may be an outdated copy. The end of the log is then
+        // An active store from a subdirectory may be an outdated copy. So the end of the log is
         // unknown.
         let is_active = |id: &u64| {
             state.is_some_and(|state| {
@@ -193,8 +193,8 @@ impl Looker<'_> {
     }
 }
 
-/// Finds the uuid of the log. If the store files contain different uuids, chooses the most frequent
-/// uuid. Store files with wrong names are counted too.
+/// Finds the uuid of the log. If the store files disagree, the most frequent uuid wins. Store files
+/// with wrong names are counted too.
 pub(super) fn identity(
     disk: &dyn Disk,
     directory: &Path,

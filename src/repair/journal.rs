@@ -1,9 +1,9 @@
-//! The journal of a repair. The journal lists the files that the repair moves out of the log
-//! directory, and the files that replace them. All functions are pure.
+//! The journal of a repair. The journal lists the old files to move out of the log directory, and
+//! the new files to move in. All functions are pure.
 //!
-//! The parser accepts only names that a log directory can contain. Each name may occur only once.
-//! So even if an attacker has written the journal, a repair moves only files of the log. The
-//! journal is text, so that an operator can read it.
+//! The parser accepts only the file names of stores, indexes, and the MANIFEST. A name may occur
+//! only once in each list. So even if an attacker has written the journal, a repair moves only
+//! files of the log. The journal is text, so that an operator can read it.
 
 use std::collections::BTreeSet;
 
@@ -64,10 +64,10 @@ impl OldLock {
 pub(crate) struct Journal {
     /// The files that are moved out of the log directory, in order.
     pub(crate) out: Vec<String>,
-    /// The files that are moved into the log directory, in order. The repair moves the files in
-    /// `out` before these files.
+    /// The files that are moved into the log directory, in order. The repair handles `out` before
+    /// `put_in`.
     pub(crate) put_in: Vec<PutIn>,
-    /// The length of the file MANIFEST.next, if this file was removed to free space. Undoing the
+    /// The length of `MANIFEST.next`, if the repair removed this file to free space. Undoing the
     /// repair creates this file again.
     pub(crate) ballast: Option<u64>,
     /// The old content of LOCK, if it is known. Undoing the repair writes this content back.
@@ -173,7 +173,7 @@ mod tests {
         }
     }
 
-    /// G9: a cut or changed journal is rejected.
+    /// G9: the parser rejects a truncated or modified journal.
     #[test]
     fn a_damaged_journal_is_rejected() {
         let bytes = example().encode().into_bytes();
@@ -187,7 +187,8 @@ mod tests {
         }
     }
 
-    /// G9: even a journal with a valid checksum can contain only the names of the log's files.
+    /// G9: the parser rejects the names of unrelated files, even if the journal's checksum is
+    /// valid.
     #[test]
     fn a_forged_journal_cannot_name_other_files() {
         for name in

@@ -31,8 +31,8 @@ pub struct Stray {
     /// The epoch in which the store's first records were written, or `None` if the store has no
     /// intact base sector.
     pub epoch: Option<u64>,
-    /// Whether the file's directory also contains a MANIFEST. Such a directory may be a backup of
-    /// the log.
+    /// Whether the file's directory also contains a MANIFEST. If so, the directory may be a backup
+    /// of the log.
     pub is_in_log: bool,
 }
 
@@ -105,7 +105,7 @@ fn sorted(mut found: Strays) -> Strays {
     found
 }
 
-/// Adds a file if its first bytes are the head of a store or of a MANIFEST.
+/// Adds a file to `found` if the file begins like a store or a MANIFEST.
 fn add(disk: &dyn Disk, directory: &Path, path: String, length: u64, is_in_log: bool, found: &mut Strays) {
     let Ok(file) = disk::retry_interrupted(|| disk.open(&directory.join(&path), OpenMode::Read)) else {
         return;
@@ -146,10 +146,10 @@ impl Wanted<'_> {
 /// Chooses a file for each missing segment of the log `uuid`. Among several candidates, the longest
 /// file wins, because an older copy contains fewer records.
 ///
-/// Without a MANIFEST, `wanted` is `None`, and `held` contains the segments that have a store. Two
-/// more rules apply in that case. A store in a subdirectory may be outdated, so it is used only if
-/// its id is below the highest id in `held`. A complete log in a subdirectory is ignored, because
-/// the caller may have chosen the wrong directory.
+/// `held` contains the ids of the segments that already have a store. If there is no MANIFEST
+/// (`wanted` is `None`), two more rules apply. A store in a subdirectory may be outdated. So its id
+/// must be below the highest id in `held`. A complete log in a subdirectory is ignored, because the
+/// caller may have chosen the wrong directory.
 pub(super) fn choose<'a>(
     strays: &'a [Stray],
     uuid: &[u8; 16],

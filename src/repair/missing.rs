@@ -49,11 +49,11 @@ pub(super) fn lacking(findings: &Findings, state: &State) -> Vec<Lacking> {
     all
 }
 
-/// Finds segments that may be missing between or after the known segments. Returns them with their
-/// possible offsets. Without a MANIFEST, no file lists these segments.
+/// Finds segments that may be missing between or after the known segments. Returns each candidate
+/// and the range of offsets that it may contain. Without a MANIFEST, no file lists these segments.
 pub(super) fn unnamed(findings: &Findings, state: &State) -> Vec<(Lacking, Range<u64>)> {
-    /// The maximum number of ids that are tried between two known segments. Usually, only a few ids
-    /// are missing.
+    /// The search tries at most this many segment ids between two known segments. Usually, only a
+    /// few ids are missing.
     const MOST_IDS: usize = 16;
     let mut all = Vec::new();
     for pair in findings.segments.windows(2) {
@@ -69,8 +69,8 @@ pub(super) fn unnamed(findings: &Findings, state: &State) -> Vec<(Lacking, Range
         let ids = (before.id + 1..next.id).take(MOST_IDS);
         all.extend(ids.map(|id| (Lacking::unknown(id, Seed::of_segment(&state.uuid, id)), offsets.clone())));
     }
-    // The newest stores can be missing too. A store with a later epoch may come from a copy of the
-    // log, so accept only the epoch of the last known records.
+    // The newest stores can be missing too. Accept only stores with the same epoch as the last
+    // known records. A store with a later epoch may belong to a copy of the log.
     let last = findings.segments.iter().rev().find_map(|last| Some((last.id, last.store.epoch()?)));
     if let Some(((id, epoch), assessment)) = last.zip(findings.assessment.as_ref()) {
         let ids = (id + 1..).take(MOST_IDS).filter(|id| !state.segments.contains_key(id));
@@ -134,8 +134,8 @@ fn look(
         }
         StoreFindings::Listed { .. } => false,
     };
-    // If the MANIFEST does not say where the store ends, the record count is unknown. A record
-    // certainly existed only if it is below the proven end, or if an intact record follows it.
+    // If the MANIFEST does not say where the store ends, the record count is unknown. In that case,
+    // count only the records below the proven end or before an intact record.
     let proven = next.unwrap_or(u64::MAX).min(assessment.proven_end);
     let last = runs.last().map_or(0, |run| run.ordinals.end);
     let certain = end.unwrap_or(proven);

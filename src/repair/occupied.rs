@@ -1,7 +1,8 @@
-//! Finds data under the names `LOCK` and `MANIFEST` that a repair cannot move by itself.
+//! Detects an unexpected file or directory named `LOCK` or `MANIFEST`. The operator must rename it
+//! before a repair.
 //!
-//! Taking the lock overwrites `LOCK`. Invariant: a repair never takes the lock if this file is large
-//! enough to contain a store.
+//! Taking the lock overwrites `LOCK`. Invariant: a repair never takes the lock if `LOCK` is large
+//! enough to be a misnamed store.
 
 use std::path::Path;
 
@@ -13,7 +14,8 @@ use crate::manifest;
 /// Checks that a repair can use the names `LOCK` and `MANIFEST` in `directory`.
 ///
 /// # Errors
-/// [`Error::RepairRefused`], with the command that renames the file or directory.
+/// [`Error::RepairRefused`] if either name is a directory, or if `LOCK` is too large. The message
+/// contains the `mv` command that frees the name.
 pub fn refuse_occupied(disk: &dyn Disk, directory: &Path) -> Result<()> {
     // If the directory cannot be listed, the caller's next step reports the error.
     let entries = disk::retry_interrupted(|| disk.list(directory)).unwrap_or_default();

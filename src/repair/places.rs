@@ -44,7 +44,8 @@ pub struct FileAt {
     place: Option<usize>,
     /// The path of the file. If `place` is `None`, the path is relative to the log's directory.
     path: PathBuf,
-    /// Set if the file was copied as text. Positions then refer to its [`Original`].
+    /// The conversion that a text-mode copy applied to the file. If set, positions refer to the
+    /// file's [`Original`].
     pub(super) conversion: Option<Conversion>,
 }
 
@@ -54,7 +55,7 @@ impl FileAt {
         FileAt { place: None, path: path.into(), conversion: None }
     }
 
-    /// Returns the same file with the text conversion undone.
+    /// Returns a `FileAt` that reads the same file but undoes `conversion`.
     pub(super) fn original(&self, conversion: Conversion) -> FileAt {
         FileAt { conversion: Some(conversion), ..self.clone() }
     }
@@ -102,7 +103,8 @@ impl<'a> Reach<'a> {
     }
 
     /// Calls `each` once per directory, and passes the directory's files. So only the names from
-    /// one directory are in memory at a time. An unreadable directory is listed as a file.
+    /// one directory are in memory at a time. A directory that cannot be listed is treated as a
+    /// file.
     pub(super) fn walk(&self, mut each: impl FnMut(Vec<Listed>)) {
         let inside = FileAt::inside("");
         let others = self.places.0.iter().enumerate();
@@ -112,7 +114,7 @@ impl<'a> Reach<'a> {
             let mut left = vec![(root, 0)];
             while let Some((at, depth)) = left.pop() {
                 let Some(entries) = self.list(&at) else {
-                    // The place may be a file, for example a disk image.
+                    // The path may be a file, for example a disk image.
                     let length = self.open(&at).and_then(|file| file.length());
                     each(vec![Listed { file: at, length: length.unwrap_or(u64::MAX) }]);
                     continue;

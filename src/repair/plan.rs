@@ -1,8 +1,8 @@
 //! Decides the steps of a repair. All functions are pure.
 //!
-//! If the log was not closed, the plan of a recovery decides where the log ends. A repair has two
-//! more steps than a recovery: it restores damaged stores, and marks missing records as lost. The
-//! repaired log is always closed, so its MANIFEST contains the next offset.
+//! If the log was not closed, the repair uses the recovery planner to find the end of the log. A
+//! repair has two more steps than a recovery: it restores damaged stores, and marks missing records
+//! as lost. The repaired log is always closed, so its MANIFEST contains the next offset.
 //!
 //! A record is lost if it has no intact frame. The cause of the damage does not matter. So the plan
 //! computes the loss from the intact frames. The plan ignores the damage report, which can omit
@@ -43,8 +43,8 @@ pub struct Plan {
     /// The known causes of the damage.
     pub causes: Vec<Cause>,
     /// Intact records that will not be part of the repaired log. They follow a gap of missing
-    /// records. There is no proof that the records in or after the gap were acknowledged. The
-    /// repair keeps the files with the intact records.
+    /// records. Nothing proves that any record from the gap onwards was acknowledged. The repair
+    /// keeps the files with the intact records.
     pub beyond: Vec<Range<u64>>,
     pub(super) state: State,
     pub(super) generation: u64,
@@ -61,13 +61,13 @@ impl Plan {
         self.actions.is_empty()
     }
 
-    /// Returns the number of all lost records, including records that earlier repairs marked as
-    /// lost.
+    /// Counts the records that this repair and all earlier repairs mark as lost.
     pub fn lost_in_all(&self) -> u64 {
         self.state.lost.count()
     }
 
-    /// Returns the ranges that the caller must accept before the repair.
+    /// Returns the offset ranges that will be lost. The caller must accept this loss before the
+    /// repair.
     pub fn to_accept(&self) -> Vec<Range<u64>> {
         self.loss.ranges(self.offsets.end)
     }
@@ -75,7 +75,7 @@ impl Plan {
     /// Checks that `named` contains exactly the records that will be lost.
     ///
     /// # Errors
-    /// Returns the ranges that the caller must accept.
+    /// Fails if `named` differs from the loss. The error lists the expected ranges.
     pub fn accepts(&self, named: &[Range<u64>]) -> std::result::Result<(), LossRefused> {
         if mutant::on(Mutant::RepairLossUnnamed) {
             return Ok(());
@@ -98,10 +98,10 @@ impl Plan {
 
 /// Makes a plan.
 ///
-/// With `end`, the caller states where the log ended. Records below `end` may have been
-/// acknowledged. If no file shows where the log ended, the caller must state the end. To keep
-/// intact records after a gap ([`Plan::beyond`]), set `end` to the end of the gap. Without `end`,
-/// only proven records count as acknowledged.
+/// `end` is the offset at which the log ended, according to the caller. Records below `end` may
+/// have been acknowledged. The caller must pass `end` if the files do not show this offset. To keep
+/// intact records after a gap ([`Plan::beyond`]), pass the first offset after the gap. Without
+/// `end`, only proven records count as acknowledged.
 ///
 /// # Errors
 /// [`Error::RepairRefused`] if there is no log, or if the log cannot end at `end`.
@@ -262,7 +262,7 @@ impl Planner<'_> {
         self.segment(id).and_then(|segment| segment.scan.as_ref()).map_or(&[], |scan| scan.runs.as_slice())
     }
 
-    /// Whether the segment has a store whose head belongs to this segment.
+    /// Whether the store's head has the expected log uuid and segment id.
     fn is_own(&self, segment: &SegmentFindings) -> bool {
         let head = segment.store.head();
         let whole = segment.store.length().is_some_and(|length| length >= FIRST_FRAME);
@@ -273,8 +273,8 @@ impl Planner<'_> {
     fn keeps_its_end(&self) -> bool {
         let Some(close) = self.old.closed.filter(|_| self.open_from.is_none()) else { return false };
         let Some((id, state)) = self.old.unsealed().next().filter(|_| close.length > 0) else {
-            // A Close edit without an active segment is right only if no unsealed store contains
-            // records.
+            // The Close edit says that there is no active segment. So all unsealed stores must be
+            // empty.
             let mut unsealed = self.findings.segments.iter().filter(|s| s.state.seal.is_none());
             let empty = |s: &SegmentFindings| {
                 self.is_own(s) && s.scan.as_ref().is_some_and(|scan| scan.runs.is_empty())
@@ -295,8 +295,8 @@ impl Planner<'_> {
         ours && close.length >= FIRST_FRAME && long_enough && held == wanted && ends >= close.length && only
     }
 
-    /// Keeps the end of the log, because the log was closed and its last records are intact. The
-    /// repair changes only other parts of the log.
+    /// Plans the repair of a closed log whose last records are intact. The next offset stays the
+    /// same.
     fn keep_the_end(&self) -> Core {
         let mut state = self.old.clone();
         let close = self.old.closed.unwrap_or(Close { length: 0, next_offset: self.old.sealed_end() });
@@ -308,7 +308,7 @@ impl Planner<'_> {
         Core { state, copy: None, next_offset: close.next_offset.max(self.old.front) }
     }
 
-    /// Uses the recovery plan, for a log without a usable Close edit. Opening the log with
+    /// Runs the recovery planner on a log without a usable Close edit. Opening the log with
     /// `DamagePolicy::Serve` uses the same plan.
     fn recover(&self) -> Result<Core> {
         let plan = match recovery::plan_with(self.findings, DamagePolicy::Serve, Thrift::Comfortable)? {
@@ -318,7 +318,7 @@ impl Planner<'_> {
         };
         let next_offset = plan.recovery.next_offset;
         let mut state = plan.state;
-        // The segment with the copied records is the only unsealed segment. The repair writes this
+        // Only the new segment for the copied records will be unsealed. The repair writes this
         // segment, and then adds it to the manifest.
         state.closed = Some(Close { length: 0, next_offset });
         Ok(Core { state, copy: plan.copy, next_offset })
@@ -347,8 +347,9 @@ impl Planner<'_> {
         for (id, _) in &gone {
             core.state.segments.remove(id);
         }
-        // Write the first offset of each remaining segment into the manifest. By default, a segment
-        // begins where the previous segment ends, but the repair may remove the previous segment.
+        // Write the first offset of each remaining segment into the manifest. Without an explicit
+        // offset, a segment begins where its predecessor ends. But the repair may remove the
+        // predecessor.
         for (id, segment) in &mut core.state.segments {
             let known = self.segment(*id).and_then(|segment| segment.base);
             segment.base = segment.base.or(known);
@@ -356,7 +357,8 @@ impl Planner<'_> {
         gone
     }
 
-    /// If a store has become too short, ends its segment after the last intact frame.
+    /// Finds stores that are shorter than their Seal edit says. Seals each one after its last
+    /// intact frame.
     fn seal_short(&self, core: &mut Core) {
         let ids: Vec<u64> = core.state.segments.keys().copied().collect();
         for id in ids {
@@ -395,8 +397,8 @@ impl Planner<'_> {
         beyond.iter().collect()
     }
 
-    /// Returns the stores that are sealed beyond the proven end because the caller stated a higher
-    /// end. Their data may not be durable yet, so the repair rewrites them.
+    /// Returns the stores to rewrite because their data may not be durable yet. If the caller
+    /// states an end above the proven end, the repair seals stores that may be unsynced.
     fn unsynced(&self, core: &Core, mends: &[Mend]) -> Vec<Mend> {
         let proven = self.survey.findings.assessment.as_ref().map_or(0, |assessment| assessment.proven_end);
         let beyond = core.state.segments.iter().filter_map(|(id, state)| {
@@ -462,14 +464,12 @@ impl Planner<'_> {
         sealed.filter(|(id, seal)| wanted(id, *seal)).map(|(id, _)| id).collect()
     }
 
-    /// Returns the files to move out of the directory: replaced files, and files that are not part
-    /// of the repaired log.
+    /// Returns the replaced and obsolete files. The repair moves them out of the log directory.
     fn take_out(&self, core: &Core, mends: &[Mend], indexes: &[u64]) -> Vec<String> {
         let listing = &self.findings.listing;
         let mut out = BTreeSet::new();
         let keeps = |id: &u64| core.state.segments.contains_key(id);
-        // A store with the name of another segment must be moved. Other files with wrong names are
-        // not moved.
+        // Move a misnamed store only if it uses the file name of another segment.
         let real = |id: u64| match self.survey.arranged.misnamed.get(&id) {
             Some(path) => Some(path.clone()).filter(|path| names::id_of_store(path).is_some()),
             None => Some(names::store(id)).filter(|_| self.survey.files.contains(&id)),
@@ -552,7 +552,7 @@ impl Planner<'_> {
         if self.survey.shadowed.contains(&id) {
             return "another file is the correct store of this segment";
         }
-        // If a store has a wrong name, use the id of the segment that the store contains.
+        // For a misnamed store, use its real segment id, not the id in the file name.
         let id = self
             .survey
             .arranged

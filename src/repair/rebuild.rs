@@ -1,10 +1,10 @@
 //! Computes the state of a log from its stores, when the log has no usable MANIFEST. All functions
 //! are pure.
 //!
-//! A segment ends where the next segment begins, even if its store contains more records. A record
-//! counts as lost only if a later segment or a frame proves that it existed. The repair also uses
-//! the intact edits of a damaged MANIFEST. Each edit was correct when it was written. The stores
-//! show all later changes, except changes to named values.
+//! A segment ends at the first offset of its successor. Any further records in the store are
+//! ignored. A record counts as lost only if a later segment or a frame proves that it existed. The
+//! repair also uses the intact edits of a damaged MANIFEST, although they may be outdated. The
+//! stores show most later changes, but not named values or every truncation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,7 +79,7 @@ impl Hints {
         hints
     }
 
-    /// Whether the MANIFEST had no intact edit.
+    /// Whether the MANIFEST gave no usable facts, not even the uuid.
     fn is_empty(&self) -> bool {
         self.uuid.is_none()
     }
@@ -90,8 +90,7 @@ pub(super) fn first_guess(uuid: [u8; 16], hints: &Hints, stores: &BTreeMap<u64, 
     let mut segments = BTreeMap::new();
     let known = stores.keys().chain(hints.bases.keys()).filter(|id| !hints.dropped.contains(id));
     for id in known {
-        // Use the first offset from the MANIFEST. If the MANIFEST does not contain this offset, use
-        // the offset from the base sector.
+        // Take the segment's first offset from the MANIFEST. Fall back to the base sector.
         let hinted = hints.bases.get(id).copied().flatten();
         let base = hinted.or_else(|| stores.get(id).and_then(StoreFindings::base));
         let born = hints.born.get(id).copied();
@@ -113,8 +112,8 @@ pub(super) struct Place {
     pub(super) base: u64,
     /// The offset after the last complete batch in the store.
     end: u64,
-    /// The end of the segment, if it is known. The end is known if there is a next segment or a
-    /// Seal edit.
+    /// The end offset of the segment, according to its Seal edit or its successor. `None` if
+    /// neither exists.
     limit: Option<u64>,
     /// The frames of the segment prove that all records below this offset were durable.
     proven: u64,
@@ -132,10 +131,11 @@ pub(super) struct Settled {
     pub(super) superseded: Vec<u64>,
     /// Segments that contain records, but whose first offset is unknown.
     pub(super) unplaced: Vec<u64>,
-    /// Stores whose last records overlap a later segment. Each pair is a segment id and the
-    /// segment's end offset.
+    /// Stores whose last records overlap a later segment. Each pair contains the store's id and the
+    /// offset where the overlap begins.
     pub(super) cut_back: Vec<(u64, u64)>,
-    /// The epoch of the last store that contains frames. It comes from the store's base sector.
+    /// The epoch of the last store that contains frames. The value comes from the store's base
+    /// sector.
     epoch: Option<u64>,
 }
 
@@ -200,7 +200,7 @@ impl Settled {
     }
 }
 
-/// Finds out which offsets the records of each store have.
+/// Computes the offset range of each store.
 pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
     let mut settled = Settled::default();
     let bases = bases(hints, segments);
@@ -230,7 +230,8 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         });
     }
     settled.leave_out_unfinished_copies(hints, segments);
-    // A segment ends where the next segment begins, even if its store contains more records.
+    // A segment ends at the first offset of its successor. Any further records in the store are
+    // ignored.
     let mut next: Option<u64> = None;
     for place in settled.places.iter_mut().rev() {
         place.limit = match (place.limit, next) {
@@ -243,8 +244,8 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         settled.places.into_iter().partition(|place| place.limit.is_none_or(|limit| place.base < limit));
     settled.places = kept;
     settled.superseded.extend(superseded.into_iter().map(|place| place.id));
-    // A segment's frames prove durability only up to the end of the segment. If the store has
-    // records beyond that offset, the log was durably truncated there.
+    // A segment's frames prove durability only up to the end of the segment. Records beyond `limit`
+    // show that the log was durably truncated at `limit`.
     let mut proven = 0;
     for place in &settled.places {
         let limit = place.limit.unwrap_or(u64::MAX);
@@ -262,11 +263,11 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
     settled
 }
 
-/// Returns the first offset of each segment, if it is known. If the base sector of a segment is
-/// damaged, the end of the previous segment can be used instead. This fallback needs an intact
-/// Create edit and an intact Seal edit.
+/// Returns the first offset of each segment, if it is known. If a base sector is damaged, this
+/// function falls back to the end of the previous segment. This fallback needs an intact Create
+/// edit and an intact Seal edit.
 ///
-/// Without those edits, the end of the previous store is not reliable. A store between the two
+/// Without the Create and Seal edits, the fallback is not reliable. A store between the two
 /// segments may be missing, or records may have been truncated. With a wrong first offset, all
 /// records of the segment would get wrong offsets.
 fn bases(hints: &Hints, segments: &[SegmentFindings]) -> Vec<Option<u64>> {
@@ -330,8 +331,9 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     state.lost.remove(0..state.front);
     state.meta = hints.meta.clone();
     state.copied = hints.copied;
-    // The stores contain their epochs, but do not show earlier truncations at the end of the log.
-    // So a reader's saved position from an older epoch is valid only up to `state.front`.
+    // Each store contains its epoch. But the stores do not show where the log's end was truncated
+    // in the past. So a reader's saved position from an older epoch is valid only up to
+    // `state.front`.
     let of_store = settled.epoch.filter(|id| !hints.epochs.iter().any(|epoch| epoch.id == *id));
     let current = of_store.filter(|id| *id != state.history.current().id);
     if let Some(id) = current.or(hints.epochs.last().map(|epoch| epoch.id)) {

@@ -1,7 +1,8 @@
 //! Reads the directories in `repair/`. The directories show which repairs were made, and which
 //! repair is unfinished.
 //!
-//! This module changes no files. Opening a log uses the module to detect an unfinished repair.
+//! This module changes no files. Before Stonelog opens a log, it calls this module to detect an
+//! unfinished repair.
 //!
 //! ```text
 //! repair/1/new/      files to put in, during the repair
@@ -73,7 +74,8 @@ pub fn pending(disk: &dyn Disk, directory: &Path) -> Result<Option<Pending>> {
     Ok(None)
 }
 
-/// Returns an error if a repair or an undo is unfinished. The log must not be opened in that state.
+/// Returns an error if a repair or an undo is unfinished. Stonelog must not open a half-repaired
+/// log.
 pub(crate) fn refuse_unfinished(disk: &dyn Disk, directory: &Path) -> Result<()> {
     pending(disk, directory)?.map_or(Ok(()), |pending| Err(pending.error(directory)))
 }
@@ -201,8 +203,8 @@ fn is_as_left(disk: &dyn Disk, directory: &Path, file: &PutIn) -> Result<Option<
 
 /// Checks that all old files still exist, so that an unfinished repair can be undone.
 ///
-/// Each old file must be in `old/`, or still in the log directory. If all old files were already
-/// moved, the files in the log directory are new files of the repair.
+/// Each old file must be in `old/`, or still in the log directory. After the repair has moved all
+/// old files, a file with the same name in the log directory is the replacement.
 pub(super) fn check_kept(disk: &dyn Disk, directory: &Path, number: u64, journal: &Journal) -> Result<()> {
     if mutant::on(Mutant::RepairUndoUnkept) {
         return Ok(());

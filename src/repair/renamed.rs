@@ -1,8 +1,8 @@
 //! Finds stores whose file has the name of another segment.
 //!
 //! Checksums must prove which segment the file contains. If the head of the store is intact, the
-//! checksum of the base sector is enough. Otherwise, the checksums of the frames are used. The file
-//! is ignored if the segment already has a store with the right name.
+//! checksum of the base sector is enough. Otherwise, the checksums of the frames are used. A
+//! misnamed file is ignored if its segment also has a correctly named store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,11 +18,12 @@ use crate::segment::store::{FIRST_FRAME, FileSource};
 
 /// At most this many bytes are scanned to find the segment of a store.
 const LOOK_BYTES: u64 = 1 << 20;
-/// At most this many combinations of a store and a segment are tried.
+/// The maximum number of (file, segment id) pairs to test.
 const MOST_TRIES: usize = 4096;
 
-/// Finds the stores of the log `uuid` whose file has the name of another segment. `ids` are the
-/// known segments. Also returns the ids of all segments whose store was found, under any name.
+/// Finds the stores that have the file name of another segment. Ignores logs other than `uuid`.
+/// `ids` are the known segments. Also returns the ids of all segments whose store was found, under
+/// any name.
 pub(super) fn find(
     disk: &dyn Disk,
     directory: &Path,
@@ -30,7 +31,7 @@ pub(super) fn find(
     uuid: &[u8; 16],
     ids: &BTreeSet<u64>,
 ) -> Result<(Misnamed, BTreeSet<u64>)> {
-    // Maps the id in each file name to the id of the segment that the file contains.
+    // Maps the id in each file name to the store's real segment id.
     let mut holds: BTreeMap<u64, u64> = BTreeMap::new();
     let mut nameless = Vec::new();
     for (name, length) in &listing.stores {
@@ -74,8 +75,8 @@ pub(super) fn find(
     Ok((misnamed, held))
 }
 
-/// Whether a store file begins with frames of segment `id`. `name` is the segment id in the file
-/// name.
+/// Whether the first `LOOK_BYTES` of a store file contain a record of segment `id`. `name` is the
+/// segment id in the file name.
 fn has_frames(disk: &dyn Disk, directory: &Path, name: u64, length: u64, uuid: &[u8; 16], id: u64) -> bool {
     let path = directory.join(names::store(name));
     let Ok(file) = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)) else { return false };

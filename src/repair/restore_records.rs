@@ -58,8 +58,7 @@ pub(super) fn restore(
         }
     }
     let unnamed = if is_rebuilt { unnamed(findings, state) } else { Vec::new() };
-    // If the MANIFEST does not list a store, the store's offsets must fit between the neighbouring
-    // stores.
+    // A store that is not in the MANIFEST must begin in the offset gap between its neighbours.
     let limits: BTreeMap<u64, Range<u64>> =
         unnamed.iter().map(|(store, offsets)| (store.id, offsets.clone())).collect();
     left.extend(unnamed.into_iter().map(|(store, _)| store));
@@ -111,7 +110,7 @@ pub(super) fn restore(
 fn own_file(id: u64, arranged: &Arrangement, files: &BTreeSet<u64>) -> Option<FileAt> {
     match arranged.misnamed.get(&id) {
         Some(path) => Some(FileAt::inside(path)),
-        // The file with the name of this segment contains another segment.
+        // Another segment's store uses this file name.
         None if arranged.misnamed.values().any(|path| *path == names::store(id)) => None,
         None => Some(store_at(id)).filter(|_| files.contains(&id)),
     }

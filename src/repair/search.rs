@@ -1,11 +1,12 @@
 //! Searches all files for missing records. The search looks at the content of the files, not at
 //! names and positions.
 //!
-//! The search reads each file once for each frame alignment that it tries. Only missing records are
-//! kept in memory. One [`Block`] describes any number of consecutive frames.
+//! The search reads each file once per frame alignment. Only missing records are kept in memory.
+//! One [`Block`] describes any number of consecutive frames.
 //!
-//! Records of another log have other checksums, so the search does not find them. The search
-//! ignores records that were appended to a copy of this log, because they have another epoch.
+//! Records of another log have other checksums, so the search does not find them. A copy of this
+//! log may contain records that the log never had. The search ignores these records if their epoch
+//! differs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -35,11 +36,11 @@ pub(super) struct Block {
     pub(super) file: FileAt,
     pub(super) positions: Range<u64>,
     pub(super) ordinals: Range<u32>,
-    /// The position after the last record. At this position, there may be a frame without a record.
+    /// The position after the last record. A mark (a frame without a record) may follow.
     pub(super) end: u64,
 }
 
-/// The data of one segment that the search has found.
+/// The search results for one segment.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pieces {
     pub(super) blocks: Vec<Block>,
@@ -47,7 +48,7 @@ pub(super) struct Pieces {
     pub(super) heads: Vec<(FileAt, u64)>,
     /// The files and positions at which the search found the store's second sector.
     pub(super) bases: Vec<(FileAt, u64)>,
-    /// The offset of the store's first record, if the search found the store's second sector.
+    /// The segment's first offset, if the search found the base sector.
     pub(super) base: Option<u64>,
 }
 
@@ -93,8 +94,8 @@ impl Found {
     }
 }
 
-/// The store files that were already scanned, with their ranges of intact frames. The search skips
-/// these ranges.
+/// Maps each scanned store file to the byte ranges of its intact frames. The search skips these
+/// ranges.
 pub(super) type Scanned = BTreeMap<FileAt, Vec<Range<u64>>>;
 
 /// Searches for the records that are missing from the stores in `lacking`. `history` contains the
@@ -180,8 +181,8 @@ impl Seeker<'_> {
     }
 
     /// Whether the file may contain unaligned frames. `first` contains the first bytes of the file.
-    /// Frames can be unaligned in a fragment of a store, or in a store that has gained or lost
-    /// bytes. To save time, the search ignores unaligned frames in very large fragments.
+    /// Frames can be unaligned if the file is a fragment of a store, or if bytes were inserted or
+    /// deleted. To save time, the search ignores unaligned frames in very large fragments.
     fn may_be_shifted(&self, first: &[u8], length: u64) -> bool {
         const MOST_BYTES: u64 = 256 << 20;
         match Head::parse(first) {
@@ -251,8 +252,8 @@ impl Seeker<'_> {
     }
 
     /// Whether found records belong to `store`. `epoch` comes from the base sector before the
-    /// records. If a copy of the log was opened for writing, the copy has an epoch that this log
-    /// does not know.
+    /// records. Opening a copy of the log for writing starts a new epoch, which is not in this
+    /// log's history.
     fn is_of_this_log(&self, store: &Lacking, epoch: Option<u64>) -> bool {
         match (epoch, store.epoch, self.history) {
             (Some(epoch), Some(own), _) => epoch == own,
@@ -289,7 +290,7 @@ pub fn traces(disk: &dyn Disk, directory: &Path) -> Option<PathBuf> {
     found.map(|listed| listed.file.path().to_path_buf())
 }
 
-/// Returns the ranges of a file that are not in `intact`, which must be sorted.
+/// Returns the byte ranges of a file outside `intact`. The caller must sort `intact`.
 fn between(intact: &[Range<u64>], length: u64) -> Vec<Range<u64>> {
     let mut ranges = Vec::new();
     let mut next = 0;

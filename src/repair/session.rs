@@ -1,8 +1,8 @@
 //! Applies, continues, and undoes repairs.
 //!
-//! A repair has five steps, in this order: write and sync the new files, write the journal, move
-//! the old files out, move the new files in, and rename the journal. Each step is idempotent. The
-//! log's directory does not change before the journal exists. A repair never deletes the old files.
+//! A repair writes and syncs the new files, and then writes the journal. Only after that, the
+//! repair moves the old files out and the new files in. The last step renames the journal. Each
+//! step is idempotent. A repair never deletes the old files.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -47,7 +47,7 @@ pub struct Undone {
     pub number: u64,
     /// The files that were restored.
     pub back: Vec<String>,
-    /// The files that were removed, because the repair had created them.
+    /// The repair's new files, which the undo removed.
     pub gone: Vec<String>,
 }
 
@@ -58,7 +58,8 @@ fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()> {
     disk::retry_interrupted(|| disk.rename(from, to)).map_err(|error| Error::io(MOVING, from, None, error))
 }
 
-/// Returns the content of LOCK, or `None` if it cannot be read or was not written by Stonelog.
+/// Returns the content of LOCK, or `None` if the file is unreadable or longer than
+/// `MOST_LOCK_BYTES`.
 fn read_lock(disk: &dyn Disk, path: &Path) -> Option<OldLock> {
     let file = match disk::retry_interrupted(|| disk.open(path, OpenMode::Read)) {
         Ok(file) => file,
@@ -128,8 +129,8 @@ impl Session {
     ///
     /// # Errors
     /// [`Error::Locked`] if another program has opened the log for writing.
-    /// [`Error::RepairRefused`] if the directory does not exist or contains no log. With
-    /// `RepairRefused`, the call creates no lock file.
+    /// [`Error::RepairRefused`] if the directory does not exist or contains no log. A refused call
+    /// creates no lock file.
     pub fn lock(disk: Arc<dyn Disk>, directory: &Path) -> Result<Session> {
         if !exists(disk.as_ref(), directory)? {
             let why = format!(
@@ -162,7 +163,8 @@ impl Session {
         }
     }
 
-    /// Searches `places` for missing records, in addition to the log's directory.
+    /// Sets extra paths in which later surveys search for missing records. A survey always searches
+    /// the log's directory.
     #[must_use]
     pub fn search_in(self, places: Places) -> Session {
         Session { places, ..self }
@@ -176,7 +178,7 @@ impl Session {
         pending(self.disk.as_ref(), &self.directory)
     }
 
-    /// Surveys the log.
+    /// Reads the whole log, and finds out what a repair must do.
     ///
     /// # Errors
     /// [`Error::RepairUnfinished`] while a repair is unfinished. All other errors are the same as
@@ -322,7 +324,7 @@ impl Session {
         Ok((journal, place))
     }
 
-    /// Moves the files that the journal lists. If a file cannot be moved, undoes the repair,
+    /// Moves the files that the journal lists. If a move fails, this function undoes the repair,
     /// because a retry would fail too. For example, `repair/` may be on another filesystem, or a
     /// file may be immutable.
     fn finish_or_take_back(&self, number: u64, journal: &Journal) -> Result<Done> {
@@ -411,7 +413,7 @@ impl Session {
         })
     }
 
-    /// Moves every file in the journal back to its path from before the repair.
+    /// Reverses every move that the journal lists.
     fn move_back(&self, number: u64, journal: &Journal) -> Result<Undone> {
         let disk = self.disk.as_ref();
         let place = place_of(&self.directory, number);
@@ -423,7 +425,7 @@ impl Session {
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in &journal.put_in {
             let (here, aside) = (self.directory.join(&file.name), new.join(&file.name));
-            // If the old file is not in `old/`, the file in the log directory is still the old one.
+            // If `old/` does not contain this name, the repair has not replaced the file yet.
             let replaced = !out.contains(file.name.as_str()) || exists(disk, &old.join(&file.name))?;
             if replaced && !exists(disk, &aside)? && exists(disk, &here)? {
                 rename(disk, &here, &aside)?;
@@ -443,8 +445,8 @@ impl Session {
         manifest::file::remove_if_present(disk, &place.join(UNDOING))?;
         sync_dir(disk, &place)?;
         self.clear(number)?;
-        // On a full disk, space is free only after the steps above. So reserve the space for the
-        // next MANIFEST now.
+        // Reserve the space for the next MANIFEST last. A full disk has space only after `clear`
+        // has removed the new files.
         self.lay_ballast(journal.ballast);
         tracing::warn!(directory = %self.directory.display(), number, "a repair was undone");
         Ok(Undone::of(number, journal))
@@ -476,8 +478,8 @@ impl Session {
         read_journal(self.disk.as_ref(), &self.directory, number, name)
     }
 
-    /// Returns the id for a new repair. If an earlier attempt has no journal, removes its files so
-    /// that its id can be reused.
+    /// Returns the id for a new repair. Cleans up earlier repairs that stopped before they wrote a
+    /// journal. Their ids can be reused.
     fn fresh_number(&self) -> Result<u64> {
         let mut last = 0;
         for number in numbers(self.disk.as_ref(), &self.directory)? {
@@ -489,8 +491,8 @@ impl Session {
         Ok(last + 1)
     }
 
-    /// Removes the files of an attempt that has no journal. Never removes files that were moved out
-    /// of the log. Returns `false` if `old/` still contains files.
+    /// Removes the leftover files of repair `number`, which must have no journal. Never removes
+    /// files that were moved out of the log. Returns `false` if `old/` still contains files.
     fn clear(&self, number: u64) -> Result<bool> {
         let disk = self.disk.as_ref();
         let place = place_of(&self.directory, number);

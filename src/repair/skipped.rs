@@ -11,7 +11,7 @@ use crate::disk::{self, DiskFile};
 pub struct Skipped {
     /// The file or the directory.
     pub file: FileAt,
-    /// Why it was not searched.
+    /// The reason why the search skipped `file`.
     pub obstacle: Obstacle,
 }
 

@@ -139,7 +139,7 @@ fn rewrite(disk: &dyn Disk, directory: &Path, target: &Path, state: &State, mend
     Ok(length)
 }
 
-/// Reads `bytes`. Uses zeros for sectors that the disk cannot read.
+/// Fills `bytes` from `file` at `position`. Uses zeros for sectors that the disk cannot read.
 fn read_what_can_be_read(file: &dyn DiskFile, bytes: &mut [u8], position: u64) {
     bytes.fill(0);
     if disk::read_exact_at(file, bytes, position).is_ok() {
@@ -159,8 +159,7 @@ fn index(disk: &dyn Disk, from: &Path, target: &Path, state: &State, id: u64) ->
         return Ok(None);
     };
     let store = Store::open(disk, from, &state.uuid, id, OpenMode::Read, seal.length, 0)?;
-    // If the MANIFEST does not contain the first offset of a segment, the segment begins at the end
-    // of the previous segment.
+    // If the MANIFEST has no first offset for this segment, use the end of its predecessor.
     let before = state.segments.range(..id).next_back().and_then(|(_, before)| before.seal);
     let base = segment.base.or(before.map(|seal| seal.next_offset)).unwrap_or(state.front);
     let count = record_count(base, seal.next_offset, seal.length);

@@ -54,11 +54,10 @@ pub struct Mend {
     pub head_gone: bool,
     /// Whether the store's base sector is damaged.
     pub base_gone: bool,
-    /// The path of the store's file, if this file has a wrong name or is in a wrong directory. The
-    /// path is relative to the log's directory.
+    /// The current path of the store, if the store is misnamed or misplaced. The path is relative
+    /// to the log's directory.
     pub misnamed: Option<String>,
-    /// Whether the store is sealed beyond the proven end. If so, some of its data may not be
-    /// durable yet.
+    /// Whether the repair seals the store although some of its records are not proven durable.
     pub unsynced: bool,
     /// Ranges that the disk cannot read. They become zeros.
     pub unreadable: Vec<Range<u64>>,
@@ -98,8 +97,8 @@ impl Mend {
 pub struct Rebuilt {
     /// The defect of the log's own MANIFEST.
     pub why: String,
-    /// The path of the misnamed or misplaced MANIFEST that is used instead, if there is one. The
-    /// path is relative to the log's directory.
+    /// The path of the substitute MANIFEST, if the survey found one. The path is relative to the
+    /// log's directory.
     pub found_in: Option<String>,
     /// Descriptions of the facts that only the MANIFEST contained.
     pub unknown: Vec<String>,
@@ -126,14 +125,14 @@ pub struct Survey {
     pub findings: Findings,
     /// The stores that must be written again.
     pub mends: Vec<Mend>,
-    /// Contains the reason if the log's own MANIFEST was not used.
+    /// Why the survey did not use the log's own MANIFEST. `None` if the survey used it.
     pub rebuilt: Option<Rebuilt>,
     /// Whether the end of the log is unknown. For example, the end of an unsealed store is
-    /// unreadable, or some records have unknown offsets. An ignored MANIFEST may also list more
-    /// records than the stores contain.
+    /// unreadable, or some records have unknown offsets. The end is also unknown if an ignored
+    /// MANIFEST lists more records than the stores contain.
     pub open_end: bool,
-    /// Whether the log was damaged before missing records were restored. By default, a damaged log
-    /// cannot be opened.
+    /// Whether the survey found damage, even if the repair can restore all records. By default, a
+    /// damaged log cannot be opened.
     pub was_damaged: bool,
     /// The files that the search for missing records had to skip.
     pub skipped: Vec<Skipped>,
@@ -141,7 +140,8 @@ pub struct Survey {
     pub(super) arranged: Arrangement,
     /// The segment ids in the names of the store files.
     pub(super) files: BTreeSet<u64>,
-    /// The results of the first scan, before the stores in `mends` counted as intact.
+    /// The unmodified results of the first scan. They still show the damage of the stores in
+    /// `mends`.
     pub(super) scanned: Vec<SegmentFindings>,
     /// The segments in which the first scan found damage.
     pub(super) hit: BTreeSet<u64>,
@@ -173,8 +173,8 @@ impl Survey {
     }
 
     /// Whether the log had a segment after its last known records. Without a MANIFEST, only a
-    /// leftover index file or `unplaced` can show a later segment. `unplaced` is the last segment
-    /// whose records were found without offsets.
+    /// leftover index file or `unplaced` can show a later segment. `unplaced` is the highest id of
+    /// a found segment with an unknown first offset.
     fn ends_before(&self, unplaced: Option<&u64>) -> bool {
         let Findings { listing, segments, .. } = &self.findings;
         let last = segments.iter().rfind(|segment| segment.base.is_some()).map(|segment| &segment.id);
@@ -245,7 +245,8 @@ pub fn survey_seen(
         let before = Before { segments: &survey.scanned, changed };
         let whole = survey_as_named(&view, directory, &known, basis, &before)?;
         let Survey { scanned, mut hit, was_damaged, .. } = survey;
-        // An intact store can look too short while the next store is missing.
+        // A missing store can make its intact predecessor look too short. So keep only the damage
+        // that the second scan confirms.
         let left = whole.damaged_segments();
         hit.retain(|id| left.contains(id));
         hit.extend(arranged.patched.keys());
@@ -388,8 +389,7 @@ fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
         return Ok(findings);
     };
     let mut told = false;
-    // If a segment has all its records, compute its unknown first offset: the next segment's first
-    // offset minus the record count.
+    // For a complete segment, first offset = first offset of the next segment - record count.
     let mut next: Option<u64> = None;
     for segment in findings.segments.iter().rev() {
         if segment.base.is_none()
@@ -422,7 +422,8 @@ fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
     inspect_as(disk, &directory, listing, manifest, Depth::Everything)
 }
 
-/// Treats stores with intact frames as intact. Lists the stores that must be written again.
+/// Ignores store damage that a rewrite can fix, such as a damaged head. Lists the stores that must
+/// be written again.
 fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Result<Survey> {
     let mut findings = with_bases(disk, findings)?;
     let mut survey = Survey {
@@ -503,7 +504,7 @@ fn mend(state: &State, segment: &mut SegmentFindings, base: Option<u64>) -> Opti
         return None;
     }
     if let Some(broken) = scan.broken.as_mut().filter(|broken| broken.defect == Defect::Unreadable) {
-        // The repair replaces the unreadable bytes by zeros, which are never a frame.
+        // The repair replaces the unreadable bytes with zeros. Zeros never form a valid frame.
         broken.defect = Defect::Nothing;
     }
     *head = Some(made);

@@ -48,7 +48,8 @@ impl Conversion {
         }
     }
 
-    /// Undoes the conversion of `bytes`. The last byte is only lookahead.
+    /// Undoes the conversion of `bytes`. The last byte of `bytes` is lookahead, and produces no
+    /// output of its own.
     pub(super) fn undo(self, bytes: &[u8]) -> Vec<u8> {
         let original = |pair: &[u8]| match (self, pair) {
             (Conversion::LineEndings, b"\r\n") | (Conversion::Utf8, [0x80..=0xbf, _]) => None,
@@ -70,7 +71,8 @@ pub(super) struct Original {
 }
 
 impl Original {
-    /// Reads the whole copy once.
+    /// Opens a view of `copy` that undoes `conversion`. Reads the whole file once to compute
+    /// `starts`.
     pub(super) fn open(copy: Arc<dyn DiskFile>, conversion: Conversion) -> io::Result<Arc<dyn DiskFile>> {
         let blocks = copy.length()?.min(MOST_BYTES).div_ceil(BLOCK as u64);
         let mut original = Original { copy, conversion, starts: Vec::new(), length: 0 };

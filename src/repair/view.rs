@@ -41,8 +41,8 @@ pub(super) struct Patch {
     pub(super) flip: u8,
 }
 
-/// Describes how a store is put together. All bytes outside of the patches are the store's own
-/// bytes.
+/// Describes how a store is put together. All bytes outside the patches come from the store's own
+/// file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Patched {
     /// Whether the store's own file exists and is used. If `false`, all bytes outside the patches
@@ -69,7 +69,7 @@ pub(super) struct View<'a> {
     directory: PathBuf,
     places: &'a Places,
     arranged: &'a Arrangement,
-    /// The ids of segments whose file contains the store of another segment.
+    /// The ids of the segments whose file name is taken by another store.
     taken: BTreeSet<u64>,
 }
 
@@ -99,7 +99,7 @@ impl<'a> View<'a> {
     fn real(&self, id: u64) -> Option<PathBuf> {
         match self.arranged.misnamed.get(&id) {
             Some(path) => Some(self.directory.join(path)),
-            // The file with this name contains another segment, so this segment has no file.
+            // Another store uses this file name, so segment `id` has no file.
             None if self.taken.contains(&id) => None,
             None => Some(self.directory.join(names::store(id))),
         }
@@ -223,8 +223,8 @@ impl fmt::Debug for PatchedFile {
 }
 
 impl PatchedFile {
-    /// Returns the patch at `position`. If there is none, returns `Err` with the start of the next
-    /// patch.
+    /// Returns the patch at `position`, or `Err` if there is none. The `Err` value is the end of
+    /// the unpatched range.
     fn patch(&self, position: u64) -> Result<&Patch, u64> {
         let patches = &self.patched.patches;
         match patches.get(patches.partition_point(|patch| patch.at.end <= position)) {
@@ -245,7 +245,7 @@ impl PatchedFile {
     }
 }
 
-/// Returns the part of `buffer` that belongs to positions before `end`.
+/// Shortens `buffer`, so that a read at `position` stops at `end`.
 fn until(buffer: &mut [u8], position: u64, end: u64) -> &mut [u8] {
     let take = usize::try_from(end.saturating_sub(position)).unwrap_or(usize::MAX).min(buffer.len());
     buffer.get_mut(..take).unwrap_or_default()

@@ -4,8 +4,8 @@
 //! A frame's checksum depends on a seed, which this module does not know. But CRC-32 is reversible,
 //! so the search computes the seed of each candidate frame. Two adjacent candidates count as real
 //! frames if they have consecutive ordinals and the same seed (error probability: 1 in 2^64). The
-//! search uses their seed to check the following frames. An isolated frame is accepted only near a
-//! frame or head with the same seed (see [`LONE_REACH`]).
+//! search uses the confirmed seed to check the following frames. An isolated frame is accepted only
+//! near a frame or head with the same seed (see [`LONE_REACH`]).
 //!
 //! The search looks for frames at every multiple of 8. The search returns one [`CarvedRun`] for
 //! each fragment of a store. A frame that is split between two fragments is not found. The search
@@ -24,9 +24,11 @@ use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{MOST_PREFIXES, PROBE_BYTES, Run, Source, WINDOW_BYTES, leading_zero_words};
 use crate::segment::store::{self, FIRST_FRAME, Head};
 
-/// The search stops after this many runs, heads, bases or manifests.
+/// The search stops after this many results of one kind: frame sequences, heads, base sectors, or
+/// manifests.
 pub const MOST_FOUND: usize = 1 << 17;
-/// An isolated frame is accepted only within this many bytes of a frame or head with the same seed.
+/// The maximum distance in bytes between an isolated frame and a frame or head with the same seed.
+/// The search ignores more distant frames.
 pub const LONE_REACH: u64 = 64 << 20;
 /// For each byte of input, the search hashes at most this many bytes, even if an attacker made the
 /// input.
@@ -52,8 +54,7 @@ pub struct FoundHead {
     pub head: Head,
 }
 
-/// A sector that may be a base sector. The sector is a real base sector if there are frames with
-/// the same seed.
+/// A candidate for a base sector. Frames with the same seed confirm the candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundBase {
     /// The position of the sector.
@@ -69,7 +70,7 @@ pub struct FoundBase {
 /// Frames that have the same seed and follow each other without a gap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CarvedRun {
-    /// The seed of all frames in the run.
+    /// The checksum seed that the frames share.
     pub seed: Seed,
     /// The ordinals and positions of the frames. [`Run::broken`] is always `None`.
     pub run: Run,
@@ -87,11 +88,12 @@ pub struct Carved {
     pub bases: Vec<FoundBase>,
     /// The positions of manifests, and the log uuids in these manifests.
     pub manifests: Vec<(u64, [u8; 16])>,
-    /// Runs of records. The runs are sorted by position, with a few exceptions.
+    /// Sequences of consecutive frames, mostly sorted by position.
     pub runs: Vec<CarvedRun>,
     /// Ranges that the disk could not read.
     pub unreadable: Vec<Range<u64>>,
-    /// The position at which the search stopped, if it stopped early because of [`MOST_FOUND`].
+    /// The position where the search reached [`MOST_FOUND`] and stopped. `None` if the search did
+    /// not stop early.
     pub stopped_at: Option<u64>,
     /// The number of hashed bytes.
     pub hashed_bytes: u64,
@@ -107,7 +109,7 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// Adds records to the list of wanted records. `seed` identifies the segment of these records.
+    /// Marks the records with these `ordinals` as wanted. `seed` identifies their segment.
     pub fn add(&mut self, seed: Seed, ordinals: Range<u32>) {
         if ordinals.is_empty() {
             return;
@@ -130,7 +132,7 @@ impl Wanted {
     }
 }
 
-/// Searches `range` of `source` for frames, at every multiple of 8 after the start of the range.
+/// Searches `range` of `source` for frames. Tries every position `range.start + 8 * n`.
 pub fn carve(source: &(impl Source + ?Sized), range: Range<u64>) -> Carved {
     carve_for(source, range, &Wanted::default())
 }
@@ -157,8 +159,7 @@ pub fn carve_for(source: &(impl Source + ?Sized), range: Range<u64>, wanted: &Wa
     carver.found
 }
 
-/// The next frame that the search expects in a segment: the seed of the segment, the ordinal of the
-/// record, and the first possible position.
+/// The seed, the ordinal, and the lowest possible position of a segment's next frame.
 #[derive(Debug, Clone, Copy)]
 struct Active {
     seed: Seed,
@@ -169,7 +170,7 @@ struct Active {
 struct Carver<'a, S: Source + ?Sized> {
     /// The window for searching the bytes in order. This window only moves forward.
     window: Window<'a, S>,
-    /// The window for checks at other positions, so that these checks do not move `window`.
+    /// A second window for random reads, so that `window` stays in place.
     probe: Window<'a, S>,
     start: u64,
     end: u64,
@@ -177,8 +178,8 @@ struct Carver<'a, S: Source + ?Sized> {
     active: VecDeque<Active>,
     /// All bytes before this position were already searched.
     looked_to: u64,
-    /// The number of bytes that the search may still hash for false candidates in this block. At 0,
-    /// the search switches to prefix checksums.
+    /// The remaining hashing budget of this block, in bytes. Only candidates that are not frames
+    /// use the budget. When the budget is 0, the search switches to prefix checksums.
     credit: u64,
     block_end: u64,
     prefixes: Option<Prefixes>,
@@ -308,8 +309,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         None
     }
 
-    /// Returns the payload checksum of the frame at `position`. The caller must check first that
-    /// the frame ends within the source.
+    /// Returns the payload checksum of the frame at `position`. The frame must end within the
+    /// source.
     fn payload(&mut self, position: u64, header: &Header) -> Option<PayloadChecksum> {
         let start = position.checked_add(HEADER_BYTES)?;
         let length = u64::from(header.length);
@@ -324,7 +325,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         window.checksum(start, length)
     }
 
-    /// Counts bytes that were hashed but did not belong to a frame.
+    /// Subtracts `bytes` from `credit` after the search has hashed a false candidate.
     fn charge(&mut self, position: u64, bytes: u64) {
         self.credit = self.credit.saturating_sub(bytes);
         if self.credit == 0 && self.prefixes.is_none() {
@@ -407,8 +408,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         self.payload(position, header)
     }
 
-    /// Searches for isolated frames before the first pair of frames with `seed`. The search skipped
-    /// the isolated frames earlier, because the seed was not confirmed yet.
+    /// Searches for isolated frames with `seed` before the position `first`. The search skipped the
+    /// isolated frames earlier, because the seed was not confirmed yet.
     fn look_back(&mut self, first: u64, ordinal: u32, seed: Seed) {
         let mut position = self.looked_to.max(first.saturating_sub(LONE_REACH));
         position += (first - position) % frame::ALIGNMENT;
@@ -464,6 +465,6 @@ impl Active {
 }
 
 // The distance between two prefix checksums must be small enough for the limit `MOST_HASHED`. To
-// check one position, the search needs four prefix checksums. For each checksum, the search hashes
-// fewer bytes than that distance.
+// check one position, the search needs four prefix checksums. Each lookup hashes fewer bytes than
+// lie between two stored checksums.
 const _: () = assert!((BLOCK_BYTES + 2 * FRAME_REACH).div_ceil(MOST_PREFIXES).next_power_of_two() <= 256);

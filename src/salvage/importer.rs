@@ -1,16 +1,15 @@
-//! Creates a complete log from existing records, for example from salvaged records or from records
-//! of another system.
+//! Creates a complete log from records that were salvaged or that come from another system.
 //!
 //! The caller passes each record with its offset. Offsets without a record are marked as lost. The
-//! result is a closed log. All its segments are sealed and have indexes. `Log::append` cannot leave
-//! gaps, because it assigns consecutive offsets.
+//! result is a closed log. All its segments are sealed and have indexes. `Log::append` cannot
+//! replace the importer, because it cannot skip offsets.
 //!
 //! The MANIFEST is written last. So if an import is interrupted, the directory contains stores but
 //! no MANIFEST. That directory counts as a damaged log, and cannot be opened. To repeat the import,
 //! delete the directory first.
 //!
-//! The new log gets a new uuid, even if its records come from an old log. If both logs had the same
-//! uuid, Stonelog could not detect a file that belongs to the other log.
+//! The new log gets a new uuid, even if its records come from an old log. Different uuids let
+//! Stonelog tell the files of the two logs apart.
 
 use std::fmt;
 use std::ops::Range;
@@ -245,8 +244,9 @@ impl Importer {
         Ok(())
     }
 
-    /// Makes all records durable, and writes the MANIFEST. The log ends at `end` or after its last
-    /// record, whichever is higher. Offsets between the last record and `end` are marked as lost.
+    /// Makes all records durable, and writes the MANIFEST. The log's next offset is the maximum of
+    /// `end` and the offset after the last record. Offsets between the last record and `end` are
+    /// marked as lost.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the list of lost ranges does not fit into a MANIFEST. All other
@@ -257,7 +257,7 @@ impl Importer {
         if end > self.next {
             self.state.lost.insert(self.next..end);
             // Seal an empty segment at `end`, so that the MANIFEST keeps this offset. A Close edit
-            // is not enough, because the next open removes that edit. Without the segment, new
+            // is not enough, because opening the log removes that edit. Without the segment, new
             // records would reuse the lost offsets after a crash.
             self.current = Some(self.begin_segment(end)?);
             self.seal_current()?;

@@ -87,7 +87,7 @@ impl SegmentWriter {
     }
 
     /// Skips `count` ordinals, because their records are missing. Writes 16 zero bytes for each
-    /// missing record, because a scan expects at least this much space.
+    /// missing record, because a scan assumes that every record takes at least 16 bytes.
     pub(crate) fn skip(&mut self, count: u32) -> Result<()> {
         for _ in 0..count {
             let _ = self.index.push(index::NO_FRAME);

@@ -6,8 +6,8 @@
 //! index if the ordinal is wrong.
 //!
 //! Every position is a multiple of 8, and is below 2^35. So the index divides each position by 8,
-//! and stores the result in a `u32`. This number is called a *unit*. The head of the store is at
-//! unit 0, so no frame has this unit. The index uses unit 0 for records without an intact frame.
+//! and stores the result in a `u32`. The result is called a *unit*. Unit 0 is the store's head
+//! sector, never a frame. So the index uses 0 to mean "no intact frame".
 //!
 //! All entries of an index have the same size. So a lookup needs at most two reads, and decodes
 //! only one entry. In most logs, an entry needs at most two bytes.
@@ -104,15 +104,15 @@ pub(crate) enum IndexDefect {
         /// The seed in the header.
         found: u32,
     },
-    /// The index and the segment have different numbers of records.
+    /// The index and the segment have different record counts.
     #[error("the index has {found} records, but the segment has {expected}")]
     Count {
         /// The number of records in the segment.
         expected: u32,
-        /// The number of records in the header.
+        /// The record count that the header states.
         found: u32,
     },
-    /// The index belongs to a store with another length.
+    /// The store length in the index header does not match the store.
     #[error("the index belongs to a store of {found} bytes, not {expected}")]
     StoreLength {
         /// The store's length in bytes.
@@ -168,13 +168,14 @@ impl Form {
     }
 }
 
-/// The blocked form stores one base for each block. Returns the size of all bases in bytes.
+/// `Form::Blocked` stores one base (the lowest unit) for each block. Returns the size of all bases
+/// in bytes.
 #[inline]
 fn bases_bytes(count: u32) -> u64 {
     4 * u64::from(count.div_ceil(BLOCK_RECORDS))
 }
 
-/// Properties of the positions. The encoder needs these properties to choose the smallest form.
+/// Properties of the positions. The encoder needs these properties to choose the smallest encoding.
 struct Survey {
     /// The first record's unit, and the stride. `None` if the records are not evenly spaced.
     fixed: Option<(u32, u32)>,
@@ -208,7 +209,7 @@ impl Survey {
     }
 
     fn form(&self, count: u32) -> Form {
-        // The blocked form has padding. So for very few records, the wide form is smaller.
+        // `Form::Blocked` has padding. So for very few records, `Form::Wide` is smaller.
         let smaller = Form::Blocked.body_bytes(count) <= Form::Wide.body_bytes(count);
         match self.fixed {
             Some(_) => Form::Fixed,
@@ -218,7 +219,7 @@ impl Survey {
     }
 }
 
-/// Encodes an index file in the smallest possible form.
+/// Encodes an index file. Chooses the `Form` that gives the smallest file.
 ///
 /// `positions` contains the positions of `count` records in the store, in order. The position of a
 /// damaged record is [`NO_FRAME`]. This function also writes `NO_FRAME` for missing and invalid
@@ -296,7 +297,7 @@ fn bases_of(units: impl Iterator<Item = u32>) -> Vec<u32> {
 /// Where to find a record's unit (its position divided by 8).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Location {
-    /// The unit was computed from the header, and has this value.
+    /// The unit itself, computed from the header.
     Unit(u64),
     /// The unit is the `u32` at this byte of the body.
     Entry(u64),
@@ -384,8 +385,8 @@ impl IndexHeader {
         bytes
     }
 
-    /// Checks that the index belongs to this segment. The caller must take the number of records
-    /// and the length of the store from the manifest.
+    /// Checks that the index belongs to this segment. The expected record count and store length
+    /// must come from the manifest.
     ///
     /// # Errors
     /// Returns the first difference between the header and the expected values.
@@ -426,7 +427,8 @@ impl IndexHeader {
         self.form.body_bytes(self.count)
     }
 
-    /// Starts an incremental check of a body. Call [`BodyCheck::update`] with each chunk, in order.
+    /// Starts an incremental check of the index file's body. Call [`BodyCheck::update`] with each
+    /// chunk, in order.
     pub(crate) fn check_body(&self) -> BodyCheck {
         let expected = self.body_bytes();
         BodyCheck { expected, found: 0, crc: self.body_crc, hasher: crc32fast::Hasher::new() }
@@ -548,8 +550,8 @@ impl IndexHeader {
         })
     }
 
-    /// Returns the unit of a record in the fixed form. The result cannot overflow, because `first`,
-    /// `ordinal`, and `stride` are all below 2^32.
+    /// Computes a record's unit (position divided by 8) for `Form::Fixed`. The result cannot
+    /// overflow, because `first`, `ordinal`, and `stride` are all below 2^32.
     #[inline]
     fn fixed_unit(&self, ordinal: u32) -> u64 {
         u64::from(self.first) + u64::from(ordinal) * u64::from(self.stride)
@@ -564,7 +566,7 @@ impl IndexHeader {
     }
 }
 
-/// Checks a body incrementally.
+/// Checks the body of an index file incrementally.
 #[derive(Debug)]
 pub(crate) struct BodyCheck {
     expected: u64,

@@ -47,7 +47,7 @@ impl IndexCheck {
         IndexCheck { state: state.map_err(|unusable| unusable.to_string()) }
     }
 
-    /// Compares the entry of the record `ordinal` with the `position` of its frame.
+    /// Checks that the index maps record `ordinal` to `position`.
     #[inline]
     pub(crate) fn record(&mut self, ordinal: u32, position: u64) {
         let Ok(open) = &mut self.state else { return };

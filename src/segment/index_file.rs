@@ -2,8 +2,8 @@
 //!
 //! Invariants: an index file is used only if it is complete and belongs to the segment. Its record
 //! count and store length must match too. A new index file is first written under a temporary name,
-//! and then renamed. A rebuild may find an unreadable part of the store, which can contain missing
-//! records. [`Scanned::unreadable`] reports where that part begins.
+//! and then renamed. A rebuild misses the records in an unreadable part of the store.
+//! [`Scanned::unreadable`] reports where that part begins.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -176,7 +176,7 @@ pub(crate) fn reopen_active_index(
 pub(crate) struct Scanned {
     /// The positions of the records, or [`index::NO_FRAME`] for a record without an intact frame.
     pub(crate) index: MemoryIndex,
-    /// The position of the first byte that the disk could not read, if there is one.
+    /// The position of the first unreadable byte, if any.
     pub(crate) unreadable: Option<u64>,
 }
 
@@ -215,9 +215,8 @@ pub(crate) fn has_index(place: &Place, id: u64, base: u64, sealed: SealedEnd) ->
     open_index(place.disk.as_ref(), &place.directory, &place.uuid, id, count, sealed.length, true).is_ok()
 }
 
-/// Reads every record of a sealed segment from the store at `path`. After that, writes the index
-/// file. Returns the number of damaged records. If more than `allowed` records are damaged, does
-/// not write the file.
+/// Reads every record of a sealed segment from the store at `path`. Writes the index file if at
+/// most `allowed` records are damaged. Returns the number of damaged records.
 pub(crate) fn build_index(
     place: &Place,
     path: PathBuf,

@@ -53,8 +53,8 @@ impl Place {
         self.directory.join(name)
     }
 
-    /// Deletes the files of dropped segments. If this fails, the files are deleted when the log is
-    /// opened again.
+    /// Deletes the files of dropped segments. If a deletion fails, the next open of the log deletes
+    /// the file.
     pub(crate) fn remove_files(&self, ids: &[u64]) {
         for id in ids {
             for name in [names::store(*id), names::index(*id)] {
@@ -68,7 +68,7 @@ impl Place {
     }
 }
 
-/// The end of a sealed segment.
+/// The offset and the store position at which a sealed segment ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SealedEnd {
     pub(crate) next_offset: u64,
@@ -156,9 +156,9 @@ impl Segment {
         }
     }
 
-    /// Returns a copy of this segment with closed files. Returns `None` if the files are already
-    /// closed or cannot be reopened. Also returns `None` if the segment was read since the last
-    /// call.
+    /// Returns a copy of this segment that has no open files. Returns `None` if the files are
+    /// already closed or cannot be reopened. Also returns `None` if the segment was read since the
+    /// last call.
     pub(crate) fn closed_if_unread(&self) -> Option<Segment> {
         let SegmentIndex::File { rebuilt, .. } = &self.index else { return None };
         let end = self.sealed.filter(|_| self.store.get().is_some() && rebuilt.get().is_none())?;
@@ -286,8 +286,8 @@ impl Segment {
         }
     }
 
-    /// The slow path of `read`, for a wrong index. Rebuilds the index once. If the record is still
-    /// not found, returns the reason.
+    /// The slow path of `read`, for a wrong index. Rebuilds the index once. Returns an error if the
+    /// record is still missing.
     #[cold]
     fn read_again(
         &self,
@@ -355,9 +355,9 @@ impl Segment {
         }
     }
 
-    /// Scans the whole store for a record. If the disk could read the whole store, keeps the result
-    /// for later reads. Returns `Err` if the record is not found in a partly unreadable store. The
-    /// error contains the first unreadable position.
+    /// Scans the whole store for a record. Caches the scan result, unless some bytes were
+    /// unreadable. Returns `Err` if the record is not found in a partly unreadable store. The error
+    /// contains the first unreadable position.
     fn search(&self, store: &Store, ordinal: u32) -> std::result::Result<Option<u64>, u64> {
         if let Some(index) = self.scanned.get() {
             return Ok(index.get(ordinal));
@@ -391,7 +391,7 @@ impl Segment {
             .or_else(|error| self.read(offset, true).map(|(_, positions)| positions.start).map_err(|_| error))
     }
 
-    /// Writes an index file for the first `count` records in the first `length` bytes of the store.
+    /// Writes an index file for the first `count` records. `length` is the store length in bytes.
     /// If `durable` is set, syncs the file.
     pub(crate) fn write_index(&self, count: u32, length: u64, durable: bool) -> Result<()> {
         if let Some(index) = self.memory_index() {
@@ -404,7 +404,7 @@ impl Segment {
         write_index(&self.place, self.id, length, &index, count, durable)
     }
 
-    /// Returns the offset after the last record that the store can contain.
+    /// Returns an exclusive upper bound for the offsets in the store.
     pub(crate) fn readable_end(&self) -> u64 {
         let count = match (self.memory_index(), self.sealed) {
             (Some(index), _) => index.len(),
@@ -491,8 +491,8 @@ fn unreadable_at(store: &Store, position: u64) -> Error {
     Error::io("reading", store.path(), Some(position), error)
 }
 
-/// Returns the number of records between two offsets. The result is at most the capacity of a store
-/// of `length` bytes. So a wrong offset on disk cannot cause a large allocation.
+/// Returns the number of records between two offsets. The result is capped at what fits into a
+/// store of `length` bytes. So a wrong offset on disk cannot cause a large allocation.
 pub(crate) fn record_count(base: u64, end: u64, length: u64) -> u32 {
     let most = length.saturating_sub(FIRST_FRAME) / crate::format::frame::HEADER_BYTES;
     u32::try_from(end.saturating_sub(base).min(most)).unwrap_or(u32::MAX)

@@ -2,8 +2,8 @@
 //!
 //! This module remembers the end of the last frame. The module also tracks which records are proven
 //! durable. The last frames may be incomplete, and the other process can replace them after a
-//! failed write. Invariant: a record is added to the index only after a later frame has proved that
-//! the record is durable. After that, the bytes of the record do not change any more.
+//! failed write. Invariant: a record enters the index only after a later frame proves it durable.
+//! An indexed record never changes.
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -48,8 +48,8 @@ pub(crate) fn open_store(place: &Place, id: u64) -> Result<Arc<Store>> {
 
 impl Growing {
     /// Prepares to read the records of `store`. `known` contains a record offset and the matching
-    /// position in the store. According to the MANIFEST, all records below this offset were
-    /// durable. So an unreadable record below this offset is damaged.
+    /// position in the store. The MANIFEST states that all earlier records were durable. So if one
+    /// of them is unreadable, it is damaged.
     pub(crate) fn new(
         place: &Arc<Place>,
         store: Arc<Store>,

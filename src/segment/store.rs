@@ -1,8 +1,8 @@
 //! A store: the file that contains the frames of a segment.
 //!
 //! A store contains a head sector, a base sector, and then the frames. The head is written when the
-//! file is created. The base sector is written together with the first frames. The base sector
-//! contains the first offset, which is unknown when the file is created.
+//! file is created. The base sector contains the first offset, which is still unknown at creation.
+//! So the base sector is written with the first frames.
 //!
 //! The *published end* is the position up to which readers may read. Invariants: the bytes below
 //! this position never change, and are never truncated. These rules make memory-mapped reads safe.
@@ -122,8 +122,8 @@ impl Store {
         Ok(store)
     }
 
-    /// Like [`Store::create`], but without the sync. The caller must sync the store after it has
-    /// written the frames.
+    /// Like [`Store::create`], but without the sync. The caller must write the frames and then sync
+    /// the store.
     pub(crate) fn create_unsynced(
         disk: &dyn Disk,
         directory: &Path,
@@ -151,8 +151,8 @@ impl Store {
         }
     }
 
-    /// Opens an existing store. The bytes below `published` must never change again. If the store
-    /// is read through a memory map, the map has a length of `map_bytes`.
+    /// Opens an existing store. The bytes below `published` must never change again. `map_bytes` is
+    /// the length of the memory map, if the store uses one.
     pub(crate) fn open(
         disk: &dyn Disk,
         directory: &Path,
@@ -207,7 +207,7 @@ impl Store {
         }
     }
 
-    /// Sets the length of this store's memory map. Call this before the first read.
+    /// Sets the length of this store's memory map. Call this function before the first read.
     pub(crate) fn with_map_bytes(mut self, map_bytes: u64) -> Store {
         self.map_bytes = map_bytes;
         self
@@ -235,8 +235,8 @@ impl Store {
         self.published.load(Ordering::Acquire)
     }
 
-    /// Preallocates space for frames up to `end`. Each step doubles the space, but adds at most
-    /// `LARGEST_RESERVE` unless `end` needs more.
+    /// Preallocates space for frames up to `end`. The space usually doubles. One call adds at most
+    /// `LARGEST_RESERVE`, unless `end` needs more.
     pub(crate) fn reserve(&self, end: u64, most: u64) -> Result<()> {
         let _growing = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = self.reserved();
@@ -304,7 +304,7 @@ impl Store {
         Ok(())
     }
 
-    /// Syncs the store. After an error, it is unknown what the disk contains.
+    /// Syncs the store. After an error, the content of the disk is unknown.
     pub(crate) fn sync(&self, disk: &dyn Disk) -> Result<()> {
         disk::sync_file(disk, self.file.as_ref()).map_err(|error| Error::failed_sync(&self.path, error))
     }
@@ -345,7 +345,7 @@ impl Store {
     }
 
     /// Reads bytes that another process has written, even if they are not published yet. Returns
-    /// the number of bytes.
+    /// how many bytes were read.
     pub(crate) fn read_now(&self, buffer: &mut [u8], position: u64) -> Result<usize> {
         disk::read_up_to(self.file.as_ref(), buffer, position)
             .map_err(|error| Error::io("reading", &self.path, Some(position), error))
@@ -385,8 +385,7 @@ impl Store {
         }
     }
 
-    /// Returns a larger memory map. This is necessary if a large batch has made the store longer
-    /// than the first memory map.
+    /// Returns a larger memory map. A large batch can make the store outgrow its first map.
     #[cold]
     fn mapped_larger(&self, end: u64) -> Option<Arc<Map>> {
         let mut larger = self.larger_map.lock().unwrap_or_else(PoisonError::into_inner);
@@ -450,8 +449,8 @@ impl Store {
         let payload = match rest.get(..length) {
             Some(payload) => payload,
             None => {
-                // This length cannot be too large, because the frame ends before the published end
-                // of the file.
+                // The frame lies within the published bytes, so the file size limits this
+                // allocation.
                 whole = vec![0; length];
                 let (held, missing) = whole.split_at_mut(rest.len().min(length));
                 held.copy_from_slice(rest);
@@ -498,7 +497,7 @@ impl Store {
         self.mapped(self.published())
     }
 
-    /// Reads bytes from the disk and not from the page cache, if the disk supports this.
+    /// Reads bytes, and bypasses the page cache if possible.
     pub(crate) fn read_past_cache(&self, buffer: &mut [u8], position: u64) -> io::Result<()> {
         disk::read_exact_past_cache_at(self.file.as_ref(), buffer, position)
     }
@@ -510,7 +509,7 @@ impl Store {
 }
 
 /// Checks the frame of the record `ordinal` at `position`. `bytes` must return the requested range
-/// of the file. Returns the position of the payload, and the header. If a seed is given, also
+/// of the file. Returns the payload's position and the frame's header. If a seed is given, also
 /// verifies the checksum.
 #[inline]
 pub(crate) fn check_frame<'a>(

@@ -17,9 +17,8 @@ use crate::segment::store::{self, Payload, Store};
 /// The size of the first read into a window, in bytes. This size is small, because a reader may
 /// stop after a few records.
 const FIRST_WINDOW: usize = 16 << 10;
-/// Each read is twice as large as the previous read, up to this size. With a larger window, the CPU
-/// cache would evict bytes before they are used. The window exceeds this size only to hold one
-/// larger frame.
+/// Each read is twice as large as the previous read, up to this size. A larger window would not
+/// stay in the CPU cache. The window exceeds this size only to hold one larger frame.
 const LARGEST_WINDOW: usize = 256 << 10;
 /// The size of the first prefetch from a memory map, in bytes. The size doubles with each prefetch,
 /// up to `LARGEST_AHEAD`.
@@ -126,7 +125,7 @@ impl Walk {
         Some(start..start + u64::from(header.record_length()))
     }
 
-    /// Returns the bytes in a range that the last step returned.
+    /// Returns the bytes in `range`, which must come from the last `step`.
     #[inline]
     pub(crate) fn bytes(&self, range: Range<u64>) -> &[u8] {
         let bytes = match &self.source {
@@ -136,8 +135,8 @@ impl Walk {
         bytes.unwrap_or(&[])
     }
 
-    /// Like [`Walk::bytes`], but the result can still be used after the next step. Bytes in a
-    /// window are copied, because a small record would otherwise keep the whole window in memory.
+    /// Like [`Walk::bytes`], but the result can still be used after the next step. Without a memory
+    /// map, this function copies the bytes. So a small record does not keep the whole buffer alive.
     #[inline]
     pub(crate) fn payload(&self, range: Range<u64>) -> Payload {
         match &self.source {
@@ -191,13 +190,12 @@ impl Window {
         usize::try_from(header.frame_bytes()).ok()
     }
 
-    /// Reads `wanted` bytes that begin at `position`. Reads fewer bytes if the published end comes
-    /// earlier.
+    /// Reads `wanted` bytes that begin at `position`. Never reads beyond `published`.
     fn fill(&mut self, store: &Store, position: u64, wanted: usize, published: u64) -> Option<()> {
         let there = usize::try_from(published.checked_sub(position)?).unwrap_or(usize::MAX);
         let length = wanted.min(there);
         self.filled = 0;
-        // If the buffer was enlarged for one frame, do not keep it.
+        // Replace the buffer if it is too small, or if a large frame made it oversized.
         if length > self.buffer.len() || self.buffer.len() > LARGEST_WINDOW {
             self.buffer = vec![0; length];
         }

@@ -37,8 +37,8 @@ impl Segment {
         self
     }
 
-    /// Returns the timestamps of records 0 and `count - 1`, in milliseconds since the Unix epoch. 0
-    /// means that the time is unknown.
+    /// Returns the timestamps of the first record and of record `count - 1`. Each is in
+    /// milliseconds since the Unix epoch, or 0 if unknown.
     pub(crate) fn time_range(&self, count: u32) -> (u64, u64) {
         let last = self.last_millis.load(Ordering::Relaxed);
         // Read the times from the frames, because an earlier process may have written some of these
@@ -58,8 +58,8 @@ impl Segment {
         (self.sealed.is_some() && millis > 0).then_some((start, start.saturating_add(NANOS_EACH_MILLI)))
     }
 
-    /// Returns the nearest timestamp at or before record `ordinal`. If the search meets a damaged
-    /// frame, returns the next timestamp after the record instead. Returns `None` if no nearby
+    /// Returns the nearest timestamp at or before record `ordinal`. If the backward search meets a
+    /// damaged frame, the function returns the next later timestamp. Returns `None` if no nearby
     /// frame has a timestamp.
     pub(crate) fn written_at(&self, ordinal: u32, verify: bool) -> Result<Option<u64>> {
         let mut is_damaged = false;
@@ -114,8 +114,8 @@ impl Segment {
             }
         }
         // If the record before `low` has no known time, it may have been written at `nanos` or
-        // later. In that case, start at ordinal 0. Records without a known time are damaged, or at
-        // the start of a segment.
+        // later. In that case, start at ordinal 0. Only damaged records and the first records of a
+        // segment can have an unknown time.
         Ok(if is_known { low } else { 0 })
     }
 }

@@ -1,4 +1,4 @@
-//! The identity of this node, and what this node knows about the other nodes.
+//! This node's identity and its list of known peers.
 //!
 //! The file `node` in the data directory contains the identity. Invariants: Each new data directory
 //! gets a unique raft id. The identity also contains a start counter. A starting node saves the

@@ -40,8 +40,9 @@ impl Sidecar {
         self.save_newest(|| contents)
     }
 
-    /// Replaces the file's content. When this function returns, the new content is durable. Calls
-    /// `contents` after earlier saves are finished, so that the newest state is written last.
+    /// Replaces the file's content. When this function returns, the new content is durable. The
+    /// function waits for earlier saves before it calls `contents`. So an older state never
+    /// overwrites a newer one.
     pub(crate) fn save_newest<B: AsRef<[u8]>>(&self, contents: impl FnOnce() -> B) -> io::Result<()> {
         let _saving = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
         let contents = contents();

@@ -1,10 +1,10 @@
 //! Checks whether this node's disk has space for new records.
 //!
 //! To remove records, the cluster must append an entry. So even a node with a full disk must be
-//! able to write some entries. For these entries, each node has two reserves of the same size. The
-//! first reserve is free disk space that records must not use. The second reserve is the file
+//! able to write some entries. Each node keeps two equal reserves of disk space for those entries.
+//! The first reserve is free disk space that records must not use. The second reserve is the file
 //! `reserve`. If a write fails because the disk is full, the node deletes this file and restarts
-//! the log. Invariant: the node accepts records only while both reserves are complete.
+//! the log. Invariant: the node accepts records only while both reserves have their full size.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -53,8 +53,8 @@ impl Space {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Deletes the file `reserve` after a write failed because the disk was full. The cluster needs
-    /// this space to remove records.
+    /// Deletes the file `reserve` after a "disk full" error. The cluster needs the freed space to
+    /// append `TruncateFront` entries.
     pub(crate) fn release(&self) {
         self.held.store(false, Ordering::Relaxed);
         self.set_full(true);
@@ -77,15 +77,15 @@ impl Space {
         };
         let mut held = self.held.load(Ordering::Relaxed);
         let mut free = free;
-        // Create the file only if it takes at most half of the free space. Logs may need the other
-        // half now, to append entries that remove records.
+        // Create the file only if it takes at most half of the free space. The logs may need the
+        // other half for `TruncateFront` entries.
         if !held && free >= self.bytes.saturating_mul(2) {
             held = self.take().is_ok();
             free = free.saturating_sub(self.bytes);
             self.held.store(held, Ordering::Relaxed);
         }
-        // While the disk counts as full, require a little more free space. Otherwise, `is_full`
-        // could flip with every record.
+        // Require 25% more free space to leave the "full" state. Otherwise, `is_full` could flip
+        // with every record.
         let wanted = if self.is_full() { self.bytes.saturating_add(self.bytes / 4) } else { self.bytes };
         self.set_full(!held || free < wanted);
     }

@@ -18,7 +18,7 @@ pub(crate) trait Put {
     fn put_u128(&mut self, value: u128);
     /// Appends the length of `value` (32 bits), and then its bytes.
     fn put_bytes(&mut self, value: &[u8]);
-    /// Appends a flag for `Some` or `None`, followed by the number if there is one.
+    /// Appends a flag for `Some` or `None`. For `Some`, the value follows the flag.
     fn put_option(&mut self, value: Option<u64>);
 }
 
@@ -52,8 +52,8 @@ impl Put for Vec<u8> {
     }
 }
 
-/// Converts a length to 32 bits. All encoded values are much shorter than 4 GiB. A longer length
-/// becomes `u32::MAX`, which the reader rejects.
+/// Converts a length to 32 bits. All encoded values are much shorter than 4 GiB. A length that does
+/// not fit becomes `u32::MAX`, which the reader rejects.
 pub(crate) fn length(length: usize) -> u32 {
     debug_assert!(u32::try_from(length).is_ok());
     u32::try_from(length).unwrap_or(u32::MAX)

@@ -1,10 +1,9 @@
 //! Defines the entries of the Raft log, and their encoding on disk and in messages.
 //!
 //! Each entry is one record of a Stonelog log. The offset of this record is the Raft index of the
-//! entry. An entry contains a batch of operations, and the user records that these operations
-//! append. Invariant: every entry contains the offset of its first user record. An entry without
-//! user records contains the offset of the next user record. So a binary search over the entries
-//! can find a user record.
+//! entry. An entry contains a batch of operations and their user records. Invariant: every entry
+//! contains the offset of its first user record. An entry without user records contains the offset
+//! of the next user record. So a binary search over the entries can find a user record.
 //!
 //! ```text
 //! entry:      version u8 | kind u8 | term u64 | leader u64 | first offset u64 | records u32 | body
@@ -22,7 +21,7 @@ use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::ids::{LeaderId, LogId, Membership, leader, membership, put_leader, put_membership};
 use crate::format::operation::Operation;
 
-/// The version of the encoding of entries. This build reads and writes only this version.
+/// The format version of entries. This build reads and writes only this version.
 pub(crate) const VERSION: u8 = 1;
 
 /// The length of an entry's header in bytes.
@@ -38,8 +37,8 @@ type Payload = EntryPayload<Operations, u64, EmptyNode>;
 #[derive(Clone)]
 pub(crate) struct Entry {
     pub(crate) log_id: LogId,
-    /// The offset of the first user record in the entry. If the entry has no user records, this is
-    /// the offset of the next user record. The store sets this field.
+    /// The offset of the first user record in the entry. An entry without user records stores the
+    /// offset of the next user record. The store sets this field.
     pub(crate) first_offset: u64,
     pub(crate) payload: Payload,
 }

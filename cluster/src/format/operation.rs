@@ -1,4 +1,4 @@
-//! Defines the operations that change the replicated state, and the encoding of these operations.
+//! Defines and encodes the operations that change the replicated state.
 //!
 //! Invariant: the encoding of an operation never changes. A new kind of operation gets a new tag
 //! and a new [`Operation::level`]. The leader appends an operation only if every member supports
@@ -6,9 +6,9 @@
 
 use crate::format::codec::{Malformed, Put, Reader};
 
-/// The highest encoding level that this build can read. Each new kind of operation, and each new
-/// version of entries, needs a higher level. The catalogue contains the level of every member.
-/// Leaders write only encodings that all members can read.
+/// The highest encoding level that this build can read. Raise the level when you add a kind of
+/// operation or change the entry format. The catalogue contains the level of every member. Leaders
+/// write only encodings that all members can read.
 pub(crate) const LEVEL: u32 = 1;
 
 /// An operation that changes the replicated state.
@@ -27,11 +27,11 @@ pub(crate) enum Operation {
     TruncateFront { offset: u64 },
     /// Creates the catalogue. Logs can be created after `size` members have joined.
     Found { size: u32 },
-    /// Adds a member, or changes the address of a member. If the new member replaces an old one,
-    /// `replaces` is the raft id of the old member.
+    /// Adds a member, or changes the address of a member. `replaces` is the raft id of the replaced
+    /// member, if there is one.
     Join { member: u64, raft: u64, address: String, level: u32, replaces: Option<u64> },
-    /// Removes the member with this raft id. A replacement has another raft id, so a late retry
-    /// cannot remove it.
+    /// Removes the member with this raft id. A late retry cannot remove the member's replacement,
+    /// which has a different raft id.
     Leave { raft: u64 },
     /// Creates a log on all members.
     Create { log: String },

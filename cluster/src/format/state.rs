@@ -20,9 +20,10 @@ use crate::format::operation::Operation;
 pub(crate) const MAX_PRODUCERS: usize = 4096;
 /// The maximum number of unanswered writes per producer.
 pub(crate) const MAX_UNCONFIRMED: u64 = 1024;
-/// The name of the catalogue, the log that lists the members and the logs of the cluster.
+/// The name of the catalogue. The catalogue is a special log that lists the cluster's members and
+/// logs.
 pub(crate) const CATALOGUE: &str = "_catalogue";
-/// The version of the encoding of a state.
+/// The format version of an encoded `State`.
 const VERSION: u8 = 1;
 
 /// The result of an operation.
@@ -47,8 +48,8 @@ pub(crate) struct Producer {
     used: u64,
     /// The producer has received the answers to all writes below this sequence number.
     confirmed: u64,
-    /// Maps the sequence number of each recent write to the offset of its first record. If a write
-    /// is repeated, the leader answers with this offset.
+    /// The first offset of each recent write, by sequence number. The leader answers a retry with
+    /// the stored offset.
     answers: BTreeMap<u64, u64>,
 }
 
@@ -62,7 +63,7 @@ pub(crate) struct Member {
     pub(crate) level: u32,
 }
 
-/// The members and logs of the cluster. Only the state of the log `_catalogue` contains them.
+/// The members and logs of the cluster. This data is empty in every log except `_catalogue`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Catalogue {
     /// The number of members that must join before logs can be created. The value is 0 until the
@@ -71,7 +72,7 @@ pub(crate) struct Catalogue {
     pub(crate) members: BTreeMap<u64, Member>,
     /// The raft ids of former members, which cannot join again.
     pub(crate) gone: BTreeSet<u64>,
-    /// Each log, with the raft ids of its initial members.
+    /// Maps each log name to the raft ids of the log's initial members.
     pub(crate) logs: BTreeMap<String, BTreeSet<u64>>,
 }
 
@@ -97,8 +98,8 @@ pub(crate) enum Known {
     New,
     /// The write was appended before, at this offset.
     Applied(u64),
-    /// The state no longer contains the write. There are two possible reasons: the producer has
-    /// expired, or it has already received the answer.
+    /// The state no longer contains the write. Either the producer has expired, or it has already
+    /// received the answer.
     Unknown,
     /// The producer has too many unconfirmed writes.
     TooMany,
@@ -108,8 +109,8 @@ impl State {
     /// Applies the next entry. Returns one outcome for each operation, in the same order.
     ///
     /// # Errors
-    /// Returns a description of the problem if the entry is invalid. In this case, this node's log
-    /// is damaged and must stop.
+    /// Returns a description of the problem if the entry is invalid. An invalid entry means that
+    /// the local log is damaged and must stop.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Vec<Outcome>, String> {
         if entry.first_offset != self.next_offset {
             return Err(format!(
@@ -161,8 +162,8 @@ impl State {
             }
             Operation::Commit { consumer, expected, position } => {
                 let current = self.consumers.get(&consumer).copied();
-                // If the consumer is already at the new position, this is a retry after a lost
-                // answer.
+                // If the consumer is already at the new position, treat the commit as a retry whose
+                // first answer was lost.
                 if current == expected || current == Some(position) {
                     self.consumers.insert(consumer, position);
                     Outcome::Done

@@ -1,8 +1,8 @@
 //! The messages between nodes, and their encoding.
 //!
-//! On a new connection, both nodes first send a [`Hello`]. Then the node that opened the connection
-//! sends requests, and the other node answers them. Invariant: decoding invalid bytes returns
-//! [`Malformed`], and has no other effect.
+//! A connection begins with a [`Hello`] from each side. After the greetings, the client sends
+//! requests and the server answers them. Invariant: decoding invalid bytes returns [`Malformed`],
+//! and has no other effect.
 
 use bytes::Bytes;
 use openraft::raft::{
@@ -22,7 +22,7 @@ const MAGIC: u64 = u64::from_le_bytes(*b"STONECLU");
 /// they use the lower version.
 pub(crate) const PROTOCOL: u32 = 1;
 
-/// The greeting of a node. It describes the node.
+/// The greeting, which identifies the sending node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub(crate) protocol: u32,
@@ -34,7 +34,7 @@ pub(crate) struct Hello {
     pub(crate) raft: u64,
     /// How many times a node has started with this data directory.
     pub(crate) starts: u64,
-    /// A random number for each start, to distinguish two copies of one directory.
+    /// A random id that changes at each start. It distinguishes two copies of one data directory.
     pub(crate) run: u64,
     /// The address that other nodes use to connect to the node.
     pub(crate) address: String,
@@ -66,7 +66,7 @@ impl Hello {
         let protocol = reader.u32()?;
         let joined = reader.flag()?;
         let cluster = reader.u128()?;
-        // Ignore further bytes, because a later protocol may add fields.
+        // Ignore trailing bytes, because a later protocol version may add fields.
         Ok(Hello {
             protocol,
             cluster: joined.then_some(cluster),
@@ -80,7 +80,7 @@ impl Hello {
     }
 }
 
-/// While a node stops, it rejects new connections with this message.
+/// The rejection message that a stopping node sends to new connections.
 pub(crate) const STOPPING: &str = "this node is stopping";
 /// A substring of the rejection message for a former member.
 pub(crate) const REMOVED: &str = "was removed from this cluster";
@@ -88,11 +88,11 @@ pub(crate) const REMOVED: &str = "was removed from this cluster";
 /// A request to another node.
 #[derive(Debug, Clone)]
 pub(crate) enum Request {
-    /// Asks for a vote. If `pre` is true, only asks whether the node would vote.
+    /// Asks for a vote. `pre` marks a pre-vote, which only asks whether the node would vote.
     Vote { log: String, pre: bool, request: VoteRequest<Types> },
     /// Entries, or a heartbeat.
     Append { log: String, request: AppendEntriesRequest<Types> },
-    /// A snapshot: the state before the first entry that the leader still has.
+    /// A snapshot of the state just before the leader's oldest stored entry.
     Snapshot { log: String, vote: Vote, state: Bytes },
     /// The leader transfers its leadership.
     Transfer { log: String, request: TransferLeaderRequest<Types> },

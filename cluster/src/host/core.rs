@@ -1,7 +1,6 @@
-//! The logs that run on this node, and the data that all tasks of the node share.
+//! This node's running logs and the state that its tasks share.
 //!
-//! Invariant: after [`Host::stop`], no log starts again, and the data directory is free for the next
-//! start.
+//! Invariant: after [`Host::stop`], no log restarts and the data directory is unlocked.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,9 +1,9 @@
 //! Creates a cluster, or joins an existing cluster.
 //!
-//! A node with an empty directory asks its peers whether they belong to a cluster. If a peer
-//! belongs to a cluster, the node joins this cluster. If all peers answer that they have no
-//! cluster, the node with the lowest id creates a cluster. Then the other nodes join this cluster.
-//! Invariant: only one of the nodes creates a cluster, so there are never two clusters.
+//! A node with an empty directory asks its peers whether they belong to a cluster. If any peer
+//! does, the node joins that cluster. If all peers answer no, the node with the lowest id creates
+//! the cluster and the others join it. Invariant: only one of the nodes creates a cluster, so there
+//! are never two clusters.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,8 +31,8 @@ const SILENCE: Duration = Duration::from_secs(5);
 const ANYBODY: u64 = 0;
 
 impl Host {
-    /// Finds the cluster that this node belongs to. If this node creates the cluster, returns the
-    /// initial members.
+    /// Finds the cluster that this node belongs to. Returns the initial members if this node
+    /// creates the cluster.
     pub(crate) async fn enter(self: Arc<Self>) -> Result<Option<BTreeSet<u64>>> {
         let identity = self.shared.peers.identity();
         let founder = || Some(BTreeSet::from([identity.raft]));
@@ -150,8 +150,8 @@ impl Host {
         }
     }
 
-    /// Completes the request of a new node that replaces a member. Adds the raft id of the replaced
-    /// member, because the new node does not know this id.
+    /// Fills in `replaces` in a join request. The joining node does not know the raft id of the
+    /// member that it replaces.
     pub(crate) fn complete(&self, operation: Operation) -> Operation {
         match operation {
             Operation::Join { member, raft, address, level, replaces: Some(ANYBODY) } => {
@@ -162,8 +162,8 @@ impl Host {
         }
     }
 
-    /// Waits until this node is a member. If this node creates the cluster, also waits until the
-    /// other nodes are members.
+    /// Waits until this node is a member. The node that creates the cluster waits for all initial
+    /// members.
     pub(crate) async fn settle(&self) -> Result<()> {
         let identity = self.shared.peers.identity();
         let far = || Instant::now() + Duration::from_secs(3600);
@@ -187,7 +187,7 @@ impl Host {
                 {
                     return Err(error);
                 }
-                // If this node was removed meanwhile, the other nodes refuse it.
+                // `announce` fails if the cluster has removed this node during the wait.
                 Err(_) => {
                     self.announce().await?;
                     continue;

@@ -1,10 +1,10 @@
 //! The catalogue lists the members of the cluster. This module makes the membership of each log
 //! match the catalogue.
 //!
-//! The leader of a log first adds new members as learners, which do not vote yet. When the learners
-//! have caught up, the leader changes the voters in one step. If the leader fails before it has
-//! finished, the next leader continues. Invariant: a removed member can connect until it has left
-//! every log. A log may need the member's vote to complete the removal.
+//! A log's leader adds new members as learners (non-voting members). When the learners have caught
+//! up, the leader changes the voters in one step. If the leader fails during the change, the next
+//! leader completes it. Invariant: a removed member can connect until it has left every log. A log
+//! may need the member's vote to complete the removal.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -22,7 +22,7 @@ use crate::host::core::{Host, Serving};
 use crate::host::router::unexpected;
 use crate::replica::group::Group;
 
-/// The pause between two checks.
+/// The pause between two membership checks.
 const PAUSE: Duration = Duration::from_millis(200);
 /// A learner becomes a voter when it is at most this many entries behind.
 const CAUGHT_UP: u64 = 64;
@@ -63,8 +63,7 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
         return Ok(());
     }
     // A removed member may still lead a log. The member steps down only after it reads its removal
-    // in the catalogue. So the member must receive catalogue entries until it has left all other
-    // logs.
+    // in the catalogue. So the member must leave the catalogue log last.
     let is_catalogue = &*group.name == CATALOGUE;
     let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
     let logs = node.catalogue().logs;
@@ -117,7 +116,7 @@ impl Host {
                 }
             }
             if is_own {
-                // A removed member gets no more entries, so it must ask the other nodes whether the
+                // A removed member receives no more entries. So it must ask its peers whether the
                 // removal is complete.
                 while !self.is_known_as_removed().await {
                     tokio::time::sleep(PAUSE).await;
@@ -135,7 +134,7 @@ impl Host {
         removed.unwrap_or_else(|_| Err(Error::TimedOut { log: CATALOGUE.to_string() }))
     }
 
-    /// Whether a peer rejects this node because this node was removed.
+    /// Whether any peer reports that this node was removed.
     async fn is_known_as_removed(&self) -> bool {
         let addresses = self.shared.peers.addresses();
         let greetings = addresses.iter().map(|address| self.shared.peers.dial(address));

@@ -82,8 +82,8 @@ impl Host {
                     None
                 }
                 Attempt::Answer(Answer::UnknownProducer) => Some(Failure::Expired),
-                // Nothing was appended. The log is already past the expected offset, so a delayed
-                // earlier attempt must fail too.
+                // Nothing was appended. An earlier attempt that arrives late will fail too, because
+                // the log is already past the expected offset.
                 Attempt::Answer(Answer::Unexpected(next)) if proposed.expected < Some(next) => {
                     return Err(Failure::Unexpected(next));
                 }

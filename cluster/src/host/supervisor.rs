@@ -21,7 +21,7 @@ use crate::replica::store::Failure;
 /// The pause before a failed log starts again.
 const RESTART: Duration = Duration::from_millis(500);
 
-/// The pause between two checks while the catalogue does not change.
+/// The polling interval when the catalogue does not change.
 const RECHECK: Duration = Duration::from_millis(500);
 
 /// The advice in the error message for a damaged log.
@@ -29,11 +29,12 @@ const REPLACE: &str = "If other members have this log, empty the data directory 
                        once with Config::replace_member";
 
 impl Host {
-    /// Starts each log in the catalogue, unless this node has already started that log.
+    /// Starts the catalogue's logs that this node has not started yet.
     fn start_logs(self: &Arc<Self>, catalogue: &Catalogue) {
         let own = self.shared.peers.raft();
         let is_member = catalogue.members.values().any(|member| member.raft == own);
-        // A log may still need the vote of a removed member, to complete the removal.
+        // A removed member still starts its logs, because they may need its vote to complete the
+        // removal.
         if !is_member && !catalogue.gone.contains(&own) {
             return;
         }

@@ -1,11 +1,11 @@
-//! Remembers the addresses of the other nodes, and connects to these nodes.
+//! Tracks the addresses of the other nodes and opens connections to them.
 //!
-//! This module decides which nodes may connect. It rejects nodes of other clusters, removed nodes,
-//! and nodes that run on an old copy of their disk. The module also holds the identity of this
+//! This module decides which nodes may connect. It rejects a node that belongs to another cluster,
+//! was removed, or runs on an old copy of its disk. The module also holds the identity of this
 //! node.
 //!
-//! All logs share two connections to each node. One connection is for entries and appends. The
-//! other connection is for votes and heartbeats, so that they never wait behind large messages.
+//! All logs share two connections to each node. `Lane::Data` carries entries and appends.
+//! `Lane::Control` carries votes and heartbeats, which must not wait behind large messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,7 +27,8 @@ use crate::runtime::watch;
 /// The time limit for connecting to a node.
 const CONNECTING: Duration = Duration::from_secs(2);
 
-/// How long a report of a full disk stays valid. A node repeats the report while its disk is full.
+/// How long a peer's "disk full" report stays valid. A node repeats the report while its disk is
+/// full.
 const REACHABLE: Duration = Duration::from_secs(3);
 
 /// The maximum number of nodes to remember. Without this limit, a faulty node could use up the
@@ -220,8 +221,8 @@ impl Peers {
         }
     }
 
-    /// Saves the id `cluster` in this node's identity file. While this node creates the cluster,
-    /// `founding` is the number of initial members. Otherwise it is 0.
+    /// Saves the cluster id in this node's identity file. `founding` is the number of initial
+    /// members, or 0 if this node is not creating the cluster.
     pub(crate) async fn join(&self, cluster: u128, founding: u32) -> io::Result<()> {
         {
             let mut identity = lock(&self.identity);
@@ -236,8 +237,8 @@ impl Peers {
         self.io.run(move || file.save_newest(|| lock(&identity).encode())).await
     }
 
-    /// Saves the data about the other nodes in the background. Saving this data is only a
-    /// precaution, so no caller waits for it.
+    /// Saves the list of known peers in the background. No caller waits, because the saved list is
+    /// only a precaution.
     fn save_soon(&self) {
         let (file, identity, io) = (self.file.clone(), self.identity.clone(), self.io);
         crate::runtime::spawn(async move {
@@ -256,8 +257,8 @@ impl Peers {
     /// Connects to the node at `address`.
     ///
     /// # Errors
-    /// `PermissionDenied` if the other node rejects this node. `InvalidData` if this node rejects
-    /// the other node.
+    /// `PermissionDenied` if the peer rejects this node. `InvalidData` if this node rejects the
+    /// peer.
     pub(crate) async fn dial(&self, address: &str) -> io::Result<Link> {
         if *self.cut.borrow() {
             return Err(io::Error::new(io::ErrorKind::NotConnected, "this node is cut off"));
@@ -322,7 +323,8 @@ impl Peers {
         }
     }
 
-    /// If this node is cut off, waits until it is connected again. Returns whether it was cut off.
+    /// Waits for the end of a simulated disconnection (`cut_off`). Returns whether this node was
+    /// disconnected.
     pub(crate) async fn connected(&self) -> bool {
         let was = *self.cut.borrow();
         if was {

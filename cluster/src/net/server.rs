@@ -19,14 +19,14 @@ use crate::net::frame::{self, MAX_BYTES, MAX_HELLO_BYTES};
 use crate::net::socket::Socket;
 use crate::net::transport::Listener;
 
-/// The time limit for the greeting of a new connection.
+/// The time limit for a new connection to send its greeting.
 const GREETING: Duration = Duration::from_secs(5);
 /// The maximum number of connections that have not sent their greeting yet.
 const STRANGERS: usize = 64;
 /// The memory limit for unanswered requests, in KiB per connection.
 const OPEN_KIB: u32 = 64 << 10;
-/// The maximum number of connections from one node. A node normally has two connections, and more
-/// while it reconnects.
+/// The maximum number of connections from one node. A node normally opens two connections. It can
+/// have more during a reconnect.
 const CONNECTIONS: usize = 16;
 
 /// Answers requests.
@@ -36,8 +36,7 @@ pub(crate) trait Service: Send + Sync + 'static {
     fn answer(&self, peer: &Arc<Hello>, request: Request) -> BoxFuture<'static, Reply>;
 }
 
-/// The connections from each node. If a node opens too many connections, the oldest connection is
-/// closed.
+/// The connections from each node. If a node opens too many, the server closes the oldest one.
 #[derive(Debug, Default)]
 struct Connections(Mutex<BTreeMap<u64, VecDeque<oneshot::Sender<()>>>>);
 
@@ -137,9 +136,9 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
         let permit = room.clone().acquire_many_owned(kib).await.map_err(io::Error::other)?;
         let request = Request::decode(message).map_err(damaged)?;
         let mut answer = service.answer(&peer, request);
-        // The first poll passes the request to its log. To keep the requests in order, poll each
-        // answer before the next request is read. `unconstrained` stops tokio from delaying this
-        // poll.
+        // The first poll passes the request to its log. Poll each `answer` future before reading
+        // the next request, so that the requests stay in order. `unconstrained` stops tokio from
+        // delaying this poll.
         match futures_util::poll!(tokio::task::unconstrained(&mut answer)) {
             std::task::Poll::Ready(reply) => {
                 let _ = replies.send((number, reply, permit));
@@ -159,8 +158,8 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
 /// The request id, the reply, and the request's memory permit.
 type Answered = (u64, Reply, OwnedSemaphorePermit);
 
-/// Writes the replies. The memory of a request is released only after its reply was written. So if
-/// a peer does not read its replies, this node soon stops reading the peer's requests.
+/// Writes the replies. A request keeps its memory permit until its reply is written. So if a peer
+/// does not read its replies, this node soon stops reading the peer's requests.
 async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::UnboundedReceiver<Answered>) {
     let mut socket = BufWriter::with_capacity(64 << 10, socket);
     while let Some((number, reply, _permit)) = queue.recv().await {

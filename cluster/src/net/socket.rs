@@ -1,7 +1,7 @@
 //! The type of all connections.
 //!
 //! A [`Socket`] is a TCP connection, a TLS connection, or a connection in the simulated network of
-//! the tests. All other modules use these connections in the same way.
+//! the tests. Other modules do not need to know which kind they use.
 
 use tokio::io::{AsyncRead, AsyncWrite};
 

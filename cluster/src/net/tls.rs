@@ -27,9 +27,8 @@ impl fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// All arguments are in PEM format. `authority` is the certificate of the authority that signed
-    /// every node's certificate. `certificate` is the certificate chain of this node. `key` is the
-    /// private key of this node.
+    /// All arguments are in PEM format. `authority` is the CA certificate of the cluster.
+    /// `certificate` is this node's certificate chain, and `key` is its private key.
     pub(crate) fn new(authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<Tls, String> {
         let mut roots = RootCertStore::empty();
         for root in CertificateDer::pem_slice_iter(authority) {

@@ -19,10 +19,10 @@ pub(crate) trait Transport: Debug + Send + Sync {
 
 /// Accepts connections.
 pub(crate) trait Listener: Send {
-    /// The address of the listener, with the actual port.
+    /// The address and port that the listener is bound to.
     fn address(&self) -> io::Result<SocketAddr>;
-    /// Accepts the next connection. The result is a second future, which completes the TLS
-    /// handshake. The second future may have to wait for the peer.
+    /// Accepts the next connection. The result is another future for the TLS handshake, because the
+    /// handshake may have to wait for the peer.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxFuture<'static, io::Result<Socket>>>>;
 }
 

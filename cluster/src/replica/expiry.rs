@@ -3,7 +3,7 @@
 //! The leader compares its log with the limits every few seconds. Then the proposer appends an
 //! ordinary `TruncateFront` entry, so all nodes delete the same records. Invariant: the proposer
 //! reads the consumers' positions from the state that directly precedes the `TruncateFront` entry.
-//! So the proposer never misses a committed position.
+//! So the proposer sees every earlier consumer commit.
 
 use std::io;
 use std::sync::Arc;
@@ -49,8 +49,8 @@ struct Segment {
     complete: bool,
 }
 
-/// The index of the first entry to keep. Skips the oldest complete segments until the rest fits
-/// into `most` bytes.
+/// The index of the first entry to keep. Skips the oldest complete segments until the remaining
+/// segments total at most `most` bytes.
 fn first_within(most: u64, segments: &[Segment]) -> u64 {
     let mut bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
     let mut first = 0;
@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn no_more_segments_are_deleted_than_the_limit_needs() {
-        // Four segments with 0 to 2 bytes each. The last ones may be incomplete.
+        // Each case has four segments. A segment has at most 2 bytes, and the newest segments may
+        // be incomplete.
         for case in 0..81_u64 {
             for complete in 0..=4 {
                 let segment = |place: u64| Segment {

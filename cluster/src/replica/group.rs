@@ -1,7 +1,7 @@
 //! One replicated log that runs on this node: storage, state machine, consensus, and proposer.
 //!
-//! Invariant: after [`Group::close`] has returned, nothing writes to the directory, so the
-//! directory can be opened again.
+//! Invariant: nothing writes to the directory after [`Group::close`] returns. So the log can be
+//! reopened safely.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -58,8 +58,8 @@ pub(crate) struct Shared {
 }
 
 impl Group {
-    /// Opens the log and starts it. If this node is an initial member of the log, `members` lists
-    /// all initial members.
+    /// Opens the log and starts it. `members` lists the log's initial members, if this node is one
+    /// of them.
     pub(crate) async fn open(
         shared: &Shared,
         name: &str,
@@ -109,7 +109,7 @@ impl Group {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// The leader that this node knows. Another node may already know a newer leader.
+    /// The current leader, as far as this node knows. Another node may already know a newer leader.
     pub(crate) fn leader(&self) -> Option<u64> {
         self.raft.server_metrics().borrow_watched().current_leader
     }
@@ -168,8 +168,8 @@ impl Group {
     }
 
     /// Returns the Raft read index, for linearizable reads. The entries below this index contain
-    /// all acknowledged records. Only the leader knows this index. Other nodes return an error. If
-    /// they know the leader, the error contains its id.
+    /// all acknowledged records. Only the leader knows this index. Other nodes return `Err`, which
+    /// contains the leader's id if it is known.
     pub(crate) async fn read_index(&self) -> Result<u64, Option<u64>> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(read.log_id().index().saturating_add(1)),
@@ -218,8 +218,8 @@ impl Group {
         Ok(Reply::Transferred)
     }
 
-    /// If this node is the leader, transfers the leadership to the follower with the most entries.
-    /// Waits at most two seconds for the new leader.
+    /// Transfers the leadership to the most up-to-date follower. Does nothing unless this node is
+    /// the leader. Waits at most two seconds for the new leader.
     pub(crate) async fn hand_over(&self) {
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {
@@ -279,9 +279,9 @@ fn open(config: &Config, name: &str, io: Io) -> io::Result<(Arc<Store>, Machine)
 }
 
 /// Removes old entries after all their records were truncated. openraft removes only entries that a
-/// snapshot covers. So this function first requests a snapshot, and then the removal of the
-/// entries. While openraft sends a snapshot to a follower, it removes no entries. So this function
-/// repeats its request until the entries are removed.
+/// snapshot covers. So this function requests a snapshot before it requests the purge. openraft
+/// does not purge while it sends a snapshot to a follower. So this function retries until the purge
+/// succeeds.
 async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) {
     let mut progress = applied.progress();
     let mut done = 0;

@@ -34,7 +34,7 @@ type SnapshotMetaOf = openraft::type_config::alias::SnapshotMetaOf<Types>;
 /// checkpoints.
 const CHECKPOINT_ENTRIES: u64 = if cfg!(test) { 50 } else { 50_000 };
 const CHECKPOINT_BYTES: usize = 256 << 20;
-/// To create a snapshot, the node reads about this many bytes of the log at once.
+/// The approximate read size in bytes when the node builds a snapshot.
 const PIECE_BYTES: usize = 4 << 20;
 
 /// How far this node has applied a log.
@@ -48,7 +48,7 @@ pub(crate) struct Progress {
     pub(crate) end: u64,
     /// The leader that proposed the last applied entry.
     pub(crate) leader: Option<LeaderId>,
-    /// Whether the log has stopped on this node. If the log starts again, it has a new [`Applied`].
+    /// Whether the log has stopped on this node. A restarted log gets a new [`Applied`].
     pub(crate) stopped: bool,
 }
 
@@ -59,7 +59,7 @@ impl Progress {
     }
 }
 
-/// The state of one log. The state machine and the readers share this state.
+/// The applied state of one log, shared by the state machine and the readers.
 #[derive(Debug)]
 pub(crate) struct Applied {
     state: Mutex<State>,
@@ -149,7 +149,7 @@ impl Machine {
         self.applied.clone()
     }
 
-    /// Returns a [`Closer`]. It can save the last checkpoint after the log was closed.
+    /// Returns a [`Closer`], which can save the final checkpoint after the log is closed.
     pub(crate) fn closer(&self) -> Closer {
         Closer {
             applied: self.applied.clone(),
@@ -185,8 +185,8 @@ pub(crate) struct Closer {
 }
 
 impl Closer {
-    /// Saves the state as a checkpoint. If some entries of this state are not on disk yet, saves
-    /// nothing and returns `false`.
+    /// Saves the state as a checkpoint. Returns `false` without saving if an applied entry is not
+    /// on disk yet.
     pub(crate) fn save(&self) -> io::Result<bool> {
         let (end, bytes) = {
             let state = self.applied.state();
@@ -222,8 +222,7 @@ impl RaftStateMachine<Types> for Machine {
                 self.applied.publish(&state);
                 outcomes
             };
-            // Answer only after the state was published, so that the writer can read its own
-            // record.
+            // Publish the state before answering, so that the writer can read its own record.
             if let Some(responder) = responder {
                 responder.send(outcomes);
             }

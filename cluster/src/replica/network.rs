@@ -25,8 +25,8 @@ use crate::io::damaged;
 use crate::net::link::Link;
 use crate::net::peers::{Lane, Peers};
 
-/// The maximum number of in-flight requests with entries, per node. Each request has up to about 1
-/// MiB.
+/// The maximum number of in-flight AppendEntries requests per node. Each request carries at most
+/// about 1 MiB.
 const WINDOW: usize = 16;
 /// If a node does not answer for this long, the request is repeated over a new connection.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -149,9 +149,8 @@ impl Connection {
     }
 }
 
-/// Converts a response for openraft. openraft's own function panics if the response reports a
-/// conflict without a previous entry. A faulty peer could send such a response, so this crate has
-/// its own function.
+/// Converts a response for openraft. This function replaces openraft's converter, which panics on a
+/// conflict response without a previous entry. A faulty peer could send that response.
 fn stream_result(
     response: AppendEntriesResponse<Types>,
     previous: Option<LogId>,
@@ -168,8 +167,8 @@ struct Pipeline<S> {
     connection: Connection,
     requests: stream::Fuse<S>,
     answers: FuturesOrdered<BoxFuture<'static, Appended>>,
-    /// The data connection. `None` until the stream sends its first entries. After that, all
-    /// requests of the stream use this connection, so that they arrive in order.
+    /// The data connection. `None` until the stream sends its first entries. All later requests of
+    /// the stream use the same connection, so they arrive in order.
     link: Option<Arc<Link>>,
     ended: bool,
 }
@@ -184,8 +183,8 @@ impl<S> Pipeline<S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
-    /// Waits for the next answer. If this node may send another request, also waits for the next
-    /// request. Returns whichever arrives first.
+    /// Returns the next answer or the next request, whichever arrives first. Takes no request while
+    /// `WINDOW` requests are in flight.
     async fn event(&mut self) -> Event {
         let room = self.answers.len() < WINDOW && !self.requests.is_done();
         if self.answers.is_empty() && !room {

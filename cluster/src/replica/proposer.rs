@@ -2,8 +2,8 @@
 //!
 //! The proposer collects waiting operations in one entry. It proposes the next entry only after the
 //! previous entry was applied. So the proposer knows the current state. It deduplicates retries and
-//! checks conditions before it appends. Invariant: if the leadership changes after these checks,
-//! the entry is not appended (`with_leader`).
+//! checks conditions before it appends. Invariant: if the leader changes between the checks and the
+//! append, openraft rejects the entry (`with_leader`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::rules::{Rule, broken};
 
 /// The maximum number of waiting proposals. Further proposals wait, or get the answer `Busy`.
 pub(crate) const QUEUE: usize = 4096;
-/// When an entry has this many bytes, no more operations are added to it.
+/// The proposer stops adding operations when an entry reaches this size.
 const ENTRY_BYTES: usize = 1 << 20;
 /// The time limit for a new leader to apply its first entry. After this time, callers look for
 /// another leader.
@@ -110,9 +110,9 @@ impl Proposer {
         self.propose(leader, vec![Proposal { proposed, answer }]).await;
     }
 
-    /// Checks whether this node is the leader, and returns its leader id. A new leader must first
-    /// apply an entry of its own. After that, it knows everything that earlier leaders
-    /// acknowledged.
+    /// Checks whether this node is the leader, and returns its leader id. A new leader waits until
+    /// it has applied an entry of its own term. Its state then includes everything that earlier
+    /// leaders acknowledged.
     async fn lead(&self) -> Result<LeaderId, Option<u64>> {
         let leader = self.raft.as_leader().map_err(|other| other.leader_id)?.to_committed_leader_id();
         if broken(Rule::SettledLeader) {
@@ -168,7 +168,7 @@ fn size(proposal: &Proposal) -> usize {
     32 + proposal.proposed.records.iter().map(|record| record.len() + 4).sum::<usize>()
 }
 
-/// The callers that wait for an answer, and the position of each caller's operation in the entry.
+/// For each waiting caller: the index of its operation in the entry, and its reply channel.
 type Writers = Vec<(usize, oneshot::Sender<Answer>)>;
 
 /// Limits for new entries. They depend on the current members.
@@ -253,8 +253,7 @@ mod tests {
 
     const WRITE: Operation = Operation::Write { producer: 1, number: 0, confirmed: 0, records: 1 };
 
-    /// The leader's answer to an operation that it does not append. `None` if the leader appends
-    /// the operation.
+    /// Returns the leader's immediate answer, or `None` if the leader appends the operation.
     fn answer(operation: Operation, limits: Limits) -> Option<Answer> {
         let state = State::with_producer(1);
         let (sender, mut answer) = oneshot::channel();

@@ -1,8 +1,8 @@
-//! Uses a Stonelog log to store the Raft log of one replicated log.
+//! The Raft log storage, built on Stonelog.
 //!
-//! The Raft index of an entry is its offset in the Stonelog log. The store also writes the offset
-//! of the first user record into each entry. Invariants: An entry can be read as soon as it is
-//! appended. When a vote is saved, all earlier entries are on disk. If a crash interrupts the
+//! The Raft index of an entry is its offset in the Stonelog log. The store sets each entry's
+//! `first_offset`, the offset of its first user record. Invariants: An entry can be read as soon as
+//! it is appended. When a vote is saved, all earlier entries are on disk. If a crash interrupts the
 //! removal of old entries, opening the log completes the removal.
 
 use std::collections::VecDeque;
@@ -25,7 +25,7 @@ use crate::format::types::Types;
 use crate::io::{Io, damaged};
 use crate::rules::{Rule, broken};
 
-/// The store keeps its last entries in memory, up to this size. The followers and the state machine
+/// The size limit of the in-memory cache of recent entries. The followers and the state machine
 /// usually read these entries next.
 const RECENT_BYTES: usize = 16 << 20;
 /// The approximate size of one read for a follower.
@@ -48,8 +48,7 @@ pub(crate) struct Store {
 pub(crate) enum Failure {
     /// The disk is full.
     NoSpace,
-    /// The log is damaged, or it differs from the log of the leader. Restarting the log does not
-    /// help.
+    /// The log is damaged or differs from the leader's copy. A restart does not help.
     Damaged(String),
     Other(String),
 }
@@ -64,7 +63,7 @@ impl Failure {
     }
 }
 
-/// What the next append must know about the end of the log.
+/// The in-memory state of the log's tail, which the next append needs.
 #[derive(Debug, Default)]
 struct Tail {
     last: Option<LogId>,
@@ -145,7 +144,7 @@ impl Store {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Saves the error that stops the log, because openraft returns errors only as text.
+    /// Remembers the error that stops the log. openraft would return only the error's text.
     pub(crate) fn failed(&self, error: io::Error) -> io::Error {
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         failure.get_or_insert_with(|| Failure::of(&error));
@@ -203,7 +202,7 @@ impl Store {
         let (mut index, mut next_offset) = (tail.next_index(), tail.next_offset);
         let mut numbered = Vec::new();
         for mut entry in entries {
-            // The first entry of a new log decides where the log begins.
+            // A new log begins at the index of its first entry.
             if tail.last.is_none() && numbered.is_empty() && entry.index() > index {
                 index = entry.index();
                 self.log.reset_to(index)?;
@@ -245,7 +244,7 @@ impl Store {
     }
 
     /// Returns the existing entries in `range`, in order. Stops when their total size is about
-    /// `bytes`. If the log contains any entry of `range`, returns at least one entry.
+    /// `bytes`. The result is empty only if the log has no entry in `range`.
     pub(crate) fn entries(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry>> {
         let kept = self.indexes();
         let range = range.start.max(kept.start)..range.end.min(kept.end);
@@ -280,9 +279,9 @@ impl Store {
         Ok(entries)
     }
 
-    /// Finds the entry that contains the user record at `offset`. Searches for the first entry
-    /// whose records end after `offset`. Returns `end` if there is no such entry before `end`.
-    /// Skips damaged entries.
+    /// Finds the entry that contains the user record at `offset`. The result is the index of the
+    /// first entry with `offsets().end > offset`. If no index below `end` matches, the result is
+    /// `end`. Skips damaged entries.
     pub(crate) fn find(&self, offset: u64, end: u64) -> io::Result<u64> {
         let mut indexes = self.indexes().start..end;
         while !indexes.is_empty() {
@@ -416,7 +415,7 @@ impl RaftLogReader<Types> for Arc<Store> {
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
-        // The range may end after the last entry. This is not an error.
+        // The range is allowed to extend past the last entry.
         let range = bounds(&range);
         let range = range.start..range.end.min(self.indexes().end);
         let pieces = stream::unfold((self.clone(), range), |(mut store, range)| async move {

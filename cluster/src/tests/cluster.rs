@@ -220,8 +220,8 @@ async fn an_old_copy_of_a_disk_and_a_foreign_cluster_are_refused() {
         .status();
     assert!(copied.unwrap().success());
     cluster.start(2).await.shutdown().await.unwrap();
-    // The cluster has already seen the second start of this node. The old copy also reports start
-    // number 2. So the cluster must reject the copy.
+    // The old copy reports a start counter of 2. The cluster has already seen that value from the
+    // original directory, so it must reject the copy.
     cluster.directories[1] = copy;
     let refusal = Node::start(cluster.config(2)).await.unwrap_err();
     assert!(refusal.to_string().contains("old copy"), "{refusal}");

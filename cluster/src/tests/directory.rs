@@ -1,4 +1,4 @@
-//! Tests the data directory of a node, and the tools for this directory.
+//! Tests a node's data directory and the offline tools.
 
 #![allow(clippy::disallowed_methods, reason = "the tests damage and copy real files")]
 
@@ -40,7 +40,7 @@ fn dump(directory: &Path) -> Vec<(Vec<u8>, bool)> {
         .collect()
 }
 
-/// The first store of the log, which contains the records.
+/// The path of the log's first store file. That file contains the test records.
 fn store(directory: &Path) -> PathBuf {
     let files = std::fs::read_dir(directory.join("logs/orders")).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|end| end == "store")).min().unwrap()
@@ -88,7 +88,7 @@ async fn a_node_with_a_damaged_log_says_so_and_serves_no_wrong_record() {
     let path = store(directory);
     let mut bytes = std::fs::read(&path).unwrap();
     let place = bytes.windows(100).position(|window| window == [7; 100]).unwrap();
-    // A repair corrects a single flipped bit, so damage more than one.
+    // Damage several bytes, because a repair can correct a single flipped bit.
     bytes[place + 40..place + 60].fill(0xff);
     std::fs::write(&path, bytes).unwrap();
     assert_eq!(log_repair(&["check"], directory).0, 4);
@@ -136,7 +136,7 @@ async fn a_survivor_can_take_the_better_log_of_another_survivor() {
     second.shutdown().await.unwrap();
     drop(first);
 
-    // One of the two nodes has more records in this log. Copy the files of the log from that node.
+    // `best` has more records in this log than `survivor`. Copy the log's files to `survivor`.
     let (best, survivor) = (cluster.directory(2), behind.path().join("n"));
     copy(&best.join("logs/orders"), &survivor.join("logs/orders"));
     for kind in ["checkpoint", "snapshot"] {

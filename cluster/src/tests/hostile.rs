@@ -1,5 +1,4 @@
-//! Tests that a node handles invalid bytes from the network, and members with another version of
-//! Stonelog.
+//! Tests how a node handles invalid network input and members that run another Stonelog version.
 
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -145,7 +144,7 @@ async fn a_node_closes_connections_that_send_garbage_and_goes_on() {
     for attack in attacks {
         let mut socket = TcpStream::connect(node.address()).await.unwrap();
         socket.write_all(&attack).await.unwrap();
-        // The node closes the connection. Before that, it may send its own greeting.
+        // The node may send its own greeting before it closes the connection.
         let mut answer = Vec::new();
         let _ = socket.read_to_end(&mut answer).await;
     }

@@ -39,8 +39,8 @@ fn voters(leader: &Node) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stops_hands_over_before_it_ends() {
     let cluster = Cluster::new(3);
-    // With this timeout, an election takes longer than the time limit of the append below. So the
-    // append succeeds only if the leadership is transferred without an election.
+    // This election timeout is longer than the time limit of the append below. So the append
+    // succeeds only if the leadership is transferred without an election.
     let mut nodes = grown(|id| cluster.config(id).election_timeout(Duration::from_secs(10))).await;
     let orders = nodes[1].log("orders").await.unwrap();
     nodes.remove(0).shutdown().await.unwrap();

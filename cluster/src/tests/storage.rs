@@ -55,18 +55,18 @@ fn the_storage_passes_openrafts_suite() {
 /// What the storage may contain after a power cut.
 #[derive(Debug, Default)]
 struct Model {
-    /// All entries that were appended and not truncated, with the offsets of their records.
+    /// The id and the record offsets of each appended entry, except truncated entries.
     entries: Vec<(LogId, Range<u64>)>,
     /// The number of entries that must survive.
     durable: usize,
-    /// The possible indexes of the first entry. All entries before the first entry were purged.
+    /// The possible indexes of the first entry. All earlier entries were purged.
     starts: Vec<usize>,
     /// The votes that the storage may contain.
     votes: Vec<Option<Vote>>,
 }
 
 impl Model {
-    /// Checks the storage after it was opened. Then updates the model to match the storage.
+    /// Checks the newly opened storage against the model, and then updates the model to match.
     async fn check(&mut self, store: &mut Arc<Store>) {
         let vote = store.read_vote().await.unwrap();
         assert!(self.votes.contains(&vote), "{vote:?} is not in {:?}", self.votes);

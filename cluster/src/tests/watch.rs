@@ -119,8 +119,8 @@ impl<T> Receiver<T> {
 
     pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
         loop {
-            // Create this future before checking the value. So the future also notices a change
-            // that happens between the check and the wait.
+            // Create this future before checking the value. Otherwise, the receiver could miss a
+            // change between the check and the wait.
             let changed = self.shared.changed.notified();
             {
                 let state = self.shared.state.read().unwrap();

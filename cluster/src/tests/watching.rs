@@ -1,5 +1,5 @@
-//! Tests the names of the metrics and events in `docs/CLUSTER.md`, because programs depend on these
-//! names.
+//! Tests that metrics and events have the names listed in `docs/CLUSTER.md`. Programs depend on
+//! these names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -64,7 +64,8 @@ impl tracing::Subscriber for Events {
     fn exit(&self, _: &span::Id) {}
 }
 
-/// All nodes run in this thread, because the recorder and the subscriber work only in this thread.
+/// The metrics recorder and the tracing subscriber are thread-local, so all nodes run in the test's
+/// thread.
 #[tokio::test]
 async fn metrics_and_events_have_stable_names() {
     let (gauges, events) = (Gauges::default(), Events::default());

@@ -1,8 +1,8 @@
-//! The commands `backup` and `restore`, which copy a log to another directory. The library copies
-//! the files.
+//! `backup` and `restore`: copy a log between directories, or to and from object storage. The
+//! library copies the files.
 //!
-//! Both commands only read the source directory, so they work even while a program uses the log. If
-//! a command is interrupted, run it again to finish the work.
+//! Neither command changes the source. So both work even while a program uses the source log. If a
+//! command is interrupted, run it again to finish the work.
 
 #[cfg(feature = "object-store")]
 mod objects;
@@ -27,8 +27,7 @@ Examples:
 The first run copies everything. Run the same command again to add new records. If a backup is interrupted, the \
 earlier backup can still be used.
 
-On the same filesystem, complete segments become hard links, which need no space. Hard links do not protect \
-against a broken disk, so keep a backup on another disk too.";
+On the same filesystem, complete segments become hard links, which need no space. Hard links do not protect against disk failure, so also keep a backup on another disk.";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:

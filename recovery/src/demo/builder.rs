@@ -42,7 +42,7 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// The positions of the record's frame in the file.
+    /// The byte range of the record's frame in the file.
     pub(super) fn bytes(&self) -> Range<u64> {
         self.frame.position..self.frame.position.saturating_add(self.frame.header.frame_bytes())
     }
@@ -102,7 +102,7 @@ impl Builder {
 
     /// Opens the log, even after a crash.
     pub(super) fn open(&mut self, policy: DamagePolicy) -> Result<Log, Failure> {
-        // The disk has power here, because `crash` restores the power.
+        // Writes work even after a simulated crash, because `crash` restores the power.
         self.closed = false;
         let options = Options::new()
             .segment_bytes(MIN_SEGMENT_BYTES)
@@ -228,7 +228,7 @@ impl Builder {
         });
     }
 
-    /// Writes `bytes` into a file, but does not add this change to the list of changes.
+    /// Writes `bytes` into a file, without recording a `Change`.
     pub(super) fn put(&self, name: &str, position: u64, bytes: &[u8]) -> Result<(), Failure> {
         said(disk::write_all_at(self.file(name, OpenMode::ReadWrite)?.as_ref(), bytes, position))
     }
@@ -286,7 +286,7 @@ impl Builder {
         said(OsDisk.rename(&self.directory.join(from), &self.directory.join(to)))
     }
 
-    /// Moves a file, and creates the directory for it.
+    /// Moves a file. Creates the destination directory if necessary.
     pub(super) fn relocate(&mut self, from: &str, to: &str) -> Result<(), Failure> {
         if let Some((directory, _)) = to.rsplit_once('/') {
             let path = self.directory.join(directory);
@@ -321,8 +321,7 @@ impl Builder {
         Ok(())
     }
 
-    /// Writes another log with `count` records. Then copies the file `name` from the other log into
-    /// this log.
+    /// Replaces the file `name` with the matching file from an unrelated log of `count` records.
     pub(super) fn take_from_another_log(&mut self, name: &str, count: u64) -> Result<(), Failure> {
         const ANOTHER: &str = "another";
         let mut other = Builder::new(&self.directory.join(ANOTHER), self.disk.random());

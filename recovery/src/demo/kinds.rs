@@ -72,7 +72,7 @@ kinds! {
         ["E-SEG-MISSING", "N-UNCLEAN"],
     SwappedStores "swapped-stores" "the names of two stores are swapped" ["E-HEAD", "E-FRAME-CRC", "E-SEG-SHORT"],
     HeadGone "head-gone" "the first 512 bytes of a store are zeros" ["E-HEAD"],
-    BaseGone "base-gone" "the second 512 bytes of a store are zeros; no record is lost" ["E-BASE"],
+    BaseGone "base-gone" "bytes 512..1024 of a store are zeros; no record is lost" ["E-BASE"],
     IndexWrong "index-wrong" "an index is wrong; no record is lost" ["W-INDEX"],
     IndexMissing "index-missing" "an index is missing; no record is lost" ["W-INDEX-MISSING"],
     ManifestMissing "manifest-missing" "the MANIFEST is missing" ["E-MANIFEST-MISSING"],
@@ -173,7 +173,7 @@ impl Kind {
             Kind::BaseGone => {
                 builder.closed(RECORDS)?;
                 let name = names::store(builder.id(1)?);
-                let what = "the second 512 bytes were overwritten with zeros";
+                let what = "these bytes were overwritten with zeros";
                 builder.zero(&name, BASE_POSITION..FIRST_FRAME, None, what)
             }
             Kind::IndexWrong => {
@@ -265,8 +265,8 @@ impl Kind {
     }
 }
 
-/// Simulates an interrupted write. Only the first half of the last frame is written, and the mark
-/// after this frame is missing.
+/// Simulates an interrupted write. Zeroes the second half of the last frame, and the mark that
+/// follows the frame.
 fn torn_tail(builder: &mut Builder) -> Result<(), Failure> {
     builder.killed(RECORDS)?;
     let last = builder.find(RECORDS - 1)?;
@@ -277,8 +277,8 @@ fn torn_tail(builder: &mut Builder) -> Result<(), Failure> {
     builder.zero(&names::store(last.id), half..bytes.end + 16, Some(RECORDS - 1), &what)
 }
 
-/// The first sector of an unsynced batch did not reach the disk, but the later sectors did. Without
-/// an fsync, a disk may write the sectors in any order.
+/// Simulates a power cut that loses the first sector of an unsynced batch. The later sectors
+/// survive. Without an fsync, a disk may write the sectors in any order.
 fn power_cut(builder: &mut Builder) -> Result<(), Failure> {
     let log = builder.open(DamagePolicy::Refuse)?;
     builder.append(&log, RECORDS - 6)?;
@@ -308,7 +308,7 @@ fn older_store(builder: &mut Builder) -> Result<(), Failure> {
         &name,
         None,
         None,
-        format!("this file was replaced by a copy made when the log had {} records", RECORDS / 2),
+        format!("this file was replaced by an old copy, from when the log had {} records", RECORDS / 2),
     );
     Ok(())
 }

@@ -11,12 +11,12 @@ use stonelog::{Error, Follower, Log};
 use super::Printer;
 use crate::Failure;
 
-/// The timeout of one wait for a new record. After a timeout, the command waits again.
+/// The timeout for `Follower::wait`. After a timeout, the command waits again.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 
 impl Printer<'_> {
-    /// Prints up to `limit` records from the offset range `at`. If a record does not exist yet,
-    /// waits for it.
+    /// Prints up to `limit` records from the offset range `at`. Waits for records that do not exist
+    /// yet.
     pub(super) fn follow(&mut self, log: &Log, at: Range<u64>, limit: u64) -> Result<(), Failure> {
         let mut follower = log.follow(at.start.max(log.offsets().start));
         let mut shown = 0;

@@ -1,7 +1,7 @@
 //! `dump --frames`: prints the valid and invalid frames of every store file.
 //!
-//! This command works without a MANIFEST. The exit code does not depend on damage, because only
-//! `check` can distinguish damage from an interrupted write.
+//! This command works without a MANIFEST. Only `check` can distinguish damage from an interrupted
+//! write. So invalid frames do not change the exit code of `dump --frames`.
 
 use std::io;
 use std::ops::Range;
@@ -254,8 +254,8 @@ impl FrameLister<'_> {
         ))
     }
 
-    /// Whether the user asked for any of these records. If the offsets of the records are unknown,
-    /// this function returns `true`.
+    /// Whether any record in `ordinals` is between `--from` and `--to`. If the offsets of the
+    /// records are unknown, this function returns `true`.
     fn is_wanted(&self, ordinals: Range<u32>) -> bool {
         self.looked.base.is_none_or(|base| {
             let offset = |ordinal: u32| base.saturating_add(u64::from(ordinal));
@@ -263,7 +263,7 @@ impl FrameLister<'_> {
         })
     }
 
-    /// Prints bytes that are not a valid frame.
+    /// Reports a byte range that contains no valid frame.
     fn broken(&mut self, positions: Range<u64>, what: &str) -> io::Result<()> {
         if self.arguments.format == Format::Json {
             return self.output.json_line(&JsonFrame {

@@ -1,8 +1,8 @@
 //! `dump` prints the records of a log. With `--frames`, it shows how the records are stored.
 //!
-//! Records are read with `Log::open_read_only` and `DamagePolicy::Serve`, so the output contains
-//! the same records that a program would read. Unreadable records are always reported. Records go
-//! to stdout, and messages go to stderr.
+//! The command opens the log read-only with `DamagePolicy::Serve`. So it prints the same records
+//! that a program would read. Unreadable records are always reported. Records go to stdout, and
+//! messages go to stderr.
 //!
 //! The module `follow` implements the option `--follow`.
 
@@ -141,7 +141,7 @@ fn remark_on_what_is_in_flight(log: &Log, arguments: &Arguments, output: &mut Ou
     let in_flight = recovery.valid_end.saturating_sub(recovery.next_offset);
     if in_flight > 0 && arguments.to > recovery.next_offset {
         output.remark(&format!(
-            "the output omits {} (starting at offset {}) that may never have been acknowledged. \
+            "the output omits {}, starting at offset {}. The omitted data may never have been acknowledged. \
              To see all records, run: log-repair dump {} --frames --from {1}",
             output::count(in_flight, "record"),
             recovery.next_offset,

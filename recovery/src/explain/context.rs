@@ -1,7 +1,6 @@
-//! Reads the parts of the log that an explanation needs: the MANIFEST, one store, and the findings
-//! of `check`.
+//! Collects the input of `explain`: the MANIFEST, one store, and the findings of `check`.
 //!
-//! An explanation reads every frame of one segment. From the other segments, it reads only what is
+//! `explain` reads every frame of one segment. From the other segments, it reads only what is
 //! necessary to open the log. So `explain` is fast even for a huge log, but can miss damage in the
 //! other segments.
 
@@ -143,8 +142,7 @@ pub(super) struct Store {
     pub(super) base: Option<u64>,
     /// The state of the segment, if the MANIFEST lists the segment.
     pub(super) state: Option<SegmentState>,
-    /// True if the store is outside the log: it is in `quarantine/`, or the MANIFEST does not list
-    /// it.
+    /// True if the store is in `quarantine/`, or is not listed in the MANIFEST.
     pub(super) apart: bool,
 }
 
@@ -176,7 +174,7 @@ impl Store {
         }
     }
 
-    /// Scans the file. Returns the wanted frame and its two valid neighbours.
+    /// Scans the file. Returns the wanted frame, and the nearest valid frame on each side.
     pub(super) fn walk(&self, wanted: Wanted) -> Option<Walked> {
         let extent = Extent {
             seed: self.seed()?,

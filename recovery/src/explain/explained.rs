@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::findings::Finding;
 
-/// An explained part of a file.
+/// The explanation of one part of a file, such as a frame or a header.
 #[derive(Debug, Default)]
 pub(super) struct Explained {
     /// The kind of bytes, for example frame, hole or zeros. docs/schema/explain.json lists all
@@ -15,26 +15,26 @@ pub(super) struct Explained {
     /// The file's name in the log directory.
     pub(super) file: Option<String>,
     pub(super) segment: Option<u64>,
-    /// The offset of the record, if the part is a record.
+    /// The offset of the explained record, if any.
     pub(super) offset: Option<u64>,
-    /// The position of the part in the file.
+    /// The explained byte range of the file.
     pub(super) bytes: Option<Range<u64>>,
     /// The description in one line.
     pub(super) title: String,
-    /// Whether the part is intact, if that is known.
+    /// Whether the explained bytes are intact. `None` if unknown.
     pub(super) valid: Option<bool>,
     pub(super) fields: Vec<Field>,
     pub(super) reasons: Vec<Reason>,
     pub(super) facts: Vec<Fact>,
     /// The bytes to print.
     pub(super) shown: Vec<Piece>,
-    /// The findings of `check` about this part.
+    /// The findings of `check` about the explained bytes.
     pub(super) findings: Vec<Finding>,
     /// A command to try next.
     pub(super) next: String,
 }
 
-/// A field of the explained part.
+/// A decoded field, such as a checksum or a length.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Field {
     pub(super) name: &'static str,
@@ -45,14 +45,14 @@ pub(super) struct Field {
     pub(super) note: String,
 }
 
-/// A condition, and whether it is met. `holds` is `None` if the condition could not be tested.
+/// A validity check and its result. `holds` is `None` if the check could not run.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Reason {
     pub(super) holds: Option<bool>,
     pub(super) what: String,
 }
 
-/// A fact about the explained part.
+/// One line of extra information, such as whether the record was durable.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Fact {
     pub(super) name: &'static str,
@@ -83,7 +83,7 @@ impl Explained {
         self.facts.push(Fact { name, what: what.into() });
     }
 
-    /// Returns `false` if a condition failed.
+    /// Returns `false` if a validity check failed.
     pub(super) fn all_hold(&self) -> bool {
         self.reasons.iter().all(|reason| reason.holds != Some(false))
     }
@@ -140,17 +140,17 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The first 4 bytes as a little-endian number. 0 if there are fewer bytes.
+/// Reads a little-endian `u32` from the start of `bytes`. Returns 0 if `bytes` is too short.
 pub(super) fn word(bytes: &[u8]) -> u32 {
     bytes.first_chunk::<4>().map_or(0, |chunk| u32::from_le_bytes(*chunk))
 }
 
-/// The first 8 bytes as a little-endian number. 0 if there are fewer bytes.
+/// Reads a little-endian `u64` from the start of `bytes`. Returns 0 if `bytes` is too short.
 pub(super) fn long(bytes: &[u8]) -> u64 {
     bytes.first_chunk::<8>().map_or(0, |chunk| u64::from_le_bytes(*chunk))
 }
 
-/// The bytes of `all` from `start` to `end`. If `all` ends before `end`, the result is shorter.
+/// Returns `all[start..end]`, but clamps the range to the length of the slice.
 pub(super) fn part(all: &[u8], start: usize, end: usize) -> &[u8] {
     all.get(start.min(all.len())..end.min(all.len())).unwrap_or(&[])
 }

@@ -70,7 +70,7 @@ impl Raw {
     }
 }
 
-/// The fields of a frame with this header.
+/// Splits the frame at `position` into named fields.
 fn fields(
     store: &Store,
     header: &[u8],
@@ -163,7 +163,7 @@ fn computed(store: &Store, position: u64, header: &[u8], raw: &Raw, seed: Seed) 
     Some(word(&bytes))
 }
 
-/// The bytes of the frame to print. The middle of a long frame is left out.
+/// Selects the frame's bytes for the hex dump. The middle of a long frame is left out.
 fn shown(store: &Store, bytes: &Range<u64>, most: u64) -> Vec<Piece> {
     let piece = |range: Range<u64>| Piece { start: range.start, bytes: store.read(range) };
     if bytes.end.saturating_sub(bytes.start) <= HEADER_BYTES.saturating_add(most).saturating_add(8) {
@@ -258,7 +258,7 @@ fn take_apart(around: &Around<'_>, told: &mut Explained, position: u64, wanted: 
     if trusted && !padding.is_empty() {
         match padding.iter().all(|byte| *byte == 0) {
             true => told.holds(true, "the padding is zero"),
-            false => told.not_asked("the padding is not zero, which does no harm"),
+            false => told.not_asked("the padding is not zero (harmless)"),
         }
     }
     told.fields = fields(store, &header, position, &raw, computed, bytes.end.min(limit));
@@ -302,10 +302,7 @@ fn checksum(
                 if self::computed(store, position, header, raw, other) == Some(raw.stored) {
                     told.fact(
                         "other store",
-                        format!(
-                            "the checksum matches for segment {:x}: this record belongs to that segment",
-                            head.id
-                        ),
+                        format!("the checksum shows that this record belongs to segment {:x}", head.id),
                     );
                 }
             }
@@ -314,14 +311,13 @@ fn checksum(
     }
 }
 
-/// Adds facts about a record: whether the record is part of the log, and whether it was
-/// acknowledged.
+/// Reports in `told` whether a record is part of the log, and whether it was acknowledged.
 pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option<u64>) {
     let (context, store) = (around.context, around.store);
     if store.apart {
         told.fact(
             "place",
-            "not part of the log: the file is in quarantine/, or the MANIFEST does not name it",
+            "not part of the log: the file is in quarantine/, or the MANIFEST does not list it",
         );
         return;
     }
@@ -369,7 +365,10 @@ pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option
     if offset < proven || (mark && offset <= proven) {
         told.fact("durable", format!("yes, the record was acknowledged. Proof: {proof}"));
     } else {
-        told.fact("durable", format!("unknown, the record may never have been acknowledged: {proof}"));
+        told.fact(
+            "durable",
+            format!("unknown. The record may never have been acknowledged. Latest proof: {proof}"),
+        );
     }
     if offset >= valid && offset >= proven && !mark {
         told.fact(
@@ -474,7 +473,7 @@ pub(super) fn sector(around: &Around<'_>, position: u64) -> Explained {
     if all.iter().skip(64).all(|byte| *byte == 0) {
         told.fact("rest", "zeros");
     } else {
-        told.fact("rest", "not zero, which does no harm");
+        told.fact("rest", "not zero (harmless)");
     }
     told
 }

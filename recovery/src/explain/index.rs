@@ -65,7 +65,7 @@ pub(super) fn explain(
     };
     told.file = Some(names::index(id));
     told.segment = Some(id);
-    told.fact("index", "if an index is wrong, the log builds a new one from the store");
+    told.fact("index", "Stonelog rebuilds a wrong index from the store");
     Ok(told)
 }
 
@@ -203,7 +203,7 @@ fn of_entry(
     let target = unit.saturating_mul(8);
     let mut told = Explained::new(
         "index-entry",
-        format!("the entry of ordinal {record}: its record is at byte {target} of the store"),
+        format!("the index entry for ordinal {record} points to byte {target} of the store"),
     );
     let bytes = read(start, size)?;
     told.bytes = Some(start..start.saturating_add(size as u64).min(length));
@@ -223,8 +223,7 @@ fn of_entry(
     Ok(told)
 }
 
-/// Explains the base of a block in an index. The base is the lowest position of the block's
-/// records.
+/// Explains a block base in a `BLOCKED` index. The base is the lowest record position in the block.
 fn of_block_base(start: u64, block: u64, length: u64, bytes: Vec<u8>) -> Explained {
     let title = format!("the lowest position of records {}..{}", block * BLOCK, (block + 1) * BLOCK);
     let mut told = Explained::new("index-entry", title);

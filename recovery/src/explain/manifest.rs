@@ -14,7 +14,7 @@ use crate::output;
 /// The size of the head sector.
 const HEAD: u64 = 512;
 
-/// Explains the byte at `position` in the `bytes` of a MANIFEST.
+/// Explains the MANIFEST byte at `position`. `bytes` contains the whole file.
 pub(super) fn explain(context: &Context, bytes: &[u8], position: u64, most: u64) -> Explained {
     let mut told = if position < HEAD { head(bytes) } else { edit(bytes, position, most) };
     told.file = Some(FILE_NAME.to_string());
@@ -56,7 +56,7 @@ fn head(bytes: &[u8]) -> Explained {
     let length = long(part(bytes, 40, 48));
     told.holds(
         bytes.len() as u64 >= length,
-        format!("the file has {} bytes, and had {length} when it was created", bytes.len()),
+        format!("the file has {} bytes (expected: at least {length})", bytes.len()),
     );
     told.valid = Some(told.all_hold() && sector.len() == 512);
     told.title += if told.valid == Some(true) { " is intact" } else { " is damaged" };
@@ -133,7 +133,7 @@ fn edit(bytes: &[u8], position: u64, most: u64) -> Explained {
                 next.position, next.header.ordinal
             ),
         ),
-        None => told.fact("next", "there is no later entry, so a crash may have interrupted this one"),
+        None => told.fact("next", "no intact entry follows, so a crash may have interrupted this write"),
     }
     told
 }
@@ -242,7 +242,7 @@ fn header_fields(header: &[u8], start: u64, computed: Option<u32>) -> Vec<Field>
     fields.list
 }
 
-/// Describes an entry in a few words.
+/// Describes a MANIFEST entry in a few words.
 fn words(edit: &Edit) -> String {
     match edit {
         Edit::Init { first_offset, .. } => format!("the log is created with the first offset {first_offset}"),
@@ -274,7 +274,7 @@ fn words(edit: &Edit) -> String {
     }
 }
 
-/// The fields of an entry's payload.
+/// Splits the payload of a MANIFEST entry into named fields.
 fn payload_fields(payload: &[u8], start: u64) -> Vec<Field> {
     const NAMES: [&str; 12] = [
         "invalid",

@@ -132,7 +132,7 @@ fn is_about(finding: &Finding, told: &Explained) -> bool {
         }
         _ => false,
     };
-    // A finding with offsets but no position applies only to the records at those offsets.
+    // If a finding has no byte position, match it by its record offsets.
     let elsewhere =
         finding.position.is_none() && finding.offsets.is_some() && told.offset.is_some() && !record;
     (here && !elsewhere) || (record && finding.code != Code::Unclean)
@@ -221,7 +221,7 @@ fn without_frame(context: &Context, offset: u64, id: Option<u64>, log: Range<u64
     }
     if let Some(assessment) = context.assessment() {
         let (end, proof) = (assessment.proven_end, &assessment.proof);
-        told.fact("durable", format!("all records below offset {end}: {}", proof.describe(end)));
+        told.fact("durable", format!("all records below offset {end}. Proof: {}", proof.describe(end)));
     }
     told
 }
@@ -237,7 +237,7 @@ fn missing(around: &Around<'_>, offset: u64, ordinal: u32) -> Explained {
             around.store.offset(first).map_or_else(|| first.to_string(), |offset| format!("record {offset}"));
         told.title = format!("record {offset} is missing: it is in a gap that begins at {first}");
     } else if told.kind == "zeros" {
-        told.title = format!("record {offset} is missing: there are zeros where it should begin");
+        told.title = format!("record {offset} is missing: the store contains zeros instead");
     } else {
         told.title = format!("record {offset} is damaged: {}", frame::defect(gap_defect(around)));
     }

@@ -131,8 +131,7 @@ fn rows(piece: &Piece, fields: &[Field], output: &mut Output) -> io::Result<()> 
                 continue;
             };
             let style = colour(number);
-            // If the next byte belongs to the same field, the space between the two bytes gets the
-            // same colour.
+            // Continue the dashed underline if the next byte belongs to the same field.
             let goes_on = at.saturating_add(1) < field.end && column != ROW / 2 - 1;
             hex.push_str(&styled(style, format!("{byte:02x}")));
             hex.push(' ');

@@ -1,5 +1,5 @@
 //! Defines the codes of findings. A finding is a fact that `check` reports about a log. Each code
-//! has a meaning, an effect on the data, and a usual certainty.
+//! has a meaning, an effect on the data, and a default `Certainty`.
 //!
 //! A code never changes its meaning, because scripts rely on it. The first letter of a code is the
 //! severity.
@@ -18,7 +18,7 @@ pub(crate) enum Severity {
     Note,
 }
 
-/// How certain it is that a finding is correct.
+/// The confidence level of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Certainty {
@@ -58,7 +58,7 @@ macro_rules! codes {
                 }
             }
 
-            /// The description in the help, in one line.
+            /// The one-line description for `--help`.
             pub(crate) const fn meaning(self) -> &'static str {
                 match self {
                     $(Code::$variant => $meaning,)*
@@ -73,7 +73,7 @@ macro_rules! codes {
                 }
             }
 
-            /// How certain a finding with this code usually is, and why.
+            /// The default certainty of this code, and the reason for that certainty.
             pub(crate) const fn certainty(self) -> (Certainty, &'static str) {
                 match self {
                     $(Code::$variant => (Certainty::$certainty, $because),)*
@@ -102,7 +102,7 @@ codes! {
     Head "E-HEAD" "the first 512 bytes of a store are damaged, or belong to another store"
         "if records cannot be read, a separate finding lists them"
         Certain "these bytes have a wrong checksum, or belong to another store",
-    Base "E-BASE" "the second 512 bytes of a store are damaged"
+    Base "E-BASE" "bytes 512..1024 of a store are damaged"
         "no record is lost"
         Certain "these bytes have a wrong checksum, or contradict the MANIFEST",
     FrameChecksum "E-FRAME-CRC" "the checksum of a record does not match"
@@ -125,8 +125,8 @@ codes! {
         Likely "if a program appended records to a copy of this log, the files would look the same",
     Unreadable "E-UNREADABLE" "the disk cannot read some bytes"
         "no known record is in these bytes"
-        Likely "the read may succeed later, or with the disk in another machine",
-    Declared "E-DAMAGED" "damage that was found earlier has not been repaired"
+        Likely "the read may succeed later, or on another machine",
+    Declared "E-DAMAGED" "known damage has not been repaired yet"
         "these records cannot be read"
         Likely "this check did not find the damage again",
     TailTorn "W-TAIL-TORN" "a crash interrupted the last write"
@@ -169,7 +169,7 @@ codes! {
         "the old files are not part of the log"
         Certain "the files exist",
     Strange "N-STRANGE" "a file does not belong to Stonelog"
-        "the log ignores the file. A repair looks for missing records in the file"
+        "the log ignores the file, but a repair searches it for missing records"
         Certain "Stonelog never uses this file name",
 }
 

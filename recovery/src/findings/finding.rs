@@ -25,7 +25,7 @@ pub(crate) struct Finding {
     /// Describes what is wrong.
     pub(crate) what: String,
     pub(crate) sure: Certainty,
-    /// The reason why the finding is certain, likely, or only possible.
+    /// Explains the certainty in `sure`.
     pub(crate) because: &'static str,
     /// The evidence for this finding.
     pub(crate) proof: Option<String>,
@@ -54,7 +54,7 @@ impl Finding {
     /// Whether `other` reports the same problem. `other` comes from another check of the same log.
     pub(crate) fn is(&self, other: &Finding) -> bool {
         let key = |it: &Finding| (it.code, it.segment, it.position, it.offsets.clone());
-        // A missing MANIFEST entry has no position. So compare the evidence of the two findings.
+        // A missing MANIFEST entry has no position. So compare the `proof` fields instead.
         let proven = self.code != Code::ManifestEdit || self.proof == other.proof;
         self.file == other.file && key(self) == key(other) && proven
     }

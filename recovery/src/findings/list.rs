@@ -1,6 +1,6 @@
 //! Converts the library's inspection results into findings for an operator. All functions are pure.
 //!
-//! The library decides what is damage. This module describes the damage: what is wrong, the
+//! The library decides what counts as damage. This module describes the damage: what is wrong, the
 //! evidence, and what to do. A library error reports only the first problem, but this module lists
 //! every problem once.
 
@@ -40,7 +40,7 @@ pub(crate) struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// Whether a program is writing to the log. In this case, unfinished writes are normal.
+    /// Whether a program is writing to the log. Unfinished writes are normal in a live log.
     fn is_live(&self) -> bool {
         self.holder.is_some() || self.changed
     }
@@ -63,8 +63,7 @@ pub(crate) fn list(seen: &Seen<'_>) -> Vec<Finding> {
         lister.indexes(state);
         lister.unnamed(state);
         lister.end(state, assessment);
-        // If bytes were inserted between durable records, the log is damaged although each record
-        // is intact.
+        // Extra bytes between durable records count as damage, even if every record is intact.
         let unreached = assessment.valid_end..assessment.proven_end;
         let is_refused = matches!(seen.opening, NextOpening::OnlyServing(_)) && !seen.is_live();
         if is_refused && !lister.found.iter().any(Finding::is_damage) {
@@ -129,20 +128,28 @@ impl<'a> Lister<'a> {
                 let evidence = evidence.chain(self.seen.strays.iter().map(|stray| stray.path.clone()));
                 match evidence.into_iter().next() {
                     Some(file) => {
-                        let next = "if this directory is a copy, look for MANIFEST in the original directory. \
-                                    Then ".to_string()
-                            + &self.see_the_plan();
+                        let next =
+                            "if this directory is a copy, look for MANIFEST in the original directory. \
+                                    Then "
+                                .to_string()
+                                + &self.see_the_plan();
                         self.found.push(
-                            Finding::new(Code::ManifestMissing, "the MANIFEST is missing, but there are other files of a log", next)
-                                .in_file(name)
-                                .proven(format!("{file} exists, and Stonelog creates it only after the MANIFEST is on disk")),
+                            Finding::new(
+                                Code::ManifestMissing,
+                                "the MANIFEST is missing, but there are other files of a log",
+                                next,
+                            )
+                            .in_file(name)
+                            .proven(format!(
+                                "{file} exists, and Stonelog creates it only after the MANIFEST is on disk"
+                            )),
                         );
                     }
                     None => self.found.push(Finding::new(
                         Code::Unfinished,
                         "the directory contains no MANIFEST and no store",
-                        "if the log is new, start the program again: it creates the log. If the log had records, \
-                         look for the missing files, and do not start the program",
+                        "if the log had records, do not start the program. Look for the missing files. If \
+                         the log is new, start the program again",
                     )),
                 }
             }
@@ -241,9 +248,9 @@ impl<'a> Lister<'a> {
         self.found.push(finding);
     }
 
-    /// A store that is too short already has a `SegmentShort` finding. If `damage` describes the
-    /// records that were cut off, this function adds their offsets to that finding and returns
-    /// true.
+    /// A store that is too short already has a `SegmentShort` finding. This function merges
+    /// `damage` into that finding if both describe the missing end of the file. Returns true after
+    /// a merge.
     fn is_told_with_the_length(&mut self, damage: &DamageFound, seal: Option<Seal>) -> bool {
         let short = self.short.get(&damage.id).and_then(|place| self.found.get_mut(*place));
         let (Some(short), Some(seal)) = (short, seal) else { return false };
@@ -262,7 +269,7 @@ impl<'a> Lister<'a> {
             format!("the store was found: a repair copies {} back. Then {plan}", shown(stray))
         } else if self.seen.findings.listing.quarantined.contains(&name) {
             format!(
-                "look at {name} in quarantine/. The file {name}.json gives the reason why the store is there. \
+                "look at {name} in quarantine/. The file {name}.json says why the store was moved. \
                  Then {plan}"
             )
         } else {
@@ -311,7 +318,7 @@ impl<'a> Lister<'a> {
             };
             let proven = segment.state.seal.map_or(assessment.proven_end, |seal| seal.next_offset);
             let what = match written {
-                None if proven > base => "the second 512 bytes are damaged".to_string(),
+                None if proven > base => "bytes 512..1024 of the store are damaged".to_string(),
                 Some(written) if *written != base && segment.state.seal.is_some() => {
                     format!("the store says that its first offset is {written}, but the MANIFEST says {base}")
                 }
@@ -361,10 +368,10 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Reports bytes in unsealed stores that follow the end of the log.
+    /// Reports extra bytes after the end of the log. Checks only unsealed stores.
     fn tails(&mut self, state: &State, assessment: &Assessment) {
         if self.seen.is_live() {
-            // A program is writing to the log, and may use these bytes now.
+            // The log is in use, so extra bytes may belong to a write in progress.
             return;
         }
         let damaged =
@@ -466,7 +473,7 @@ impl<'a> Lister<'a> {
             let what = if state.quarantined.contains(&store.id) {
                 "the store was removed from the log, but a crash interrupted the move to quarantine/"
             } else if store.id <= state.last_id {
-                "the segment was deleted, but a crash interrupted the deletion of this file"
+                "the segment was removed from the log, but a crash left this file behind"
             } else if others.is_some() {
                 "the store has a wrong name: it belongs to another segment or another log"
             } else if store.has_frames {
@@ -535,7 +542,7 @@ impl<'a> Lister<'a> {
             listing.quarantined.iter().filter(|name| names::id_of_store(name).is_some()).collect();
         if !kept.is_empty() {
             let what = format!("Stonelog moved {} out of the log", output::count(kept.len() as u64, "file"));
-            let next = "nothing. Each file has a .json note that says why it was moved. Delete the files when you no \
+            let next = "nothing. A .json note says why each file was moved. Delete the files when you no \
                         longer need them";
             self.found
                 .push(Finding::new(Code::Quarantine, what, next).in_file(format!("{}/", names::QUARANTINE)));
@@ -592,8 +599,8 @@ fn stray(end: u64) -> Finding {
     )
 }
 
-/// Returns the end of the gap that begins at `position`. The gap ends at the next intact frame, or
-/// else at the end of the data.
+/// Returns the end of the gap that begins at `position`. The gap extends to the next intact frame.
+/// If no intact frame follows, the gap covers the rest of the data.
 fn gap_end(segment: &SegmentFindings, position: u64) -> Option<u64> {
     let scan = segment.scan.as_ref()?;
     let next = scan.runs.partition_point(|run| run.positions.start <= position);

@@ -1,8 +1,8 @@
 //! Creates findings about store files that are not listed in a MANIFEST. All functions are pure.
 //!
-//! Without a MANIFEST, the end of the log is unknown. Missing records count as damage only if a
-//! later frame in the same store says that they were durable. Other gaps may be the result of a
-//! crash.
+//! Without a MANIFEST, the end of the log is unknown. A gap counts as damage only if its records
+//! were durable. The proof must come from a later frame in the same store. Other gaps may be the
+//! result of a crash.
 
 use std::ops::Range;
 use std::path::Path;
@@ -29,7 +29,7 @@ pub(crate) fn see_the_plan(directory: &Path) -> String {
     format!("see what a repair would do: log-repair plan {}", names::shell(directory))
 }
 
-/// Returns the findings about these stores.
+/// Returns the findings about `stores`.
 pub(crate) fn list(stores: &[OrphanStore], directory: &Path) -> Vec<Finding> {
     let mut found = Vec::new();
     for orphan in stores {

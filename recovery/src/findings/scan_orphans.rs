@@ -48,7 +48,7 @@ pub(crate) fn scan_orphans(disk: &dyn Disk, findings: &Findings) -> Vec<OrphanSt
     stores
 }
 
-/// The uuid in a store's head, if the head belongs to this store.
+/// Reads the log's uuid from a store's head. `None` unless the head belongs to segment `id`.
 fn uuid_of(source: &StoreSource, id: u64) -> Option<[u8; 16]> {
     source.findings(&[0; 16], id).head().filter(|head| head.id == id).map(|head| head.uuid)
 }

@@ -1,9 +1,9 @@
 //! Computes the state of every byte in every store. All functions are pure.
 //!
 //! The scanner says which frames are intact, and `check` says what is damaged. The map shows each
-//! store file as a bar. A bar consists of spans without gaps or overlaps, and each span has one
-//! state. If several states apply to a byte, the bar shows the worst state. The modules `terminal`
-//! and `page` fit the bars to the width of the output.
+//! store file as a bar. A bar is divided into spans (byte ranges), and each span has one state. If
+//! several states apply to a byte, the bar shows the worst state. The modules `terminal` and `page`
+//! fit the bars to the width of the output.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,11 +21,11 @@ use crate::findings::{Code, Finding, Severity};
 use crate::next_opening::NextOpening;
 use crate::output::Span as Offsets;
 
-/// The maximum number of spans in a bar. If a bar has more spans, neighbouring spans are merged,
-/// and the merged span gets the worst of their states.
+/// The maximum number of spans in a bar. Above this limit, `bounded` merges neighbouring spans and
+/// keeps their worst state.
 const MOST_SPANS: usize = 2048;
 
-/// The state of a byte, from the best to the worst.
+/// The state of a byte. The variants are ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum State {
@@ -35,8 +35,8 @@ pub(crate) enum State {
     Truncated,
     /// Intact data.
     Clean,
-    /// Bytes that are not part of the log, because they follow a segment's end or are in an
-    /// unlisted store.
+    /// Bytes outside the log: after the end of a segment, or in a store that the MANIFEST does not
+    /// list.
     Outside,
     /// Remains of an interrupted write, or bytes after the end of the log.
     Torn,
@@ -183,7 +183,7 @@ type Layer = (Range<u64>, State, Option<Offsets>);
 #[derive(Default)]
 struct Limits<'a> {
     front: u64,
-    /// The position of the log's first record, if this record is in the store.
+    /// The position of the log's first record. `None` if another store contains that record.
     front_position: Option<u64>,
     lost: Option<&'a OffsetRanges>,
     /// It is unknown whether records at or after this offset were acknowledged.
@@ -372,7 +372,7 @@ impl Painter<'_> {
     }
 }
 
-/// The state of a gap between two frames, if `check` reported no problem for this gap.
+/// The default state of a gap between two frames. A finding of `check` can make the state worse.
 fn gap_state(missing: Option<Offsets>, limits: &Limits<'_>, unproven: State) -> State {
     match (missing, limits.lost) {
         (Some(missing), Some(lost)) if lost.covers(&(missing.start..missing.end)) => State::Lost,
@@ -434,7 +434,7 @@ fn flatten(length: u64, mut layers: Vec<Layer>) -> Vec<Span> {
     edges.dedup();
     layers.sort_by_key(|(bytes, ..)| bytes.start);
     // A heap of the layers that begin at or before the current position. The worst state is on top.
-    // Layers that have ended are removed lazily, when they reach the top.
+    // The loop removes finished layers lazily, when they reach the top.
     let mut open: std::collections::BinaryHeap<(State, u64, usize)> = std::collections::BinaryHeap::new();
     let mut coming = layers.iter().enumerate().peekable();
     let mut spans: Vec<Span> = Vec::new();

@@ -27,8 +27,8 @@ pub(crate) struct Shown {
     pub(crate) lag: Option<u32>,
 }
 
-/// Returns up to `most` records of a store. Chooses the records near damage. In a store without
-/// damage, chooses the first records.
+/// Returns up to `most` records of a store. Chooses the records near damage. If the store has no
+/// damage, the result contains its first records.
 pub(crate) fn frames(disk: &dyn Disk, report: &Report, bar: &Bar, most: usize) -> Vec<Shown> {
     let findings = &report.findings;
     let uuid = match &findings.manifest {
@@ -45,8 +45,7 @@ pub(crate) fn frames(disk: &dyn Disk, report: &Report, bar: &Bar, most: usize) -
     let end = bar.sealed_at.unwrap_or(u64::MAX).min(source.length());
     let extent = Extent { seed, start: FIRST_FRAME, end, base, ordinal_end: None };
     let wrong: Vec<&Span> = bar.spans.iter().filter(|span| span.state >= State::Torn).collect();
-    // The records just before the current record. The page shows these records only if damage
-    // follows.
+    // A sliding window of the last `AROUND` records. The page shows them only if damage follows.
     let mut waiting: std::collections::VecDeque<Shown> = std::collections::VecDeque::new();
     let (mut shown, mut left_behind, mut passed) = (Vec::new(), 0u64, 0usize);
     let all = wrong.is_empty();

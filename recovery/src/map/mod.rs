@@ -106,8 +106,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     Ok(exit)
 }
 
-/// The steps of a repair. The list is empty if no repair is possible. In this case, the findings
-/// contain the reason.
+/// The steps of a repair. If no repair is possible, the list is empty and the findings say why.
 fn planned(report: &Report, disk: &ReadOnlyDisk, directory: &Path) -> Vec<PlannedAction> {
     use stonelog::repair::{self, Action, Basis};
     let actions = match &report.outlook {

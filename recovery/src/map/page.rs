@@ -144,7 +144,7 @@ pub(super) fn render(map: &Map<'_>, disk: &dyn Disk, plan: &[PlannedAction]) -> 
 /// Returns the rows of the page. The second value is the number of omitted rows.
 fn rows<'a>(map: &Map<'a>, disk: &dyn Disk) -> (Vec<Row<'a>>, usize) {
     let mut frames_left = MOST_FRAMES;
-    // Choose the records of damaged segments first.
+    // Damaged segments have priority, because the page shows at most `MOST_FRAMES` records.
     let mut frames: std::collections::BTreeMap<u64, Vec<Shown>> = std::collections::BTreeMap::new();
     let worth = |bar: &&Bar| bar.worst >= State::Torn;
     let order = map.bars.iter().filter(worth).chain(map.bars.iter().filter(|bar| !worth(bar)));
@@ -195,7 +195,7 @@ fn fold<'a>(bars: &[Bar]) -> Option<Row<'a>> {
 /// Inserts the style, the data and the script into the HTML template.
 fn assemble(page: &Page<'_>) -> String {
     const FRAME: &str = include_str!("page.html");
-    // This never fails, because the page contains only numbers, texts and lists.
+    // Serialization cannot fail, because `Page` contains only numbers, strings and lists.
     let data = serde_json::to_string(page).unwrap_or_else(|_| "null".to_string());
     // The character `<` could end the script element. So replace this character with a JSON escape
     // sequence.

@@ -109,7 +109,8 @@ pub(super) fn draw(map: &Map<'_>, style: &Style, output: &mut Output) -> io::Res
     findings(map, output)
 }
 
-/// Merges neighbouring clean segments, if there are many. The active segment is always shown.
+/// Merges neighbouring clean segments into one line, if the map has more than `FOLD_FROM` bars. The
+/// active segment is always shown.
 fn fold(bars: &[Bar]) -> Vec<Row<'_>> {
     if bars.len() <= FOLD_FROM {
         return bars.iter().map(Row::Bar).collect();

@@ -13,7 +13,7 @@ use stonelog::internals::names;
 
 use crate::Failure;
 
-/// The number of bytes in a normal read.
+/// The size of the read buffer.
 const PIECE_BYTES: usize = 1 << 20;
 /// The page size. After a read error, this module retries the read page by page.
 const PAGE_BYTES: usize = 4096;

@@ -1,8 +1,8 @@
 //! `plan`, `repair` and `undo`: show, apply and undo a repair.
 //!
 //! The library decides what to do, and moves the files (`stonelog::repair`). This module reads the
-//! log and prints the plan. With `--apply`, it takes the lock, reads the log again, applies the
-//! plan, and checks the result.
+//! log and prints the plan. With `--apply`, this module locks the log before reading it. It then
+//! applies the plan and checks the result.
 //!
 //! Without `--apply`, these commands change nothing. A repair gives up a record only if the
 //! operator names its offset. So the operator must read the plan. There is no `--force` flag,
@@ -102,8 +102,8 @@ pub(crate) struct PlanArguments {
 pub(crate) struct RepairArguments {
     #[command(flatten)]
     choices: Choices,
-    /// Repairs the log. With a PLAN (a file from `plan --json`), the repair runs only if the log
-    /// has not changed since the plan was made.
+    /// Repairs the log. PLAN is an optional file from `plan --json`. If the log has changed since
+    /// PLAN was made, the repair does not run.
     #[arg(long, value_name = "PLAN", num_args = 0..=1)]
     apply: Option<Option<PathBuf>>,
 }
@@ -197,8 +197,8 @@ impl<'a> Task<'a> {
     }
 
     fn planned(&self, disk: &dyn Disk, survey: &Survey) -> Result<Planned, Failure> {
-        // If the end of the log is unknown, the operator must set the end offset. The highest
-        // `--accept-loss` range supplies that offset.
+        // If the end of the log is unknown, the operator must set the end offset. Use the end of
+        // the highest `--accept-loss` range.
         let stated_end = self.accepted.iter().map(|range| range.end).max();
         let plan = repair::plan(survey, stated_end)?;
         self.planned_as(plan, disk, survey)
@@ -310,7 +310,8 @@ fn check_directory(disk: &dyn Disk, directory: &Path) -> Result<(), Failure> {
     }
 }
 
-/// The error for an unfinished repair or undo, with the command that finishes it.
+/// Creates the error for an unfinished repair or undo. The message says how to finish the
+/// operation.
 fn interrupted(directory: &Path, pending: Pending) -> Failure {
     let directory = names::shell(directory);
     Failure::Left(match pending {

@@ -22,9 +22,9 @@ pub(crate) struct Outlook {
 }
 
 impl Outlook {
-    /// Searches for all missing records of the log in `directory`. `seen` contains the findings of
-    /// a check, so that intact stores are not read again. Returns `None` if no plan is possible. In
-    /// this case, `log-repair plan` prints the reason.
+    /// Searches for all missing records of the log in `directory`. Reuses the check results in
+    /// `seen`, to avoid reading intact stores again. Returns `None` if no plan is possible. The
+    /// operator can run `log-repair plan` to see why.
     pub(crate) fn of(
         disk: &dyn Disk,
         directory: &Path,

@@ -1,4 +1,4 @@
-//! A repair plan, the digest of the log, and the losses that the operator accepts. This module also
+//! `Planned` combines a repair plan with the log's digest and the accepted losses. This module also
 //! defines the JSON output of a plan.
 
 use std::ops::Range;
@@ -58,7 +58,7 @@ impl Planned {
         let has_damage =
             !plan.loss.is_nothing() || survey.was_damaged || declared || !plan.actions.iter().all(by_itself);
         let has_damage = has_damage || plan.recovered.iter().any(words::is_elsewhere);
-        // If the operator asks to rebuild an intact log, the log does not count as damaged.
+        // With `--from-stores`, the log counts as damaged only if the plan loses records.
         let has_damage = has_damage && (basis == Basis::Manifest || !plan.loss.is_nothing());
         let cause = words::happened(&plan, survey, basis);
         Planned {
@@ -88,7 +88,10 @@ impl Planned {
         }
         let now: Vec<String> = self.plan.actions.iter().map(ToString::to_string).collect();
         if file.actions.iter().map(|action| &action.what).ne(&now) {
-            return Err("the plan was made with different accepted losses".to_string());
+            return Err(
+                "the repair steps have changed, for example because of different --accept-loss options"
+                    .to_string(),
+            );
         }
         Ok(())
     }
@@ -125,8 +128,8 @@ impl Planned {
         }
     }
 
-    /// The ranges of records that the operator must give up. If the end of the log is unknown, the
-    /// result omits the last range until the operator sets the end offset.
+    /// The ranges of records that the operator must give up. An open-ended last range is omitted
+    /// until the operator sets its end with `--accept-loss`.
     fn to_accept(&self) -> Vec<Range<u64>> {
         let mut ranges = self.plan.to_accept();
         if self.plan.loss.open_from.is_some() && self.accepted.is_empty() {
@@ -219,7 +222,8 @@ pub(crate) struct RecoveredDocument {
     how: &'static str,
     /// The file in which the records were found.
     file: Option<String>,
-    /// The position of the records in `file`, or the position of the corrected byte in the store.
+    /// The position of the records in `file`. For a flipped bit: the position of the corrected byte
+    /// in the store.
     position: Option<u64>,
     /// Other damage can look like a flipped bit. The chance of a wrong correction is 1 in `odds`.
     odds: Option<u64>,
@@ -241,7 +245,7 @@ impl RecoveredDocument {
     }
 }
 
-/// The fields of a plan file that are checked before the plan is applied.
+/// The fields that `check_fresh` reads from a plan file.
 #[derive(Deserialize)]
 pub(crate) struct PlanFile {
     schema_version: u32,

@@ -1,7 +1,7 @@
 //! Prints repair plans, and the results of repairs, as text for an operator.
 //!
-//! The text always has the same order: what happened, which records will be lost, which records
-//! remain, what a person must decide, and the command to run.
+//! A printed plan always has the same order: cause, lost records, kept records, open decisions, and
+//! the command to run.
 
 use std::io;
 use std::ops::Range;
@@ -16,8 +16,8 @@ use super::{unsearched, words};
 use crate::lock::Holder;
 use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 
-/// The maximum number of ranges in a printed command. If there are more ranges, the command names a
-/// file that contains them.
+/// The maximum number of ranges in a printed command. Above this limit, the command uses
+/// `--accept-loss-from`.
 const MOST_NAMED: usize = 20;
 /// The last line of a shortened list.
 const MORE: &str = "... and {} more (use --all or --json)";
@@ -81,8 +81,8 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     output.field(GOOD, "kept", &kept)?;
     let left_out = plan.beyond.iter().map(|range| {
         format!(
-            "{}: intact, but probably never acknowledged, because earlier records are missing. The repair \
-             keeps the file",
+            "{}: intact, but after a gap. This data was probably never acknowledged. The repair keeps the \
+             old store file",
             output::records(range)
         )
     });
@@ -112,8 +112,8 @@ fn open_loss(planned: &Planned, from: u64) -> String {
         );
     }
     format!(
-        "an unknown number of records, from offset {from} on. Find out which record was written last: look at the \
-         positions of consumers, at replicas, and at the output of your programs. In the command below, replace B \
+        "an unknown number of records, from offset {from} on. Find the offset of the last written record. \
+         Check consumer positions, replicas, and the output of your programs. In the command below, replace B \
          with the offset after the last record. If you are not sure, choose a higher B. If B is too high, \
          the log only skips some offsets. If B is too low, new records reuse old offsets"
     )
@@ -184,7 +184,7 @@ pub(super) fn result(
         let lost = if lost > 0 { format!(" {} given up.", was(lost)) } else { String::new() };
         output.line(styled(GOOD, format!("Repaired.{lost}")))?;
     } else {
-        output.line(styled(BAD, "Some damage is left. Another repair would do this:"))?;
+        output.line(styled(BAD, "Some damage remains. Another repair would take these steps:"))?;
         for action in left.actions.iter().take(most) {
             output.item(Style::new(), "  - ", &action.to_string())?;
         }
@@ -216,7 +216,7 @@ pub(super) fn was(count: u64) -> String {
     format!("{} {}", output::count(count, "record"), if count == 1 { "was" } else { "were" })
 }
 
-/// Prints up to `most` texts, each with `label`.
+/// Prints up to `most` items of `texts`. Each item begins with `label`.
 fn fields(
     output: &mut Output,
     style: Style,

@@ -32,7 +32,7 @@ pub(super) fn list(directory: &Path, plan: &Plan, survey: &Survey) -> Vec<Unsear
     survey.skipped.iter().filter(matters).filter_map(|skipped| describe(directory, skipped)).collect()
 }
 
-/// The compressed files in a directory in which no log was recognised.
+/// Lists the compressed files in `directory`. Use this function if no log was found there.
 pub(crate) fn packed(disk: &dyn Disk, directory: &Path) -> Vec<Unsearched> {
     let files = stonelog::repair::packed_files(disk, directory);
     files.iter().filter_map(|skipped| describe(directory, skipped)).collect()
@@ -47,7 +47,7 @@ pub(super) fn advise(files: &[Unsearched], plan: &str, output: &mut Output) -> i
     output.line("Do not repair the log yet. Unpack the compressed files, and make a new plan:")?;
     commands.try_for_each(|command| output.command(command))?;
     output.command(plan)?;
-    output.line("If a command fails, keep its partial output. The search reads that too.")?;
+    output.line("If unpacking fails, keep the incomplete files. The search can still read them.")?;
     output.line("To ignore a compressed file, move it out of the searched directories.")?;
     Ok(true)
 }
@@ -78,8 +78,8 @@ fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Un
     Some(Unsearched { file: path.display().to_string(), what, command })
 }
 
-/// Whether `path` is a non-empty file or directory. An empty file does not count, because the shell
-/// creates one even if the unpacking program is not installed.
+/// Whether `path` is a non-empty file or directory. If the unpacking program is not installed, the
+/// shell still creates an empty output file.
 fn has_content(path: &Path) -> bool {
     let length = || OsDisk.open(path, stonelog::disk::OpenMode::Read)?.length();
     OsDisk.list(path).is_ok_and(|entries| !entries.is_empty()) || length().is_ok_and(|length| length > 0)

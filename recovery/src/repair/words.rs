@@ -29,7 +29,6 @@ pub(super) fn happened(plan: &Plan, survey: &Survey, basis: Basis) -> String {
         return output::capital(&clauses.join("; ")) + ".";
     }
     match survey.state() {
-        _ if !plan.recovered.is_empty() => "The log's last records are in the wrong file or position.",
         Some(state) if !state.damaged.is_empty() => "Damaged records were found earlier.",
         Some(state) if state.closed.is_none() => "The log was not closed, for example because of a crash.",
         _ => "Some files of the log are outdated or missing.",
@@ -46,8 +45,7 @@ fn manifest(rebuilt: &Rebuilt) -> String {
     }
 }
 
-/// Describes each cause of damage. If several stores have the same cause, they are described
-/// together.
+/// Describes each cause of damage. Stores with the same kind of damage share one description.
 fn alike(causes: &[Cause]) -> Vec<String> {
     let mut clauses = Vec::new();
     let groups = causes.chunk_by(|one, other| std::mem::discriminant(one) == std::mem::discriminant(other));
@@ -112,12 +110,12 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
         match cause {
             Cause::Flipped { bits, .. } if *bits >= MANY_FLIPS => warnings.push(
                 "several bits are wrong, so the memory or the disk controller is faulty. Test this machine \
-                 before you use it again. Backups and other files that this machine copied may have wrong bits too"
+                 before you use it again. This machine may also have corrupted backups and other copied files"
                     .to_string(),
             ),
             Cause::OtherLog { id, uuid } => warnings.push(format!(
                 "{} contains records of log {}. The repair keeps the file in repair/. If the other log \
-                 lacks this file, copy the file back",
+                 needs this file, copy it to that log's directory",
                 names::store(*id),
                 output::uuid(uuid)
             )),
@@ -150,7 +148,7 @@ fn shown(path: &Path) -> String {
     output::escaped(path.as_os_str().as_encoded_bytes())
 }
 
-/// Whether the search found the records, or parts of them, in another file or at another position.
+/// Whether any of the recovered bytes were in the wrong file or at the wrong position.
 pub(super) fn is_elsewhere(recovered: &Recovered) -> bool {
     matches!(recovered.how, How::Found(..) | How::Joined(..))
 }

@@ -142,7 +142,7 @@ fn take(disk: &dyn Disk, store: &StoreFile, found: &mut Found) {
     if let Some(head) = store.head.filter(|head| head.version != FORMAT_VERSION) {
         let version = head.version;
         found.unknown.push(format!(
-            "{name} has format version {version}. Only records in the format of version 1 were found"
+            "{name} has format version {version}. The salvage can read only records of version 1"
         ));
     }
     let stranger = store.head.filter(|head| Some(head.uuid) != found.uuid);
@@ -179,8 +179,8 @@ fn scan_all(opened: &OpenFile, seed: Seed) -> Outcome {
     scan::scan(opened, &extent, |_| {})
 }
 
-/// Reads a store as segment `id` of the log `uuid`. Returns whether the store contains records of
-/// this segment.
+/// Scans a store with the checksum seed for log `uuid` and segment `id`. Returns whether the store
+/// contains records of this segment.
 fn take_as(
     opened: &OpenFile,
     file: usize,
@@ -196,8 +196,8 @@ fn take_as(
     take_with_seed(opened, file, (id, seed), base, head, found)
 }
 
-/// Scans a store with this checksum seed. Returns whether the store contains records of segment
-/// `id`.
+/// Scans a store, and verifies its checksums with `seed`. Returns whether the store contains
+/// records of segment `id`.
 fn take_with_seed(
     opened: &OpenFile,
     file: usize,
@@ -251,12 +251,12 @@ fn keep_loose(
 fn take_by_carving(opened: &OpenFile, file: usize, id: u64, found: &mut Found) {
     let carved = carve::carve(opened, FIRST_FRAME - 512..opened.length());
     let one_seed = carved.runs.windows(2).all(|pair| matches!(pair, [a, b] if a.seed == b.seed));
-    // All frames belong to one segment. Scan the store again with the checksum seed of this
-    // segment. This scan also finds the end of the segment.
+    // If all frames have the same checksum seed, they belong to one segment. Scan the store again
+    // with that seed, to find where the segment ends.
     if let Some(run) = carved.runs.first().filter(|_| one_seed) {
         let solved =
             found.uuid.and_then(|uuid| run.seed.segment_id(&uuid)).filter(|id| is_likely_id(*id, found));
-        // No store in the directory has an intact head, so only the file's name gives the id.
+        // If the log's uuid is unknown, take the segment id from the file name.
         let named = if found.uuid.is_none() { Some(id) } else { solved };
         if let Some(id) = named {
             let base = carved.bases.iter().find(|base| base.seed == run.seed).map(|base| base.base);

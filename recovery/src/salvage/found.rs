@@ -29,8 +29,8 @@ impl SourceFile {
     }
 }
 
-/// An open file. Reads pad the file with zeros, up to a multiple of `ALIGNMENT`. So if a file was
-/// cut off inside the padding of a record, the record can still be read.
+/// An open file. `read` pads the file's data with zeros, up to a multiple of `ALIGNMENT`. So the
+/// last record stays readable even if its padding was cut off.
 pub(super) struct OpenFile {
     file: Arc<dyn DiskFile>,
     file_length: u64,
@@ -80,8 +80,8 @@ impl Piece {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Segment {
     pub(super) origin: Option<Origin>,
-    /// The first offset of the segment, from its base sectors. There are several offsets only if
-    /// the sectors contradict each other.
+    /// The first offset of the segment, according to its base sector. The set has several values
+    /// only if copies of that sector disagree.
     pub(super) bases: BTreeSet<u64>,
     pub(super) pieces: Vec<Piece>,
     /// The highest watermark in the frames of the segment. All records below a watermark were
@@ -151,7 +151,7 @@ pub(super) struct Found {
     pub(super) ids_are_known: bool,
     pub(super) loose: Vec<Loose>,
     pub(super) quarantined: Vec<Quarantined>,
-    /// The ranges of files that the disk could not read.
+    /// The unreadable bytes, as pairs of (index into `files`, byte range).
     pub(super) unreadable: Vec<(usize, Range<u64>)>,
     /// Messages about what the salvage could not determine.
     pub(super) unknown: Vec<String>,

@@ -1,8 +1,8 @@
 //! Finds records in arbitrary files, such as a disk image or the result of an undelete tool.
 //!
 //! This module finds out which log and which segment the records belong to. If the log or the
-//! segment is uncertain, the records go into the unplaced log (`DEST-unplaced`). This module
-//! ignores every MANIFEST, because it may be outdated.
+//! segment is uncertain, the records go into the unplaced log (`DEST-unplaced`). A MANIFEST in
+//! these files may be outdated, so this module ignores it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -78,7 +78,7 @@ fn list(disk: &dyn Disk, path: &Path, depth: usize, paths: &mut Vec<PathBuf>) ->
     Ok(())
 }
 
-/// Chooses the log to salvage: `wanted`, or else the log with the most records.
+/// Chooses the log to salvage. If `wanted` is `None`, the log with the most records wins.
 fn choose_log(carved: &[(usize, Carved)], wanted: Option<[u8; 16]>, found: &mut Found) {
     let names = heads(carved);
     let mut records: BTreeMap<[u8; 16], u64> = BTreeMap::new();
@@ -170,8 +170,8 @@ fn assign(disk: &dyn Disk, carved: &[(usize, Carved)], found: &mut Found) {
     number_by_base(nameless, found);
 }
 
-/// Whether these frames are entries of a MANIFEST. MANIFEST entries and records use the same frame
-/// format.
+/// Whether the frames in `run` are MANIFEST entries. MANIFEST entries and records use the same
+/// frame format.
 fn is_of_a_manifest(
     disk: &dyn Disk,
     run: &CarvedRun,
@@ -188,8 +188,8 @@ fn is_of_a_manifest(
     records.payload().is_ok_and(|payload| Edit::decode(&payload).is_ok())
 }
 
-/// Assigns segment ids in offset order, if no store head was found. The segments count as one log
-/// if their offsets do not overlap.
+/// Without store heads, the segment ids are unknown. This function assigns new ids in offset order.
+/// The segments count as one log if their offsets do not overlap.
 fn number_by_base(nameless: BTreeMap<u32, Segment>, found: &mut Found) {
     let end =
         |segment: &Segment| segment.pieces.iter().map(|piece| piece.run.ordinals.end).max().unwrap_or(0);

@@ -1,8 +1,8 @@
 //! `salvage`: copies every intact record of a damaged log into a new log.
 //!
 //! [`directory`] or [`image`] finds the records. [`place`] decides their offsets. [`write`] writes
-//! the new log. [`report`] prints the result. The source is only read, so the damaged log stays
-//! available for other attempts.
+//! the new log. [`report`] prints the result. A salvage never changes the damaged log, so the
+//! operator can try again.
 
 mod directory;
 mod found;
@@ -26,14 +26,14 @@ use crate::{Exit, Failure, lock};
 
 // Each paragraph is one line. clap adds line breaks for the width of the terminal.
 const HELP: &str = "\
-SRC is the directory of a log. Its MANIFEST, indexes and file headers can be missing. Every intact record is copied \
+SRC is the directory of a log. A salvage works even without the MANIFEST, indexes and file headers. Every intact record is copied \
 into a new log in DEST, at its old offset. Reading a missing record returns Error::Lost. Records that \
 were removed from the log are not copied. Without a MANIFEST, some truncated records may appear again, and named \
 values \
 are lost.
 
 With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the result of an \
-undelete tool. The search recognises records by their content. It finds a record only if it is in one piece, near other records of its segment.
+undelete tool. The search recognises records by their content. A record must be contiguous and near other records of its segment, or the search misses it.
 
 Records with unknown offsets go into a second log, DEST-unplaced (the unplaced log). The file DEST-unplaced.jsonl lists where each \
 record was found.
@@ -192,7 +192,7 @@ fn check_paths(arguments: &Arguments) -> Result<(), Failure> {
         };
         if real.is_dir() && place.is_some_and(|place| place.starts_with(&real)) {
             return said(format!(
-                "{} is inside the source {}. A salvage must not change the source. Choose a directory outside it",
+                "{} is inside the source {}. A salvage must not change the source. Choose another DEST",
                 names::shell(path),
                 names::shell(source)
             ));

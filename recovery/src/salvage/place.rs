@@ -63,7 +63,7 @@ pub(super) struct Placement {
     pub(super) unplaced: Vec<Loose>,
     pub(super) left_out: Vec<LeftOut>,
     pub(super) inferred: Vec<Inferred>,
-    /// The offsets of records that were already given up. The salvage skips these records. With
+    /// The offsets that the source's MANIFEST lists as lost. The salvage skips these records. With
     /// `--include-removed`, the set is empty.
     pub(super) declared_lost: OffsetRanges,
     pub(super) front: u64,
@@ -193,7 +193,7 @@ fn bases(found: &Found, wishes: Wishes, placement: &mut Placement) -> BTreeMap<u
     }
     if state.is_some_and(|state| lacks_an_edit(found, state)) {
         placement.unknown.push(
-            "an entry of the MANIFEST is missing, so the latest changes are known only from the stores"
+            "a MANIFEST entry is missing, so the salvage inferred the latest changes from the stores"
                 .to_string(),
         );
     }
@@ -217,7 +217,7 @@ fn said_base(id: u64, state: &State) -> Option<u64> {
     segment.base
 }
 
-/// Whether a segment is large enough for the number of records in its Seal entry.
+/// Whether the segment's Seal entry is plausible: all its records must fit into the sealed length.
 fn is_possible(segment: &SegmentState) -> bool {
     let (Some(base), Some(seal)) = (segment.base, segment.seal) else { return true };
     let most = seal.length.saturating_sub(FIRST_FRAME) / HEADER_BYTES;
@@ -239,8 +239,7 @@ fn infer(found: &Found, wishes: Wishes, bases: &mut BTreeMap<u64, u64>, placemen
         between(*id, found, bases, placement);
     }
     let mut guessed = bases.clone();
-    // Process the segments in ascending order, so that each known offset helps to find the next
-    // offset. Then process the segments in descending order.
+    // Propagate the known offsets to neighbouring segments in two passes: forwards, then backwards.
     for id in ids.iter().chain(ids.iter().rev()) {
         if guessed.contains_key(id) {
             continue;
@@ -269,8 +268,8 @@ fn next_segment(id: u64, found: &Found) -> Option<u64> {
     }
 }
 
-/// Infers the first offsets of the segments that follow segment `first`. Does nothing unless their
-/// records end exactly at the next known offset.
+/// Infers where each segment after segment `first` begins. Does nothing unless the records exactly
+/// fill the range up to the next known offset.
 fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement: &mut Placement) {
     let Some(mut end) = bases.get(&first).copied() else { return };
     let mut fits = Vec::new();
@@ -294,9 +293,9 @@ fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement:
     }
 }
 
-/// Computes the first offset of a segment from one neighbouring segment. Also returns the id of the
-/// neighbouring segment. The earlier of the two segments must look complete. The watermark of the
-/// later segment must prove that all records before that segment were durable.
+/// Computes the first offset of segment `id` from one neighbour. Returns that offset and the
+/// neighbour's id. The earlier of the two segments must look complete. The watermark of the later
+/// segment must prove that all records before that segment were durable.
 fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>) -> Option<(u64, u64)> {
     let segment = found.segments.get(&id)?;
     let before = found
@@ -338,8 +337,8 @@ fn chain_end(segment: &Segment) -> Option<u32> {
     Some(end).filter(|end| *end > 0)
 }
 
-/// Returns the end offset of a segment, and the reason to leave out later records. `None` if all
-/// records belong to the log.
+/// Returns the end offset of a segment, and why the salvage skips records after that end. Returns
+/// `None` if all the segment's records belong to the log.
 fn limit(
     id: u64,
     segment: &Segment,
@@ -367,7 +366,7 @@ fn limit(
     later_base(id, bases).map(|base| (base, LATER_SEGMENT))
 }
 
-/// The lowest offset at which a later segment begins.
+/// The lowest first offset among the segments after segment `id`.
 fn later_base(id: u64, bases: &BTreeMap<u64, u64>) -> Option<u64> {
     bases.range(id.saturating_add(1)..).map(|(_, base)| *base).min()
 }

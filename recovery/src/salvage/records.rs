@@ -1,4 +1,4 @@
-//! Reads consecutive records from a file, one after another.
+//! Reads consecutive records from a file.
 //!
 //! The source may have changed since the scan, so this module verifies each checksum again. A
 //! record with a wrong checksum is never returned.

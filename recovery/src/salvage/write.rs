@@ -42,7 +42,7 @@ pub(super) struct Place {
     pub(super) segment: u64,
 }
 
-/// The result of writing.
+/// The result of writing the salvaged log.
 #[derive(Debug)]
 pub(super) struct Written {
     pub(super) built: Imported,
@@ -53,7 +53,7 @@ pub(super) struct Written {
     pub(super) not_proven: u64,
 }
 
-/// Consecutive frames of one file, and the next record to copy from them.
+/// A read position in a group of consecutive records.
 struct Cursor<'a> {
     placed: &'a Placed,
     records: Records,
@@ -66,8 +66,8 @@ impl Cursor<'_> {
     }
 }
 
-/// The new files get the same mode as the files of the source. So the new log does not give more
-/// users access to the records.
+/// The options for a new log. Its files get the permissions of the source, so no extra user can
+/// read the records.
 fn options(found: &Found) -> Options {
     let options = Options::new().disk(Arc::new(OsDisk));
     #[cfg(unix)]
@@ -309,8 +309,8 @@ pub(super) fn unplaced(
     Ok(Unplaced { directory, list, built, runs: loose.len(), failed })
 }
 
-/// The offsets that are missing from the new log, except those in `declared` (already lost in the
-/// source).
+/// The offsets that are missing from the new log. The result omits `declared`, because the source
+/// already lists those offsets as lost.
 pub(super) fn missing(written: &Written, declared: &OffsetRanges) -> OffsetRanges {
     let mut missing = OffsetRanges::default();
     for range in &written.built.lost {

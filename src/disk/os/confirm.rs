@@ -3,11 +3,12 @@
 //! On ext4 and xfs, `fdatasync` can return 0 although the data is lost. Suppose that another thread
 //! or process starts a journal commit. If the disk fails to flush its cache during that commit, the
 //! filesystem aborts its journal. Without the journal, the filesystem cannot mark reserved blocks
-//! as written. The writer of these blocks gets no error, but every later metadata change fails.
+//! as written. The thread that wrote these blocks gets no error, but every later metadata change
+//! fails.
 //!
 //! So after each sync, the log tries to remove an extended attribute from the file LOCK. This
-//! attribute never exists, so the call changes nothing on the disk. But the filesystem needs its
-//! journal even for this attempt. The log uses LOCK because this file is always open.
+//! attribute never exists, so the call changes nothing on the disk. But the call needs the journal,
+//! so it fails if the journal was aborted. The log uses LOCK because this file is always open.
 //!
 //! Invariant: only EIO and EROFS count as a disk failure. After any other error, the log shows a
 //! warning and stops checking, because the disk may be healthy.
@@ -23,7 +24,7 @@ use rustix::io::Errno;
 use super::file::OsFile;
 use crate::disk::fork::Unshared;
 
-/// Uses the lock file to check syncs, while the log holds the lock.
+/// Checks syncs through the lock file. Works only as long as the log holds the lock.
 #[derive(Debug, Default)]
 pub(super) struct Confirmation {
     lock: OnceLock<Weak<Unshared<OsFile>>>,
@@ -65,8 +66,8 @@ fn change_nothing(lock: &File) -> Result<(), Errno> {
         Ok(()) | Err(Errno::NODATA) => Ok(()),
         Err(Errno::OPNOTSUPP) => {
             // The filesystem has no extended attributes, so change the timestamp of the file twice.
-            // With the first change, ext4 notices the aborted journal. The second change returns
-            // the error.
+            // The first change makes ext4 notice the aborted journal. The second change returns the
+            // error.
             touch(lock)?;
             touch(lock)
         }
@@ -79,16 +80,16 @@ fn touch(lock: &File) -> Result<(), Errno> {
     rustix::fs::futimens(lock, &Timestamps { last_access: now, last_modification: now })
 }
 
-/// Whether syncs on this filesystem may need the check. Returns `true` if the filesystem is
+/// Whether syncs on this filesystem may need `confirm_sync`. Returns `true` if the filesystem is
 /// unknown.
 #[cfg(target_os = "linux")]
 fn is_needed(lock: &OsFile) -> bool {
     // The `statfs` magic numbers of btrfs and tmpfs. Neither filesystem needs the check: btrfs
     // reports every lost write, and tmpfs has no disk.
     const UNAFFECTED: [u32; 2] = [0x9123_683e, 0x0102_1994];
-    // Network filesystems and FUSE. The disk of such a filesystem is usually in another machine.
-    // The check would cost a network round trip, and would prove nothing. The list has the magic
-    // numbers of NFS, SMB (three versions), AFS (two), Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
+    // Network filesystems and FUSE. Their disks are usually remote. The check would cost a network
+    // round trip, and would prove nothing. The list has the magic numbers of NFS, SMB (three
+    // versions), AFS (two), Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
     const REMOTE: [u32; 13] = [
         0x6969,
         0x517b,

@@ -23,8 +23,8 @@ impl Direct {
     /// Fills `buffer` completely, or returns `None`.
     pub(super) fn read(&self, file: &File, buffer: &mut [u8], position: u64) -> Option<()> {
         let direct = self.0.get_or_init(|| open(file)).as_ref()?;
-        // A direct read must begin and end at block boundaries, and its buffer needs an aligned
-        // address. So the buffer needs some extra space.
+        // A direct read must cover whole blocks and use an aligned buffer. Allocate extra space for
+        // the alignment.
         let mut room = vec![0; PIECE_BYTES.min(buffer.len()) + 3 * BLOCK_BYTES];
         let aligned = room.as_ptr().align_offset(BLOCK_BYTES);
         let mut at = position;

@@ -1,6 +1,7 @@
 //! An open file of the operating system.
 //!
-//! Invariant: every read and write has a position. So several threads can share one handle.
+//! Invariant: every read and write takes an explicit position. So several threads can share one
+//! handle.
 #![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
 
 use std::fs::File;
@@ -46,7 +47,7 @@ impl DiskFile for OsFile {
     fn length(&self) -> io::Result<u64> {
         let status = self.file.metadata()?;
         // `stat` reports length 0 for a block device. So find the length by seeking to the end.
-        // This is safe, because nothing else uses the file's cursor.
+        // Seeking is safe, because nothing else uses the file's cursor.
         #[cfg(unix)]
         if std::os::unix::fs::FileTypeExt::is_block_device(&status.file_type()) {
             return Ok(rustix::fs::seek(&self.file, rustix::fs::SeekFrom::End(0))?);

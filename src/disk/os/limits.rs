@@ -7,7 +7,7 @@ use super::OsDisk;
 use crate::disk::fork::PerProcess;
 use crate::disk::{Pool, maps};
 
-/// The upper bound of the default limit for open files.
+/// The default open-file limit never exceeds this value.
 const MOST_OPEN_FILES: u64 = 256;
 const NOT_SET: usize = usize::MAX;
 
@@ -31,11 +31,10 @@ fn default_limit() -> usize {
 impl OsDisk {
     /// Sets the maximum number of open files for all logs of this process together. Above the
     /// limit, the logs close the least recently used files. The logs open these files again when
-    /// they need them. The default is a quarter of the files that the process may open (`ulimit
-    /// -n`), but at most 256.
+    /// they need them. The default is a quarter of `ulimit -n`, but at most 256.
     ///
-    /// In addition, each open log keeps its directory and its `LOCK` open. A file that is in use or
-    /// has unsynced changes also stays open, even if this exceeds the limit.
+    /// In addition, each open log keeps its directory and its `LOCK` open. Busy files and files
+    /// with unsynced changes stay open, even above the limit.
     pub fn set_max_open_files(files: usize) {
         LIMIT.store(files, Ordering::Relaxed);
         open_files().set_limit(files);
@@ -45,11 +44,12 @@ impl OsDisk {
     /// 4,096. A segment needs two maps. Above the limit, the logs close the least recently read
     /// segments.
     ///
-    /// Records and readers keep the maps that they use, even if this exceeds the limit. At twice
-    /// the limit, the logs create no new maps, and use normal file reads.
+    /// Records and readers keep the maps that they use, even above the limit. At twice the limit,
+    /// the logs create no new maps, and use normal file reads.
     ///
     /// The operating system may also refuse to create a map. The logs then read the file without a
-    /// map, and close half of their maps. So the rest of the program has enough address space.
+    /// map, and close half of their maps. Closing maps frees address space for the rest of the
+    /// program.
     pub fn set_max_maps(maps: usize) {
         maps::set_limit(maps);
     }

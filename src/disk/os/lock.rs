@@ -9,8 +9,8 @@
 //! people.
 //!
 //! This module uses the crate fs2, because the standard library's `File::try_lock` needs a newer
-//! compiler. Newer versions of the standard library have methods with the same names as fs2. So
-//! this module uses fully qualified `fs2::FileExt` calls.
+//! compiler. The method names of fs2 clash with newer methods of the standard library. So this
+//! module uses fully qualified `fs2::FileExt` calls.
 #![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "the seam meets the system here")]
 
 use std::fs::File;
@@ -26,8 +26,8 @@ use crate::disk::{DiskFile, DiskLock, LockAttempt, read_up_to, write_all_at};
 #[derive(Debug)]
 pub(super) struct LogDirectory {
     pub(super) file: Unshared<File>,
-    /// Whether this handle holds the lock. This field is needed because the system would allow a
-    /// second lock through the same handle.
+    /// Whether this handle holds the lock. The operating system would let one handle lock twice.
+    /// This flag prevents the second lock.
     is_locked: AtomicBool,
 }
 
@@ -136,8 +136,8 @@ fn leave_process_id(file: &OsFile) -> io::Result<()> {
     file.set_length(line.len() as u64)
 }
 
-/// Reads the process id from the lock file, if there is one. Only the first line counts. While a
-/// process writes its id, the file may still contain the end of a longer, older id.
+/// Returns the process id in the lock file, or `None`. Only the first line counts. After that line,
+/// the file may briefly contain leftover digits of an older id.
 fn read_process_id(file: &OsFile) -> Option<u32> {
     let mut text = [0; 16];
     let length = read_up_to(file, &mut text, 0).ok()?;

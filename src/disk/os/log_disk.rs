@@ -4,9 +4,9 @@
 //! if the program changes its current directory, or if the directory is renamed.
 //!
 //! Invariants: this disk follows no symbolic link below the directory, and opens only regular
-//! files. Without these rules, the user account that runs a service could attack root. For example,
-//! the user could replace a file of the log by a link to a system file. When root repairs the log,
-//! root would then change the system file.
+//! files. These rules stop a service's user account from attacking root. For example, the user
+//! could replace a file of the log by a link to a system file. A repair run by root would then
+//! change the system file.
 #![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
 
 use std::ffi::OsStr;
@@ -37,8 +37,8 @@ const ITSELF: &str = ".";
 #[derive(Debug)]
 pub(super) struct Directory {
     handle: Arc<LogDirectory>,
-    /// The absolute path that the directory had when it was opened. Stonelog uses it for messages,
-    /// and to check the paths of callers. System calls do not use this path.
+    /// The absolute path that the directory had when it was opened. Stonelog shows this path in
+    /// messages, and checks that requested paths begin with it. System calls do not use this path.
     path: PathBuf,
     /// The owner of the directory. `None` if the process runs as that owner.
     stranger: Option<u32>,
@@ -52,8 +52,8 @@ pub(super) struct Directory {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Creation {
     pub(super) permissions: Permissions,
-    /// The owner to set on new files. With `None`, the user of this process owns them. Root needs
-    /// this field when it works on the log of a service.
+    /// The owner to set on new files. With `None`, the user of this process owns them. This field
+    /// lets root create files in a service's log without owning them.
     pub(super) owner: Option<(Uid, Gid)>,
 }
 
@@ -152,7 +152,7 @@ fn open_directory(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
 }
 
 /// Opens a regular file. Uses the flag `NONBLOCK`, which has no effect on regular files. Without
-/// this flag, opening a pipe would wait until another process opens the other end.
+/// this flag, opening a named pipe could block.
 fn open_file(parent: impl AsFd, name: &OsStr, flags: OFlags, mode: u32) -> io::Result<File> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = match rustix::fs::openat(parent, name, flags, Mode::from_raw_mode(mode)) {
@@ -194,7 +194,7 @@ pub(super) fn sync(directory: impl AsFd) -> io::Result<bool> {
     match rustix::fs::fsync(&directory) {
         Ok(()) => Ok(true),
         Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
-        // Check whether the handle is open, because a closed handle gives the same error.
+        // `EBADF` means "unsupported" only if the handle is open. `fstat` checks the handle.
         Err(Errno::BADF) if rustix::fs::fstat(&directory).is_ok() => Ok(false),
         Err(error) => Err(error.into()),
     }
@@ -223,8 +223,9 @@ impl Disk for Directory {
         rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(mode))?;
         if self.creation.owner.is_some() {
             let created = open_directory(parent.as_fd(), name)?;
-            // Another process may have swapped in an unrelated directory, whose owner must not
-            // change. So change the owner only if the opened directory is empty.
+            // Another process may have replaced the new directory with an unrelated one. An
+            // unrelated directory must keep its owner. So change the owner only if the opened
+            // directory is empty.
             if Dir::read_from(&created)?.filter_map(Result::ok).count() <= 2 {
                 self.creation.give_away(&created, mode)?;
             }
@@ -280,8 +281,7 @@ impl Disk for Directory {
     }
 
     /// `from` may be outside of this directory, because a backup and its log are in different
-    /// directories. If `from` is a symbolic link, `to` becomes a second name of the link itself,
-    /// not of its target.
+    /// directories. If `from` is a symbolic link, this function does not follow it.
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
         let (parent, name) = self.parent(to)?;
         Ok(rustix::fs::linkat(CWD, from, parent, name, AtFlags::empty())?)

@@ -61,8 +61,8 @@ impl Default for OsDisk {
 }
 
 impl OsDisk {
-    /// The options for opening a file. No file is truncated when it is opened, because LOCK
-    /// contains the id of the process that holds the lock.
+    /// The options for opening a file. Opening never truncates a file, because LOCK must keep the
+    /// lock holder's process id.
     fn options(self, mode: OpenMode) -> OpenOptions {
         let mut options = OpenOptions::new();
         options.read(true).write(mode != OpenMode::Read).create_new(mode == OpenMode::CreateNew);
@@ -101,7 +101,7 @@ impl Disk for OsDisk {
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             // For a symbolic link, use the metadata of its target, because `open` follows links
-            // too. For a broken link, use the metadata of the link itself, because its name exists.
+            // too. A broken link must still be listed, so use the link's own metadata.
             let metadata = match fs::metadata(entry.path()).or_else(|_| entry.metadata()) {
                 Ok(metadata) => metadata,
                 // The file was deleted after the directory was read.

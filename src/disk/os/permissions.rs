@@ -8,7 +8,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Permissions {
     file_mode: u32,
-    /// Whether the program requested this mode.
+    /// Whether the program set `file_mode` explicitly.
     pub(super) is_wanted: bool,
 }
 

@@ -6,7 +6,7 @@
 //! writes it back. The write-back can overwrite new records.
 //!
 //! So this module calls fallocate directly, without glibc's emulation. If the filesystem does not
-//! support fallocate, the module writes zeros after the old end.
+//! support fallocate, the module appends zeros to the file.
 #![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
 
 use std::fs::File;
@@ -51,22 +51,23 @@ fn allocate(handle: &File, length: u64) -> io::Result<()> {
     })
 }
 
-/// Not tested. fs2 can return the error code of an earlier call, so replace its error. The caller
-/// then writes zeros. On a full disk, that write returns the right error.
+/// Not tested. fs2 can return a stale error code, so report every failure as `Unsupported`. The
+/// caller then writes zeros. On a full disk, that write returns the right error.
 #[cfg(not(target_os = "linux"))]
 fn allocate(handle: &File, length: u64) -> io::Result<()> {
     fs2::FileExt::allocate(handle, length).map_err(|_| io::ErrorKind::Unsupported.into())
 }
 
 /// Writes zeros from `old` to `length`. Does not fill holes before `old`, because the zeros could
-/// overwrite new records. If the disk is full when the log writes into a hole, the log handles that
+/// overwrite new records. A later write into a hole can fail on a full disk. The log handles that
 /// error.
 fn extend_with_zeros(file: &dyn DiskFile, old: u64, length: u64) -> io::Result<()> {
     if length <= old {
         return Ok(());
     }
     // Set the length before writing the zeros. If the filesystem does not allow this length, the
-    // call fails at once. Without this call, the zeros could fill the disk before the error occurs.
+    // call fails at once. Without `set_length`, the zeros could fill the disk before the error
+    // occurs.
     file.set_length(length)?;
     let zeros = [0; ZERO_BYTES];
     let mut position = old;

@@ -1,7 +1,7 @@
-//! Writes that a faulty device acknowledges, but loses or writes to the wrong place.
+//! Simulates lost and misdirected writes. The faulty device reports success for both.
 //!
-//! Invariant: the cache contains the write at the right place, and the file has the right length.
-//! Only the durable bytes are wrong.
+//! Invariant: the cache contains the write at the right position, and the file has the right
+//! length. Only the durable bytes are wrong.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ impl Medium {
         Ok(count)
     }
 
-    /// Writes the sectors to a wrong place, where they replace durable sectors.
+    /// Sends a write to a wrong position, where it overwrites durable data.
     pub(super) fn misdirect(
         &mut self,
         file: u64,
@@ -46,7 +46,7 @@ impl Medium {
     fn place_elsewhere(&self, file: u64, position: u64, chance: &mut Chance) -> Option<(u64, u64)> {
         let sector = self.sector();
         let own = position / sector;
-        // The number of candidate sectors, without the write's intended sector.
+        // Count the candidate sectors. Exclude the write's intended sector.
         let places = |(id, node): (&u64, &Arc<File>)| {
             let sectors = node.durable.length().div_ceil(sector);
             (*id, sectors.saturating_sub(u64::from(*id == file && own < sectors)))

@@ -1,12 +1,13 @@
 //! The guarantees of the simulated device and its filesystem.
 //!
 //! Invariant: by default, the simulated disk gives only the weakest guarantees of real disks. There
-//! is one exception. If a power loss removes new bytes of a file, these bytes read as zeros, as on
-//! most filesystems. This default must not change, because tests with saved seeds depend on it.
+//! is one exception. Appended bytes that are lost in a power failure read as zeros. Most
+//! filesystems behave this way. This default must not change, because tests with saved seeds depend
+//! on it.
 
 use crate::disk::SECTOR_BYTES;
 
-/// The guarantees of the simulated device, in addition to the minimum.
+/// The optional guarantees of the simulated device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {
@@ -20,11 +21,11 @@ pub struct Capabilities {
     pub file_sync_persists_entry: bool,
     /// Whether the filesystem has `fallocate`. Without `fallocate`, reserving space takes several
     /// calls, like on `OsDisk`. The first call sets the new length of the file. The next calls
-    /// write zeros after the old end. Default: yes.
+    /// write zeros into the new part of the file. Default: yes.
     pub fallocate: bool,
     /// Whether the filesystem supports hard links. Default: yes.
     pub hard_links: bool,
-    /// What a file contains in place of appended bytes that a power loss removed. Default: zeros.
+    /// What a read returns for appended bytes that were lost in a power failure. Default: zeros.
     pub unwritten_bytes: UnwrittenBytes,
 }
 
@@ -41,19 +42,20 @@ impl Default for Capabilities {
     }
 }
 
-/// What a file contains in place of appended bytes that a power loss removed.
+/// What a read returns for appended bytes that were lost in a power failure.
 ///
-/// Space that was reserved or extended, and then synced, always reads as zeros.
+/// After a sync, unwritten space from `reserve` or `set_length` always reads as zeros.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum UnwrittenBytes {
-    /// The new length survives only if the bytes survive, as with `data=ordered` on ext4.
+    /// The new length survives only if the bytes survive. This setting models ext4 with
+    /// `data=ordered`.
     Never,
     /// The new length may survive even if the bytes are lost. The lost bytes read as zeros.
     #[default]
     Zeros,
-    /// The new length may survive even if the bytes are lost, as with `data=writeback`. The file
-    /// then contains old bytes of deleted files, random bytes, or zeros.
+    /// The new length may survive even if the bytes are lost. This setting models ext4 with
+    /// `data=writeback`. The file then contains old bytes of deleted files, random bytes, or zeros.
     /// [`Loss::Everything`](super::Loss::Everything) ignores this setting.
     Stale,
 }

@@ -1,8 +1,8 @@
 //! Seeded random numbers (splitmix64), and a fast hash to compare disk states.
 //!
-//! Invariant: the same seed gives the same numbers everywhere and for ever, because the tests keep
-//! the seeds of earlier failures. So this module uses no other crate for random numbers. A new
-//! version of such a crate could change the numbers.
+//! Invariant: a seed gives the same numbers on every platform and in every version. Tests rely on
+//! saved seeds to replay old failures. So this module uses no external generator, whose output
+//! could change in an update.
 
 /// A splitmix64 generator.
 #[derive(Debug, Clone)]

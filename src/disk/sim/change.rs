@@ -18,8 +18,8 @@ pub(super) enum Entry {
 
 #[derive(Debug, Clone)]
 pub(super) enum Change {
-    /// `image` contains whole sectors. The first sector begins at `position`. `before` is the
-    /// file's length before the write, and `length` is its length after the write.
+    /// `image` contains whole sectors. The first sector begins at `position`. `before` is the old
+    /// file length, and `length` is the new one.
     Write {
         file: u64,
         position: u64,
@@ -68,7 +68,7 @@ impl Change {
         one.into_iter().chain(other)
     }
 
-    /// Returns the new directory if this change moves a file to another directory.
+    /// Returns the target directory of a rename across directories.
     pub(super) fn moves_into(&self) -> Option<u64> {
         match self {
             Self::Rename { from, to, .. } if from.0 != to.0 => Some(to.0),
@@ -106,7 +106,7 @@ impl Change {
         }
     }
 
-    /// Adds to the hash everything that influences a later sync or power loss.
+    /// Hashes every field that affects a later sync or power loss.
     pub(super) fn digest(&self, digest: &mut Digest) {
         let mut name = |(directory, name): &Name| {
             digest.word(*directory);

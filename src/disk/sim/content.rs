@@ -1,8 +1,8 @@
 //! The bytes of one simulated file. Each file has a cached version and a durable version.
 //!
-//! Invariants: no page lies completely after the end of the file. The bytes between the end of the
-//! file and the end of the last page are zeros. So a file that grows never shows old bytes. A
-//! missing page is a hole: it takes no space and reads as zeros.
+//! Invariants: no page lies completely after the end of the file. The unused part of the last page
+//! contains only zeros. So a file that grows never shows old bytes. A missing page is a hole: it
+//! takes no space and reads as zeros.
 //!
 //! Pages are shared through `Arc`, because tests copy the disk for millions of crash states.
 

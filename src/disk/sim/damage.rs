@@ -16,8 +16,8 @@ use super::medium::Medium;
 /// faults do not affect them. Before a function changes a file, it syncs the whole disk. The change
 /// itself is durable at once.
 impl SimDisk {
-    /// Returns the bytes of a file, as a program would read them. Returns `None` if the file does
-    /// not exist.
+    /// Returns the bytes of a file, including unsynced changes. Returns `None` if the file does not
+    /// exist.
     #[must_use]
     pub fn read_file(&self, path: impl AsRef<Path>) -> Option<Vec<u8>> {
         self.state().medium.bytes(path.as_ref())

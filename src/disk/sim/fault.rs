@@ -15,9 +15,9 @@ pub enum Fault {
     /// The n-th call of this operation fails, and changes nothing. The count starts when the fault
     /// is added.
     ///
-    /// A failed [`Operation::Sync`] does more damage, as on Linux. The disk forgets the file's
-    /// unsynced changes. Reads still see these changes, but no later sync writes them. A power loss
-    /// removes these changes. There is one exception: a sync that fails with
+    /// A failed [`Operation::Sync`] also loses data, like a failed sync on Linux. The disk forgets
+    /// the file's unsynced changes. Reads still see these changes, but no later sync writes them. A
+    /// power loss removes these changes. There is one exception: a sync that fails with
     /// [`FaultError::Interrupted`] loses nothing.
     Error {
         /// The operation to count.
@@ -44,15 +44,14 @@ pub enum Fault {
     ShortWrites,
     /// The disk acknowledges the n-th write, but never writes its bytes. Reads see the write,
     /// because it is in the cache. A power loss removes the write, even if the file was synced. The
-    /// length of the file still includes the write. A later write to the same sector replaces the
-    /// wrong bytes.
+    /// file keeps its new length. A later write to the same sector replaces the wrong bytes.
     ///
-    /// A disk with this fault breaks its promises, so only a checksum can detect the lost write.
+    /// The disk reports no error, so only a checksum can detect the lost write.
     LostWrite {
         /// Which write is affected. 1 is the next write.
         nth: u64,
     },
-    /// The disk acknowledges the n-th write, but writes its sectors to the wrong place. These
+    /// The disk acknowledges the n-th write, but writes its sectors to the wrong position. These
     /// sectors replace other durable bytes, in the same file or in another file. The damage is
     /// visible after a power loss. If the disk has no other durable bytes, the write is lost.
     MisdirectedWrite {
@@ -103,11 +102,11 @@ impl Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FaultError {
-    /// `EIO`, with the kind `Other`, because the standard library has no separate kind for `EIO`.
+    /// `EIO`. Its `ErrorKind` is `Other`, because the standard library has no matching kind.
     Io,
-    /// `ENOSPC`, with the kind `StorageFull`.
+    /// `ENOSPC` (`ErrorKind::StorageFull`).
     StorageFull,
-    /// `EINTR`, with the kind `Interrupted`.
+    /// `EINTR` (`ErrorKind::Interrupted`).
     Interrupted,
 }
 
@@ -131,7 +130,7 @@ pub(super) enum Fate {
     False,
     /// A write stays in the cache and never reaches the disk.
     Lost,
-    /// A write reaches the wrong place on the disk.
+    /// A write reaches the wrong position on the disk.
     Misdirected,
     Fail(FaultError),
     /// The machine stops.

@@ -5,8 +5,8 @@
 //! bytes appear only beyond the file's previous durable length. Old bytes never appear in a sector
 //! whose write survived.
 //!
-//! Old bytes can come from deleted files of the same disk. Such bytes are a harder test than random
-//! bytes, because an old frame has a valid checksum.
+//! Old bytes can come from deleted files of the same disk. Deleted files contain frames with valid
+//! checksums, so they are a harder test than random bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ pub(super) struct Growth {
     files: BTreeMap<u64, Grown>,
 }
 
-/// The changes of one file that have survived the power loss so far.
+/// Tracks one file's surviving changes during a simulated power loss.
 #[derive(Debug)]
 struct Grown {
     /// The durable length before the power loss. A surviving truncation can lower this value.
@@ -154,7 +154,8 @@ impl Growth {
         }
     }
 
-    /// Puts old bytes into the new parts of a file where no write survived.
+    /// Fills the newly added part of a file with stale bytes. Skips the sectors of surviving
+    /// writes.
     pub(super) fn fill(&self, file: u64, durable: &mut Content, recycled: &Recycled) {
         let Some(grown) = self.files.get(&file) else { return };
         let mut chance = Chance::new(scramble(self.seed ^ scramble(file)));

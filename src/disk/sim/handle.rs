@@ -32,7 +32,7 @@ impl SimFile {
     }
 
     /// Reserves space like `OsDisk` on a filesystem without `fallocate`. Each call is a separate
-    /// step. So the disk can crash between two calls, and another thread can use the disk.
+    /// step. So a crash, or another thread's call, can happen between two steps.
     fn reserve_by_writing(&self, length: u64) -> io::Result<()> {
         const PIECE: usize = 16 << 10;
         static ZEROS: [u8; PIECE] = [0; PIECE];
@@ -117,7 +117,7 @@ impl DiskFile for SimFile {
         Ok(None)
     }
 
-    /// The identity includes the number of boots. So a handle that was opened before a crash cannot
+    /// The identity includes the boot counter. So a handle that was opened before a crash cannot
     /// open the file again.
     fn identity(&self) -> io::Result<Option<FileIdentity>> {
         Ok(Some(FileIdentity { device: u64::from(self.boot), inode: self.file }))

@@ -1,6 +1,6 @@
 //! Decides which unsynced changes survive a power loss.
 //!
-//! Invariants: a change of a name survives only if all earlier changes of the same name survive. If
+//! Invariants: a directory change survives only if all earlier changes to the same name survive. If
 //! a rename survives, its target directory survives too. So the renamed file always has a name. All
 //! other changes are independent, because real disks guarantee no order for them.
 
@@ -28,10 +28,10 @@ pub enum Loss {
     /// Keeps only some sectors of change n. Keeps all other changes. If change n is not a write,
     /// acts like `DropOne`.
     TearOne(usize),
-    /// Keeps or loses each change at random, with this seed. Some sectors of a write may be kept
-    /// while others are lost. If a directory change is kept, all earlier changes that it depends on
-    /// are kept too. [`UnwrittenBytes`](super::UnwrittenBytes) decides what a file contains in
-    /// place of lost new bytes.
+    /// Uses this seed to keep or lose each change at random. A write may lose only some of its
+    /// sectors. If a directory change survives, its dependencies survive too.
+    /// [`UnwrittenBytes`](super::UnwrittenBytes) decides what replaces appended bytes that were
+    /// lost.
     Seeded(u64),
 }
 
@@ -100,7 +100,7 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
     decisions
 }
 
-/// If a kept change depends on a directory change, keeps that directory change too.
+/// Extends `kept` with all directory changes that the surviving changes need.
 pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabilities: Capabilities) {
     let mut names = BTreeSet::new();
     let mut directories = BTreeSet::new();

@@ -1,9 +1,9 @@
-//! The names and bytes of the simulated disk. There are two versions of the names and bytes. Reads
-//! see the cached version. The durable version survives a power loss. The disk also has a list of
-//! the changes that are not durable yet.
+//! The names and bytes of the simulated disk. Both exist in two versions. Reads see the cached
+//! version. The durable version survives a power loss. The disk also has a list of the changes that
+//! are not durable yet.
 //!
-//! `loss` decides which changes survive a power loss. `growth` decides what a file contains in
-//! place of lost new bytes.
+//! `loss` decides which changes survive a power loss. `growth` decides what replaces appended bytes
+//! that were lost.
 //!
 //! Invariants:
 //!
@@ -36,16 +36,16 @@ pub(super) const ROOT: u64 = 0;
 /// length could use up all memory.
 const MOST_PAGES: u64 = 1 << 20;
 
-/// The longest possible file, as on Linux.
+/// The maximum file length. Linux has the same limit.
 const MOST_BYTES: u64 = u64::MAX >> 1;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct File {
     cache: Arc<Content>,
     pub(super) durable: Arc<Content>,
-    /// The number of cached names.
+    /// The file's link count in the cache.
     names: u32,
-    /// The number of durable names.
+    /// The file's durable link count.
     durable_names: u32,
     handles: u64,
     /// The ranges of bytes that the device cannot read.
@@ -130,7 +130,8 @@ impl Medium {
         self.walk(&components(path))
     }
 
-    /// Looks up the last component of `path`. Only the parent directory must exist.
+    /// Looks up the last component of `path`. The parent directory must exist, but the last
+    /// component may be missing.
     fn place(&self, path: &Path) -> io::Result<(Name, Option<Entry>)> {
         let mut names = components(path);
         let Some(name) = names.pop() else { return Err(io::ErrorKind::IsADirectory.into()) };
@@ -408,7 +409,8 @@ impl Medium {
 
     // ---- durability --------------------------------------------------------------------------
 
-    /// Makes the marked changes durable, and also the directory changes on which they depend.
+    /// Makes the changes marked in `kept` durable. Includes the directory changes that they depend
+    /// on.
     fn persist_marked(&mut self, mut kept: Vec<bool>) {
         keep_foundations(&self.pending, &mut kept, self.capabilities);
         let mut rest = Vec::new();
@@ -551,7 +553,7 @@ impl Medium {
         self.file(self.find_file(path).ok()?).ok()?.cache.to_vec()
     }
 
-    /// Changes a file's cached and durable bytes. This works on a full disk too.
+    /// Changes a file's cached and durable bytes. Works even on a full disk.
     pub(super) fn change_at_rest(&mut self, file: u64, change: impl Fn(&mut Content)) -> io::Result<()> {
         let node = self.file_mut(file)?;
         change(Arc::make_mut(&mut node.cache));
@@ -565,7 +567,8 @@ impl Medium {
 
     // ---- digests -----------------------------------------------------------------------------
 
-    /// Returns a hash of all names and bytes, either of the durable or of the cached version.
+    /// Hashes all names and bytes. `durable` selects the durable version instead of the cached
+    /// version.
     pub(super) fn digest(&self, durable: bool) -> u64 {
         let mut digest = Digest::new();
         self.digest_directory(ROOT, durable, &mut digest);

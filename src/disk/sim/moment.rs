@@ -1,7 +1,7 @@
-//! While a test runs, keeps a copy of the disk before each change.
+//! Copies the disk before each change during a test.
 //!
-//! Invariant: the copy before change n has the state that a crash at change n would leave. So one
-//! run is enough to test a crash at every change.
+//! Invariant: each copy shows what a crash at the next change would leave. So one test run can
+//! check a crash at every change.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,8 +12,8 @@ use super::{SimDisk, State};
 pub struct Moment {
     /// The copy of the disk. The copy has no open handles.
     pub disk: SimDisk,
-    /// The sequence number of the next change, counted from 1. If `mid_write` is set, it identifies
-    /// the partial write.
+    /// The sequence number of the next change, counted from 1. If `mid_write` is set, this number
+    /// identifies the partial write.
     pub mutation: u64,
     /// Whether the disk was copied in the middle of a write.
     pub mid_write: bool,

@@ -1,6 +1,6 @@
 //! The trace of a simulated disk. The trace lists all calls to the disk.
 //!
-//! Invariant: two runs with the same seed and the same calls have the same trace.
+//! Invariant: two test runs with the same seed and the same calls have the same trace.
 
 use std::fmt;
 use std::io;
@@ -108,14 +108,14 @@ pub struct TraceEntry {
     pub process: u32,
     /// The operation.
     pub operation: Operation,
-    /// The path. For an open file, this is the path by which it was opened. For a rename or a link,
-    /// this is the old path.
+    /// The path. A call on an open file records the path passed to `open`. A rename or a link
+    /// records the source path.
     pub path: String,
     /// The new path of a rename or a link.
     pub to: Option<String>,
     /// The position in the file, or 0.
     pub position: u64,
-    /// The number of requested bytes, or the requested length. 0 for all other calls.
+    /// The byte count or file length that the call requested. 0 if the call has neither.
     pub length: u64,
     /// A hash of the bytes, or 0.
     pub hash: u64,

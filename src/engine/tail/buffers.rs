@@ -9,7 +9,7 @@ use crate::segment::store::{FIRST_FRAME, Store};
 /// buffers. Reusing buffers saves memory, because allocators keep separate free memory for each
 /// thread.
 const MOST_RECYCLED: usize = 2;
-/// A buffer that is larger than this is not kept.
+/// The maximum capacity of a reusable buffer.
 const MOST_RECYCLED_BYTES: usize = 2 << 20;
 
 /// Empty buffers that can be used again. Buffers that are too large are not kept.
@@ -28,8 +28,8 @@ impl Buffers {
         self.0.pop().unwrap_or_default()
     }
 
-    /// Allocates the memory for a large batch that will be written to `store`. If there is not
-    /// enough memory, the append returns an error, and the process does not abort.
+    /// Allocates the memory for a large batch that will be written to `store`. A failed allocation
+    /// returns an error instead of aborting the process.
     pub(super) fn prepare(&mut self, bytes: u64, store: &Store) -> Result<()> {
         if bytes <= MOST_RECYCLED_BYTES as u64 {
             return Ok(());

@@ -1,9 +1,9 @@
-//! Finds the flipped bit in a damaged frame. This is possible only if exactly one bit was flipped.
+//! Finds the flipped bit in a damaged frame. The search works only if exactly one bit was flipped.
 //!
-//! CRC-32 is linear. So the effect of a flipped bit on the checksum depends only on the bit's
-//! distance from the end of the hashed bytes. Each bit has a different effect. So the difference
-//! between the stored checksum and the computed checksum identifies the bit. The search needs one
-//! table lookup for each byte of the frame.
+//! CRC-32 is linear. So only the position of a flipped bit, counted from the end, decides how the
+//! checksum changes. Each bit has a different effect. So the difference between the stored checksum
+//! and the computed checksum identifies the bit. The search needs one table lookup for each byte of
+//! the frame.
 //!
 //! Other damage can look like one flipped bit. [`odds`] tells how rare a false match is.
 
@@ -45,20 +45,20 @@ const fn undo() -> [(u32, u32); 256] {
     table
 }
 
-/// `difference` is the XOR of two checksums. Returns their XOR before the last byte was hashed.
+/// `difference` is the XOR of two checksums. Returns the value that this XOR had one input byte
+/// earlier.
 fn earlier(difference: u32) -> u32 {
     let (byte, entry) = UNDO.get((difference >> 24) as usize).copied().unwrap_or((0, 0));
     ((difference ^ entry) << 8) | byte
 }
 
-/// Returns the mask of the flipped bit, if exactly one bit in the lowest byte of `difference` is
-/// set.
+/// Returns `difference` as a byte mask if it fits into a `u8` and has exactly one bit set.
 fn bit(difference: u32) -> Option<u8> {
     u8::try_from(difference).ok().filter(|mask| mask.is_power_of_two())
 }
 
-/// Finds the single flipped bit that explains why a frame's checksum does not match. `payload` is
-/// the checksum of the payload. The length of the payload is taken from the header.
+/// Finds the single flipped bit that caused a frame's checksum mismatch. `payload` is the checksum
+/// of the payload. The length of the payload is taken from the header.
 ///
 /// This function cannot find a flipped bit in the length field. With a wrong length, `payload`
 /// covers the wrong bytes.

@@ -1,12 +1,11 @@
 //! Computes the last part of a frame's CRC-32. This part covers 16 bytes: the fields of the header,
 //! and the seed.
 //!
-//! Invariant: the result is the same as the result of [`crc32fast`]. A test compares the two
-//! results.
+//! Invariant: this module computes the same checksum as [`crc32fast`]. A test compares the two.
 //!
-//! The library crc32fast is made for long inputs. It hashes 16 bytes no faster than 100 bytes. With
-//! crc32fast, a scan of small records spent half of its time on these 16 bytes. This module is
-//! faster, because its table lookups do not depend on each other.
+//! The library crc32fast is made for long inputs. A 16-byte input takes as long as a 100-byte
+//! input. With crc32fast, a scan of small records spent half of its time on these 16 bytes. This
+//! module is faster, because its table lookups do not depend on each other.
 
 const POLYNOMIAL: u32 = 0xEDB8_8320;
 

@@ -1,6 +1,5 @@
 //! Computes checksums of the prefixes of a file. A prefix is a part that begins at the start of the
-//! file. The scanner computes the checksum of the bytes `a..b` from the checksums of the prefixes
-//! `..a` and `..b`.
+//! file. The scanner combines the checksums of `..a` and `..b` to get the checksum of `a..b`.
 //!
 //! So the time for checking a payload does not depend on its length. An attacker can write bytes
 //! that look like many long frames. Without prefix checksums, the scanner would hash the same bytes
@@ -14,10 +13,11 @@ use super::window::Window;
 use super::{MOST_PREFIXES, PROBE_BYTES, Source};
 use crate::format::frame;
 
-/// Lookup tables for a prefix's contribution to the checksum of a longer prefix.
+/// Lookup tables that shift a checksum. A shift computes how a prefix affects the checksum of
+/// longer data.
 ///
-/// Table `n` is for a length difference of 2^n bytes. `combine` in crc32fast does the same job, but
-/// is ten times slower.
+/// Table `n` shifts by 2^n bytes. `combine` in crc32fast does the same job, but is ten times
+/// slower.
 struct Shifts {
     powers: Vec<[[u32; 256]; 4]>,
 }
@@ -42,8 +42,7 @@ impl Shifts {
         table
     }
 
-    /// `checksum` covers a prefix. Returns its contribution to the checksum after `length` more
-    /// bytes.
+    /// Shifts a prefix's `checksum` by `length` bytes. See `Shifts`.
     fn shifted(&self, checksum: u32, length: u32) -> u32 {
         let mut checksum = checksum;
         for (power, [a, b, c, d]) in self.powers.iter().enumerate() {
@@ -60,7 +59,7 @@ impl Shifts {
 /// The tables are the same for every file.
 static SHIFTS: LazyLock<Shifts> = LazyLock::new(Shifts::new);
 
-/// `checksum` covers a prefix. Returns its contribution to the checksum after `length` more bytes.
+/// Shifts a prefix's `checksum` by `length` bytes. See `Shifts`.
 pub(crate) fn shifted(checksum: u32, length: u32) -> u32 {
     SHIFTS.shifted(checksum, length)
 }
@@ -73,8 +72,8 @@ pub(crate) struct Prefixes {
 }
 
 impl Prefixes {
-    /// The distance between two prefixes: 8 bytes for files of up to 32 MiB, and more for larger
-    /// files.
+    /// The distance between two prefix checksums. It is 8 bytes, unless the file is larger than 32
+    /// MiB.
     fn stride(length: u64) -> u64 {
         length.div_ceil(MOST_PREFIXES).next_power_of_two().max(frame::ALIGNMENT)
     }
@@ -104,8 +103,8 @@ impl Prefixes {
         }
     }
 
-    /// Returns the checksum of the `length` bytes at `start`. These bytes must lie within the
-    /// range.
+    /// Returns the checksum of the `length` bytes at `start`. These bytes must lie within
+    /// `self.range`.
     pub(crate) fn between<'a, S: Source + ?Sized>(
         &self,
         window: &mut Window<'a, S>,
@@ -124,8 +123,8 @@ impl Prefixes {
         behind(start) + behind(end)
     }
 
-    /// Returns the checksum of the bytes between the start of the range and `end`. Starts from the
-    /// nearest prefix checksum, and hashes the remaining bytes.
+    /// Returns the checksum of the bytes in `self.range.start..end`. Starts from the nearest prefix
+    /// checksum, and hashes the remaining bytes.
     fn until<'a, S: Source + ?Sized>(
         &self,
         window: &mut Window<'a, S>,

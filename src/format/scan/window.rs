@@ -92,7 +92,7 @@ impl<'a, S: Source + ?Sized> Window<'a, S> {
         if read.is_ok() {
             return;
         }
-        // Read the pages one by one, so that one unreadable page does not affect the other pages.
+        // Read page by page, so that a read error affects only one page.
         let step = UNREADABLE_STEP as u64;
         let first = usize::try_from(step - position % step).unwrap_or(UNREADABLE_STEP).min(self.buffer.len());
         let (head, rest) = self.buffer.split_at_mut(first);
@@ -136,8 +136,8 @@ impl<'a, S: Source + ?Sized> Window<'a, S> {
         }
     }
 
-    /// Verifies the checksum of the frame at `position`. The caller must check first that the frame
-    /// ends within the file.
+    /// Verifies the checksum of the frame at `position`. The caller must already have checked that
+    /// the frame ends within the file.
     #[inline]
     pub(crate) fn verify(&mut self, position: u64, header: &Header, seed: Seed) -> Result<(), Defect> {
         let whole = frame::HEADER_LENGTH + header.length as usize;
@@ -180,8 +180,7 @@ impl<'a, S: Source + ?Sized> Window<'a, S> {
     }
 }
 
-/// Adds an unreadable range. The ranges stay sorted, and there are always readable bytes between
-/// them.
+/// Adds an unreadable range. Keeps the list sorted, and merges ranges that touch.
 fn note_unreadable(ranges: &mut Vec<Range<u64>>, range: Range<u64>) {
     let first = ranges.partition_point(|other| other.end < range.start);
     let touched = ranges.iter().skip(first).take_while(|other| other.start <= range.end).count();
@@ -189,8 +188,7 @@ fn note_unreadable(ranges: &mut Vec<Range<u64>>, range: Range<u64>) {
         ranges.insert(first, range);
         return;
     }
-    // If there are too many ranges, extend a neighbouring range instead of adding a new range. This
-    // limits the memory use.
+    // If the list is full, extend a neighbouring range to limit memory use.
     let (first, touched) = if touched == 0 { (first.saturating_sub(1), 1) } else { (first, touched) };
     let merged = ranges
         .drain(first..first + touched)

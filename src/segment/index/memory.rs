@@ -4,8 +4,8 @@
 //! Invariant: a reader finds every record whose ordinal is below `count`.
 //!
 //! A *unit* is a frame's position divided by 8. The index has three encodings for units, called
-//! *forms*. If a record does not fit into the current form, that record and all later records use
-//! the next form:
+//! *forms*. When a record does not fit the current form, the index continues in the next form of
+//! this list:
 //!
 //! - *Fixed*: for frames that all have the same size. The index stores only the first unit and the
 //!   distance between two units. So the records need no memory.
@@ -21,7 +21,7 @@ use super::{NO_FRAME, UNIT_BYTES, unit_of};
 use crate::sync;
 use chunks::Chunks;
 
-/// A sentinel for the fields `fixed` and `narrow`: the form has no last record yet. No record has
+/// The value of `fixed` or `narrow` until the index switches to a wider encoding. No record has
 /// this ordinal.
 const ENDLESS: u32 = u32::MAX;
 const BLOCK: usize = super::BLOCK_RECORDS as usize;
@@ -39,13 +39,14 @@ pub(crate) struct MemoryIndex {
     first: AtomicU32,
     /// The distance from one unit to the next, modulo 2^32.
     stride: AtomicU32,
-    /// The number of records in the fixed form. The next record is record 0 of `blocks`.
+    /// The number of records that `first` and `stride` describe. Later records start at index 0 of
+    /// `blocks`.
     fixed: AtomicU32,
     blocks: Chunks<Block, BLOCK>,
-    /// The number of records in `blocks`. The next record is record 0 of `wide`.
+    /// The number of records in `blocks`. Later records start at index 0 of `wide`.
     narrow: AtomicU32,
     wide: Chunks<AtomicU32, 1>,
-    /// The number of all records. New records become visible when this number increases.
+    /// The total record count. New records become visible when this number increases.
     count: sync::atomic::AtomicU32,
 }
 
@@ -64,7 +65,7 @@ impl Default for Block {
     }
 }
 
-/// The form in which a record's unit is stored.
+/// The encoding of one record's position.
 enum Kept {
     Fixed,
     Narrow(u32),
@@ -107,7 +108,7 @@ impl MemoryIndex {
     }
 
     /// The first two records set `first` and `stride`. When a record has a different stride, the
-    /// index switches to the narrow form.
+    /// index switches to the narrow encoding.
     #[cold]
     fn leave_fixed(&self, ordinal: u32, unit: u32) -> Option<()> {
         match ordinal {
@@ -189,14 +190,14 @@ impl MemoryIndex {
         self.count.load(Ordering::Acquire)
     }
 
-    /// Removes the records whose ordinal is `count` or higher. This is necessary after a failed
-    /// write. Only the thread that appends may call this function. The index keeps the memory, and
-    /// uses it for later records.
+    /// Removes the records whose ordinal is `count` or higher. The log calls this function after a
+    /// failed write. Only the thread that appends may call this function. The index keeps the
+    /// memory, and uses it for later records.
     pub(crate) fn truncate(&self, count: u32) {
         if count >= self.count.load(Ordering::Relaxed) {
             return;
         }
-        // Switch back to the narrow or fixed form if no remaining record uses a wider form.
+        // Switch back to the narrow or fixed encoding if the remaining records allow it.
         let rest = count.saturating_sub(self.fixed.load(Ordering::Relaxed));
         if rest <= self.narrow.load(Ordering::Relaxed) {
             self.narrow.store(ENDLESS, Ordering::Relaxed);

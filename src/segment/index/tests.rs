@@ -83,7 +83,7 @@ fn the_smallest_form_is_chosen() {
     assert_eq!(round_trip(&[1024], 2048), Form::Fixed);
     assert_eq!(round_trip(&[1024, 1040], 2048), Form::Fixed);
     assert_eq!(round_trip(&[1024, 1040, 1056, 1072], 2048), Form::Fixed);
-    // With these positions, the wide form needs 12 bytes, and a padded block needs 16 bytes.
+    // These positions need 12 bytes in `Form::Wide`. `Form::Blocked` pads them to 16 bytes.
     assert_eq!(round_trip(&[1024, 1040, 1072], 2048), Form::Wide);
     assert_eq!(round_trip(&[1024, 1040, 1056, 1080], 2048), Form::Blocked);
     assert_eq!(round_trip(&[0, 0, 0, 0, 0], 2048), Form::Wide);
@@ -130,7 +130,7 @@ fn what_an_index_cannot_hold_is_written_as_damaged() {
     assert_eq!(header.count(), 7);
     let found: Vec<_> = (0..7).map(|n| header.lookup_in(&file[INDEX_HEADER_BYTES..], n)).collect();
     assert_eq!(found, [Some(1024), None, Some(1040), None, None, None, None]);
-    // The encoder ignores all positions after the first `count` positions.
+    // The encoder uses only the first `count` positions.
     let file = encode(&IDENTITY, 2048, positions.into_iter(), 1);
     assert_eq!(IndexHeader::parse(&file).unwrap().form, Form::Fixed);
 }
@@ -260,7 +260,7 @@ proptest! {
     #[test]
     fn wide_round_trip(lengths in prop::collection::vec(2u64..1 << 20, 3..500)) {
         let (mut positions, end) = positions_of(&lengths);
-        // One record is damaged, so the index needs the wide form.
+        // One record is damaged, so the index needs `Form::Wide`.
         positions[1] = NO_FRAME;
         prop_assert_eq!(round_trip(&positions, end), Form::Wide);
     }

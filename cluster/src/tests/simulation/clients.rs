@@ -1,4 +1,4 @@
-//! The clients that run on each node. They add everything that they see to the history.
+//! The clients that run on each node. They add all their results to the history.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ async fn append(log: ReplicatedLog, history: Arc<History>, name: String) {
     }
 }
 
-/// Reads the end of the log, and the last acknowledged record. Both reads are linearizable.
+/// Reads the log's end offset and the last acknowledged record. Both reads are linearizable.
 async fn read_latest(log: ReplicatedLog, history: Arc<History>) {
     loop {
         let start = history.start();
@@ -90,7 +90,7 @@ async fn look(log: ReplicatedLog, history: Arc<History>, node: usize) {
         if let Ok(position) = log.position().await {
             history.pass_on(position, last);
         }
-        // Continue with the state that another client has seen, perhaps on another node.
+        // Catch up with the position token of another client. That client may run on another node.
         if let Some((position, seen)) = history.passed_on()
             && log.catch_up(position).await.is_ok()
             && let Ok(offsets) = log.offsets().await

@@ -12,7 +12,7 @@ use crate::runtime::random;
 /// A fault that lasts for some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
-    /// One machine loses power. In a cluster with five machines, sometimes two machines lose power.
+    /// One machine loses power. In a five-node cluster, a second machine sometimes loses power too.
     PowerCut,
     /// All machines lose power.
     Blackout,
@@ -129,7 +129,7 @@ impl World {
                 if let Some(node) = machine.node() {
                     let mut removed = machine.tasks.run(async move { node.remove_member(id as u64).await });
                     let _ = timeout(between(1, 3000), &mut removed).await;
-                    // The request may still be on its way when the replacement joins.
+                    // The removal request may still be in flight when the replacement node joins.
                     removed.abort();
                 }
                 self.replace_disk(id);

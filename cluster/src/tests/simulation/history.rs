@@ -22,14 +22,13 @@ struct State {
     /// All records below this offset were read.
     known: u64,
     appends: Vec<Append>,
-    /// Linearizable reads of the end of the log.
+    /// Linearizable reads of the log's end offset.
     ends: Vec<Call>,
     /// Linearizable reads and changes of a consumer's position.
     positions: Vec<Call>,
-    /// Maps each position of the consumer to the next position.
+    /// The consumer's moves, as a map from old position to new position.
     moves: BTreeMap<Option<u64>, u64>,
-    /// The last position that a client passed to other clients. The `u64` is the end offset that
-    /// this client had seen.
+    /// The most recently shared position token, and the end offset that its sender had seen.
     passed_on: Option<(Position, u64)>,
     /// The highest offset that was passed to `truncate_front`.
     truncated: u64,
@@ -96,7 +95,7 @@ impl History {
         state.appends.push(Append { start, end, records, outcome });
     }
 
-    /// Adds a linearizable read that returned the end of the log.
+    /// Adds a linearizable read of the log's end offset to the history.
     pub(super) fn end(&self, start: u64, offset: u64) {
         let mut state = self.state();
         let end = state.tick();
@@ -132,8 +131,7 @@ impl History {
         }
     }
 
-    /// Remembers the position that a client passes to other clients. This client has seen all
-    /// records below `end`.
+    /// Stores a position token for other clients. The caller has seen all records below `end`.
     pub(super) fn pass_on(&self, position: Position, end: u64) {
         self.state().passed_on = Some((position, end));
     }
@@ -162,7 +160,7 @@ impl History {
         state.truncated = state.truncated.max(offset);
     }
 
-    /// Checks the offset at which the log of a node starts.
+    /// Checks the first offset that a node reports.
     pub(super) fn first(&self, node: usize, first: u64) {
         let mut state = self.state();
         let truncated = state.truncated;
@@ -202,7 +200,7 @@ impl History {
         for append in &state.appends {
             if let Some(range) = place(append, &offsets, end)? {
                 inside.extend(range.start + 1..range.end);
-                // If an append got no answer, nobody knows when it ended.
+                // An unanswered append has no known end time.
                 let end = if append.outcome == Outcome::Unknown { u64::MAX } else { append.end };
                 calls.push(Call { start: append.start, end, before: range.start, after: range.end });
             }
@@ -241,7 +239,7 @@ fn place(
     let range = first.map(|first| first..first + found.len() as u64);
     let whole = range.clone().is_none_or(|range| found.iter().copied().eq(range.map(Some)));
     let matches = match append.outcome {
-        // The append returned after the end of the log was read.
+        // The records were appended after the test had read `end`.
         Outcome::Appended(first) if first >= end => range.is_none(),
         Outcome::Appended(offset) => first == Some(offset),
         Outcome::Refused => first.is_none(),

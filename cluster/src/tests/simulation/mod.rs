@@ -1,8 +1,7 @@
 //! Tests whole clusters in one thread, with simulated disks, networks, and clocks.
 //!
-//! The seed of a run decides what the nodes, the clients, and the faults do. Clients on all nodes
-//! append, read, and truncate while faults happen. Then all faults end, and the test checks the
-//! history.
+//! One seed determines the behavior of all nodes, clients, and faults. Clients on all nodes append,
+//! read, and truncate while faults happen. Then all faults end, and the test checks the history.
 //!
 //! | file | content |
 //! |---|---|
@@ -30,7 +29,7 @@ use self::faults::Fault;
 use self::world::World;
 use crate::runtime::{random, seed};
 
-/// The time limit for a repaired cluster to serve all records, in simulated time.
+/// After the faults end, the cluster must serve all records within this simulated time.
 const RECOVERY: Duration = Duration::from_secs(120);
 
 /// The parameters of a simulation run.

@@ -17,7 +17,7 @@ use crate::runtime::random;
 
 /// The maximum delay of a message while the network has no faults.
 const LATENCY: Duration = Duration::from_millis(2);
-/// The pause before a connection checks again whether its direction is blocked.
+/// How often a blocked connection checks whether it may send again.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The connections between the nodes. The nodes are numbered from 1.
@@ -33,8 +33,8 @@ struct State {
     blocked: BTreeSet<(usize, usize)>,
     /// The maximum delay of a message while the network is slow. Otherwise `None`.
     latency: Option<Duration>,
-    /// The number of lost messages in every 1,000 messages. If a message is lost, its connection
-    /// breaks, because TCP never loses a message on a working connection.
+    /// The loss rate per 1,000 messages. TCP never skips data, so a lost message breaks its
+    /// connection.
     loss: u64,
 }
 
@@ -83,8 +83,8 @@ impl Network {
         Duration::from_micros(random() % most)
     }
 
-    /// Transfers bytes in one direction. A blocked direction delays the bytes but does not drop
-    /// them, like TCP. If the wait is long, the connection may break.
+    /// Transfers bytes in one direction. If the direction is blocked, the bytes wait. Like TCP, the
+    /// connection does not drop them. If the wait is long, the connection may break.
     async fn carry(
         self: Arc<Network>,
         from: usize,

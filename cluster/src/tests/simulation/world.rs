@@ -141,7 +141,7 @@ impl World {
         });
     }
 
-    /// If `power` is true, cuts the power of a machine. Otherwise, only kills its process.
+    /// Crashes a machine. `power` selects a power cut (`true`) or a process kill (`false`).
     pub(super) fn crash(&mut self, id: usize, power: bool) {
         let machine = self.machine(id);
         // Crash the disk first, so that the node cannot clean up.
@@ -189,8 +189,8 @@ impl World {
         leaders.max().map(|(_, id)| id)
     }
 
-    /// Whether all nodes, with their current disks, can vote in every log. The test may destroy
-    /// another disk only if all nodes can vote.
+    /// Whether every node is a voter in every log under its current raft id. Otherwise, the test
+    /// must not destroy another disk.
     pub(super) fn all_vote(&self) -> bool {
         let nodes: Vec<Arc<Node>> = self.machines.iter().filter_map(Machine::node).collect();
         let wanted: BTreeSet<u64> = nodes.iter().map(|node| node.host.shared.peers.raft()).collect();
@@ -209,7 +209,7 @@ impl World {
         })
     }
 
-    /// The clients' log on each node. Waits until all nodes serve it.
+    /// Waits until all nodes serve the clients' log. Returns one handle per node.
     pub(super) async fn logs(&self) -> Vec<ReplicatedLog> {
         let mut logs = Vec::new();
         for machine in &self.machines {
@@ -218,7 +218,7 @@ impl World {
         logs
     }
 
-    /// Reads the whole log on every node, and returns its end.
+    /// Reads the whole log on every node, and returns the log's end offset.
     pub(super) async fn read_everything(&self) -> u64 {
         let logs = self.logs().await;
         let end = loop {

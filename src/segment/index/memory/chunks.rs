@@ -7,20 +7,20 @@ use std::sync::OnceLock;
 /// The length of new chunks doubles after every four chunks. So a new chunk makes the array larger
 /// by at most a quarter.
 const CHUNKS_OF_A_LENGTH_BITS: u32 = 2;
-/// Each of the first chunks has room for `1 << FIRST_CHUNK_BITS` records.
+/// Each of the first four chunks has room for `1 << FIRST_CHUNK_BITS` records.
 const FIRST_CHUNK_BITS: u32 = 8;
 /// With this many chunks, the array has room for 2^32 records.
 pub(super) const CHUNKS: usize = 89;
 
-/// Returns the chunk index of a record, and the record's index within that chunk.
+/// Returns which chunk contains a record, and the record's index in that chunk.
 #[inline]
 pub(super) fn place_of(record: u32) -> (usize, usize) {
     // Add the length of the first four chunks, so that the upper bits of the sum identify the
     // chunk.
     let number = u64::from(record) + (1 << (FIRST_CHUNK_BITS + CHUNKS_OF_A_LENGTH_BITS));
     let bits = number.ilog2() - CHUNKS_OF_A_LENGTH_BITS;
-    // There are four chunks of each length. The two bits after the highest bit select one of these
-    // four.
+    // There are four chunks of each length. The two bits below the highest set bit select the
+    // chunk.
     let doublings = u64::from(bits - FIRST_CHUNK_BITS);
     let chunk = (doublings << CHUNKS_OF_A_LENGTH_BITS) + (number >> bits) - (1 << CHUNKS_OF_A_LENGTH_BITS);
     let place = number & ((1 << bits) - 1);

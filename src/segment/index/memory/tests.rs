@@ -1,5 +1,5 @@
-//! Compares the index in memory with a plain `Vec`. The tests use all three forms, truncations, and
-//! concurrent readers.
+//! Compares the index in memory with a plain `Vec`. The tests use all three encodings, truncations,
+//! and concurrent readers.
 
 use proptest::prelude::*;
 
@@ -38,12 +38,12 @@ fn check(index: &MemoryIndex, positions: &[u64]) {
     assert_eq!(all, [positions, &[NO_FRAME, NO_FRAME]].concat());
 }
 
-/// Returns how many narrow and how many wide records fit into the allocated memory.
+/// Returns the capacities of `blocks` and `wide`, in records.
 fn memory_of(index: &MemoryIndex) -> (usize, usize) {
     (index.blocks.records(), index.wide.records())
 }
 
-/// Returns `count` positions with equal distances.
+/// Returns `count` evenly spaced positions.
 fn regular(first: u32, stride: u32, count: u32) -> Vec<u64> {
     (0..count).map(|ordinal| at(first + ordinal * stride)).collect()
 }
@@ -62,7 +62,7 @@ fn a_law_may_end_at_any_record() {
         for odd in [NO_FRAME, at(7), at(128 + reach * 4 + 1), at(u32::MAX)] {
             let mut positions = regular(128, 4, reach);
             positions.push(odd);
-            // Add records that would fit into the fixed form again, and records that do not fit.
+            // Add evenly spaced records, followed by irregular records.
             positions.extend(&regular(128, 4, reach + 40)[positions.len()..]);
             positions.extend([NO_FRAME, at(1), NO_FRAME, at(u32::MAX - 1)]);
             let index = filled(&positions);
@@ -104,8 +104,8 @@ fn what_is_no_position_is_not_taken() {
 
 #[test]
 fn blocks_end_at_the_first_record_that_does_not_fit() {
-    // Two records use the fixed form. The next 200 use the narrow form. The last record is at the
-    // maximum distance from its block's base.
+    // Two records use the fixed encoding. The next 200 use the narrow encoding. The last record is
+    // at the maximum distance from its block's base.
     let mut positions = regular(128, 4, 2);
     positions.extend(regular(200, 3, 192));
     positions.extend(regular(2000, 3, 7));
@@ -154,15 +154,14 @@ fn after_a_cut_what_fits_is_kept_as_before() {
     let index = filled(&regular(128, 4, 100));
     append(&index, &[at(9000), at(9003), at(9006), NO_FRAME]);
     assert_eq!(memory_of(&index), (256, 256));
-    // Truncate the index to a record in the narrow form. The next records use the narrow form
-    // again.
+    // Truncate inside the narrow part of the index. New records use the narrow encoding again.
     index.truncate(102);
     let mut positions = [regular(128, 4, 100), regular(9000, 3, 1000)].concat();
     append(&index, &positions[102..]);
     check(&index, &positions);
     let narrow = memory_of(&index);
     assert!(narrow.0 >= 1000 && narrow.1 == 256);
-    // Truncate the index to a record in the fixed form, which needs no memory.
+    // Truncate inside the fixed-stride part of the index, which needs no memory.
     index.truncate(60);
     positions = regular(128, 4, 5000);
     append(&index, &positions[60..]);
@@ -234,7 +233,7 @@ fn readers_see_whole_records_while_the_forms_change() {
 
 #[test]
 fn readers_below_a_cut_notice_nothing() {
-    // Two records are in the fixed form, and the others are in a block.
+    // Two records use the fixed encoding. The others use the narrow encoding.
     const KEPT: u32 = 5;
     let kept = [regular(128, 4, 2), regular(300, 7, KEPT - 2)].concat();
     let index = filled(&kept);
@@ -250,7 +249,7 @@ fn readers_below_a_cut_notice_nothing() {
             });
         }
         for round in 0..20_000 {
-            // In each round, the fixed form ends at a different record.
+            // In each round, the fixed encoding ends at a different record.
             for ordinal in KEPT..KEPT + round % 5 {
                 index.push(at(128 + 4 * ordinal)).unwrap();
             }
@@ -305,7 +304,7 @@ proptest! {
                 Step::Anywhere(unit) => model.push(at(unit)),
                 Step::Cut(permille) => {
                     // Sometimes remove most of the records, so that the index returns to the fixed
-                    // form.
+                    // encoding.
                     let kept = model.len() * permille as usize * permille as usize / 1_000_000;
                     model.truncate(kept);
                     index.truncate(u32::try_from(kept).unwrap());
