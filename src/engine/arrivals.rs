@@ -30,7 +30,7 @@ const LONGEST: Duration = Duration::from_millis(1);
 const MOST_SKIPPED: u32 = 64;
 /// A commit waits for at most this many threads. Waking more threads takes about as long as a sync.
 /// So it is faster to sync while the other threads wake up.
-const ENOUGH: u64 = 24;
+const ENOUGH: u64 = 32;
 
 /// Decides when the next commit starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

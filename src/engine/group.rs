@@ -2,8 +2,8 @@
 //!
 //! Invariant: the result is set only once. Every registered waiter gets the result.
 //!
-//! Waking a thread takes some microseconds. So the leader wakes all tasks, but only two of the
-//! threads. Each of these threads wakes two more threads ([`Waiting`]).
+//! Waking a thread takes some microseconds. So the leader wakes all tasks, but at most 32 threads.
+//! Each woken thread helps to wake the remaining threads ([`Waiting`]).
 //!
 //! After a failed write, other records can reuse the offsets. So a waiting thread must check its
 //! group's result, not `durable_end`.
@@ -15,7 +15,7 @@ use std::time::Duration;
 use crate::error::Result;
 use crate::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use crate::sync::thread::{self, Thread};
-use crate::sync::{Mutex, MutexGuard, PoisonError};
+use crate::sync::{EXPLORED, Mutex, MutexGuard, PoisonError};
 
 /// A thread or a task that waits for a group.
 pub(crate) enum Waiter {
@@ -50,7 +50,7 @@ struct GroupState {
 }
 
 /// The number of threads that each woken thread wakes.
-const WAKES_EACH: usize = 2;
+const WAKES_EACH: usize = if EXPLORED { 2 } else { 32 };
 
 /// The result of one commit.
 #[derive(Default)]

@@ -35,6 +35,8 @@ pub(crate) const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// A new manifest has at least this many free bytes for later edits.
 const ROOM_BYTES: u64 = 32 << 10;
+/// The MANIFEST of a log with many edits grows to this length, so that it is rewritten less often.
+const BUSY_BYTES: u64 = 256 << 10;
 
 /// The bytes after the last complete batch of edits.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -406,12 +408,25 @@ impl ManifestFile {
         state: State,
         generation: u64,
     ) -> Result<ManifestFile, Failure> {
+        ManifestFile::create_padded(disk, directory, state, generation, 0)
+    }
+
+    /// Like [`ManifestFile::create`], but fills the file with zeros up to the length `padded`.
+    /// Overwriting zeros is faster than the first write to preallocated space.
+    fn create_padded(
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        state: State,
+        generation: u64,
+        padded: u64,
+    ) -> Result<ManifestFile, Failure> {
         let next = directory.join(NEXT_NAME);
         let seed = Seed::of_manifest(&state.uuid, generation);
         let encoded = encode(directory, &state, generation).map_err(Failure::Refused)?;
         let Encoded { position, reserved, edits, .. } = encoded;
         let write = |reserved: u64| {
-            let bytes = encoded.bytes(&state.uuid, generation, reserved);
+            let mut bytes = encoded.bytes(&state.uuid, generation, reserved);
+            bytes.resize(bytes.len().max(usize::try_from(padded.min(reserved)).unwrap_or(0)), 0);
             disk::remove_if_present(disk.as_ref(), &next)
                 .map_err(|error| Error::io("creating", &next, None, error))?;
             let file = disk::retry_interrupted(|| disk.open(&next, OpenMode::CreateNew))
@@ -427,7 +442,7 @@ impl ManifestFile {
             Ok((file, reserved))
         };
         // If the disk is nearly full, try again without space for later edits.
-        let written = write(reserved)
+        let written = write(reserved.max(padded))
             .or_else(|error: Error| if error.is_no_space() { write(encoded.least()) } else { Err(error) });
         let (file, reserved) = match written {
             Ok(written) => written,
@@ -555,7 +570,10 @@ impl ManifestFile {
     /// Replaces this manifest with a new one that contains `state`.
     fn checkpoint(&mut self, state: State) -> Result<(), Failure> {
         let generation = self.generation.saturating_add(1);
-        let fresh = ManifestFile::create(self.disk.clone(), &self.directory, state, generation);
+        // A log that filled one MANIFEST will probably fill the next one too. So give it more room.
+        let padded = self.ballast.min(BUSY_BYTES);
+        let fresh =
+            ManifestFile::create_padded(self.disk.clone(), &self.directory, state, generation, padded);
         *self = fresh.inspect_err(|_| {
             // Even a failed attempt uses up the space that `MANIFEST.next` reserved.
             self.ballast = 0;
