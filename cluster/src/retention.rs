@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::error::{Error, Result};
 
 /// The retention limits for each log of a cluster. When a log exceeds a limit, all nodes delete its
-/// oldest records. Without a limit, a log keeps all records. See [`Config::retention`].
+/// oldest records. Without a limit, a log keeps all records. See
+/// [`Config::retention`](crate::Config::retention).
 ///
 /// Retention keeps the records that a [`Consumer`](crate::Consumer) has not processed yet, unless
 /// they exceed [`max_held_bytes`](Retention::max_held_bytes) or
@@ -45,7 +46,7 @@ impl Retention {
     }
 
     /// The maximum size of a log on the leader's disk. Only complete segments are deleted. So
-    /// [`Config::segment_bytes`] should be much smaller than this limit.
+    /// [`Config::segment_bytes`](crate::Config::segment_bytes) should be much smaller than this limit.
     pub fn max_bytes(mut self, bytes: u64) -> Retention {
         self.usual.bytes = Some(bytes);
         self

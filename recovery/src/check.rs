@@ -48,7 +48,7 @@ pub(crate) struct Arguments {
 const CERTAINTY: &str = "
 Each finding says how certain it is:
   certain   there is no other explanation
-  likely    the finding names one other possible explanation
+  likely    there is one other possible explanation. The finding describes it
   possible  run the check again before you do anything
 
 ";

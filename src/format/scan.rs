@@ -101,7 +101,7 @@ pub struct Frame {
     pub position: u64,
     /// The header of the frame.
     pub header: Header,
-    /// If a gap precedes this frame, the gap's first defect. Otherwise `None`.
+    /// The first defect in the gap before this frame, if there is a gap. Otherwise `None`.
     pub gap: Option<Defect>,
 }
 

@@ -16,7 +16,7 @@ use crate::format::scan::{self, Extent};
 use crate::recovery::{Listing, sectors};
 use crate::segment::store::{FIRST_FRAME, FileSource};
 
-/// At most this many bytes are scanned to find the segment of a store.
+/// The maximum number of bytes to scan. The scan shows which segment a store belongs to.
 const LOOK_BYTES: u64 = 1 << 20;
 /// The maximum number of (file, segment id) pairs to test.
 const MOST_TRIES: usize = 4096;

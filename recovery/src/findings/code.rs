@@ -131,7 +131,7 @@ codes! {
         Likely "this check did not find the damage again",
     TailTorn "W-TAIL-TORN" "a crash interrupted the last write"
         "no acknowledged record is missing"
-        Likely "damage to the last acknowledged records would look the same",
+        Likely "the cause is probably a crash. But damaged records at the end of the log look the same",
     TailStray "W-TAIL-STRAY" "there are bytes after the end of the log"
         "no record is missing"
         Certain "the MANIFEST says where the log ends",

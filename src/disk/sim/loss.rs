@@ -79,8 +79,8 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
         .map(|change| match (change, chance.below(4)) {
             (_, 0) => Keep::No,
             (_, 1) => Keep::Whole,
-            // Sometimes keep or lose the whole write. If each sector were always chosen separately,
-            // a large write would almost never survive or disappear as a whole.
+            // Sometimes keep or lose the whole write. A random choice for each sector is not
+            // enough: it almost always keeps only a part of a large write.
             (Change::Write { .. }, _) => Keep::Sectors { seed: chance.next(), spoilt: false },
             (_, 2) => Keep::No,
             _ => Keep::Whole,

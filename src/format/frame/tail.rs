@@ -39,7 +39,7 @@ const fn tables() -> [[u32; 256]; 16] {
     tables
 }
 
-/// Continues `checksum` with the bytes of `words`, in little-endian order.
+/// Updates `checksum` with the bytes of `words`, in little-endian order.
 #[inline]
 pub(super) fn continued(checksum: u32, words: [u32; 4]) -> u32 {
     let [first, second, third, fourth] = words;
