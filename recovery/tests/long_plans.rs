@@ -44,7 +44,7 @@ fn a_long_plan_is_shown_in_part_unless_all_of_it_is_asked_for() {
     let all = bench.run("plan", &["--all"]).stdout;
     for offset in (0..200).step_by(2) {
         assert_eq!(all.matches(&format!("give up record {offset} ")).count(), 1, "{all}");
-        assert_eq!(all.matches(&format!("record {offset}: no file contains")).count(), 1, "{all}");
+        assert_eq!(all.matches(&format!("record {offset}: the search found")).count(), 1, "{all}");
     }
     assert!(!all.contains("..."), "{all}");
     // The error message lists some of the lost ranges. The message also says how to accept the loss
