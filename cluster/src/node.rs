@@ -65,7 +65,14 @@ impl Node {
         let node = Node { host: host.clone() };
         host.spawn(serve(listener, Arc::new(Requests(Arc::downgrade(&host)))));
         host.spawn(crate::files::space::watch(space, io));
-        let founding = host.clone().enter().await?;
+        let founding = match host.clone().enter().await {
+            Ok(founding) => founding,
+            Err(error) => {
+                // Wait until the port is free, because the caller may start the node again at once.
+                host.shut_down().await;
+                return Err(error);
+            }
+        };
         host.clone().supervise(CATALOGUE.to_string(), founding);
         host.spawn(attend(Arc::downgrade(&host)));
         host.spawn(advertise(Arc::downgrade(&host)));

@@ -240,6 +240,11 @@ impl Peers {
     /// Saves the list of known peers in the background. No caller waits, because the saved list is
     /// only a precaution.
     fn save_soon(&self) {
+        // `join` saves the data later. If the cluster refuses this node, a background write could
+        // collide with the next start.
+        if lock(&self.identity).cluster.is_none() {
+            return;
+        }
         let (file, identity, io) = (self.file.clone(), self.identity.clone(), self.io);
         crate::runtime::spawn(async move {
             let saved = io.run(move || file.save_newest(|| lock(&identity).encode()));
