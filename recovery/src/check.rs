@@ -5,6 +5,7 @@
 //! If the log changed between the passes, an unfinished write can look like damage. So the command
 //! checks a changing log again, and reports damage only if two consecutive checks find it.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -16,7 +17,7 @@ use stonelog::internals::manifest::{OffsetRanges, Reading};
 use stonelog::internals::names;
 use stonelog::internals::recovery::{Depth, Findings, SegmentFindings, inspect};
 use stonelog::internals::scan::Outcome;
-use stonelog::repair::{self as library, Stray};
+use stonelog::repair::{self as library, Places};
 
 use crate::findings::{self, Certainty, Code, Finding, OrphanStore, Seen, Severity};
 use crate::lock::{self, Holder};
@@ -102,7 +103,7 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
     let mut report = loop {
         looks += 1;
         progress.begin();
-        let mut report = look_once(directory, &disk, holder)?;
+        let mut report = look_once(directory, &disk, holder, (search, &places))?;
         let damage = report.list.iter().filter(|finding| finding.is_damage());
         let moved: Vec<&Finding> =
             damage.clone().filter(|new| !before.iter().any(|old| old.is(new))).collect();
@@ -121,32 +122,33 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
     };
     let bytes_read = disk.bytes_read();
     let is_damaged = report.worst() == Some(Severity::Damage);
-    // After a crash, the end of the log is unknown. The search may find more records.
-    let may_go_on = report.has(Code::Unclean) && (report.list.len() > 1 || !places.is_empty());
+    // An undamaged log can be an outdated copy. Other files may contain its later records.
+    let has_other_files = !report.findings.listing.strange.is_empty() || !places.is_empty();
+    let may_go_on = has_other_files || (report.has(Code::Unclean) && report.list.len() > 1);
     if (is_damaged || may_go_on) && !report.is_advisory() {
         progress.search();
         report.outlook = Outlook::of(&disk, directory, &places, &report.findings.segments);
     }
     if !is_damaged && let Some(outlook) = report.outlook.take() {
         let later = outlook.later_records(directory);
-        if outlook.unsearched > 0 {
-            let what = "compressed files may contain later records of this log";
-            let finding = Finding::new(Code::Strange, what, findings::see_the_plan(directory));
-            report
-                .list
-                .push(finding.only(findings::Certainty::Possible, "the search cannot read compressed files"));
-        }
+        report.replace_notes(outlook.archives(directory));
         if !later.is_empty() {
             report.list.retain(|finding| !matches!(finding.code, Code::TailTorn | Code::Unclean));
             report.list.splice(..0, later);
             (report.lost, report.outlook) = (findings::unreadable(&report.list), Some(outlook));
         }
     }
+    report.replace_notes(findings::other_logs(&disk, &report.findings));
     progress.end();
     Ok(Report { bytes_read, ..report })
 }
 
-fn look_once(directory: &Path, disk: &ReadOnlyDisk, holder: Option<Holder>) -> Result<Report, Failure> {
+fn look_once(
+    directory: &Path,
+    disk: &ReadOnlyDisk,
+    holder: Option<Holder>,
+    search: (&crate::Search, &Places),
+) -> Result<Report, Failure> {
     let findings = inspect(disk, directory, Depth::Everything)?;
     if !findings.listing.exists {
         let path = names::shell(directory);
@@ -154,10 +156,10 @@ fn look_once(directory: &Path, disk: &ReadOnlyDisk, holder: Option<Holder>) -> R
             "the directory {path} does not exist. Choose the directory that contains MANIFEST"
         )));
     }
-    let strays = strays(disk, &findings);
+    let strays = findings::strays(disk, &findings);
     if matches!(findings.manifest, Reading::Absent) && findings.listing.stores.is_empty() && strays.is_empty()
     {
-        elsewhere(disk, &findings)?;
+        elsewhere(disk, &findings, search)?;
     }
     if is_no_log(&findings) && strays.is_empty() {
         return Err(Failure::Said(format!(
@@ -185,7 +187,11 @@ fn look_once(directory: &Path, disk: &ReadOnlyDisk, holder: Option<Holder>) -> R
 
 /// Returns an error with advice if a subdirectory or a file contains parts of a log. Call this
 /// function only for a directory without a MANIFEST and without stores.
-fn elsewhere(disk: &dyn Disk, findings: &Findings) -> Result<(), Failure> {
+fn elsewhere(
+    disk: &dyn Disk,
+    findings: &Findings,
+    (search, places): (&crate::Search, &Places),
+) -> Result<(), Failure> {
     let directory = &findings.directory;
     let shown = names::shell(directory);
     if let Some(stray) = library::strays(disk, directory).iter().find(|stray| stray.is_in_log) {
@@ -196,7 +202,14 @@ fn elsewhere(disk: &dyn Disk, findings: &Findings) -> Result<(), Failure> {
              log-repair check {log}"
         )));
     }
-    match library::traces(disk, directory) {
+    let traces = library::traces(disk, directory, places);
+    match &traces.file {
+        Some(file) if traces.uuid().is_some() => Err(Failure::Damaged(format!(
+            "{shown} contains no MANIFEST and no store, but {} contains parts of a log. To see what a repair \
+             would do, run: log-repair plan {shown}{}",
+            names::shell(file),
+            search.options()
+        ))),
         None if repair::packed(disk, directory).is_empty() => Ok(()),
         None => Err(Failure::Damaged(format!(
             "{shown} contains no MANIFEST and no store, but it contains compressed files. To see how to unpack \
@@ -234,28 +247,6 @@ fn state_of(findings: &Findings) -> State {
         }
         Reading::Absent | Reading::Damaged(_) => State::NoManifest(stores),
     }
-}
-
-/// Finds the store files of this log that have a wrong name or are in a subdirectory. Skips the
-/// search if the directory looks normal: an intact MANIFEST, no missing store, and no unknown file
-/// name.
-pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
-    let listing = &findings.listing;
-    let uuid = match &findings.manifest {
-        Reading::Whole { state, .. } => {
-            let is_complete = state.segments.keys().all(|id| listing.stores.contains_key(id));
-            if is_complete && listing.strange.is_empty() {
-                return Vec::new();
-            }
-            Some(state.uuid)
-        }
-        Reading::Absent | Reading::Damaged(_) => None,
-    };
-    let mut strays = library::strays(disk, &findings.directory);
-    // Ignore the stores of other logs. Without a MANIFEST, this log's uuid is unknown, so ignore
-    // every subdirectory that contains its own log.
-    strays.retain(|stray| uuid.map_or(!stray.is_in_log, |uuid| uuid == stray.head.uuid));
-    strays
 }
 
 /// Whether the directory contains no Stonelog files.
@@ -296,6 +287,13 @@ fn in_runs(outcome: &Outcome) -> u64 {
 impl Report {
     pub(crate) fn worst(&self) -> Option<Severity> {
         self.list.first().map(|finding| finding.code.severity())
+    }
+
+    /// Adds `notes`, and removes the general notes about the same files.
+    fn replace_notes(&mut self, notes: Vec<Finding>) {
+        let files: BTreeSet<_> = notes.iter().map(|note| &note.file).collect();
+        self.list.retain(|old| old.code != Code::Strange || !files.contains(&old.file));
+        self.list.extend(notes);
     }
 
     fn has(&self, code: Code) -> bool {

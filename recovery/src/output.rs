@@ -145,12 +145,14 @@ impl Output {
     /// Prints a label, and then a text on the same line. Wraps long text.
     pub(crate) fn field(&mut self, style: Style, label: &str, text: &str) -> io::Result<()> {
         let width = self.text_columns().saturating_sub(LABEL_COLUMNS);
-        let mut label = styled(style, label) + &" ".repeat(LABEL_COLUMNS.saturating_sub(label.len()));
-        for line in wrapped(text, width) {
+        let (text, command) = text.split_at(text.find(RUN).map_or(text.len(), |at| at + RUN.len()));
+        let label = if label.is_empty() { String::new() } else { format!("{label}:") };
+        let mut label = styled(style, &label) + &" ".repeat(LABEL_COLUMNS.saturating_sub(label.len()));
+        for line in wrapped(text.trim_end(), width) {
             self.line(format!("{label}{line}").trim_end())?;
             label = " ".repeat(LABEL_COLUMNS);
         }
-        Ok(())
+        if command.is_empty() { Ok(()) } else { self.command(&format!("{label}{command}")) }
     }
 
     /// Prints a list item that begins with `bullet`. Wraps long text.
@@ -241,7 +243,7 @@ const NAME: &str = "log-repair";
 /// The maximum number of columns that text uses.
 const TEXT_COLUMNS: usize = 100;
 /// The width of a label in characters.
-const LABEL_COLUMNS: usize = 11;
+const LABEL_COLUMNS: usize = 13;
 /// The prefix of a suggested command at the end of a message.
 const RUN: &str = "run: ";
 
@@ -254,6 +256,9 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
             Some(option) if option.starts_with("--") && !option.contains(' ') => {
                 option.push(' ');
                 option.push_str(word);
+            }
+            Some(number) if matches!(word.trim_end_matches([',', '.', ')']), "B" | "KiB" | "MiB" | "GiB") => {
+                *number += &format!(" {word}");
             }
             _ => words.push(word.to_string()),
         }

@@ -9,12 +9,15 @@
 //! Every frame in the result has a valid checksum. The checksum also proves that the frame belongs
 //! to this segment and this log.
 
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::fix_frame::{self, Half};
 use super::missing::Lacking;
 use super::places::{FileAt, Reach};
+use super::reassemble::Reassembled;
 use super::search::{Block, Pieces};
 use super::view::{From, Patch, Patched};
 use crate::disk::DiskFile;
@@ -37,6 +40,13 @@ pub enum How {
     Hidden,
     /// A frame was cut in two. The values are the file and the position of the displaced half.
     Joined(FileAt, u64),
+    /// A frame was reassembled from fragments.
+    Reassembled {
+        /// The file that contains the start of the frame.
+        file: FileAt,
+        /// The chance of a wrong result is 1 in `odds`.
+        odds: u64,
+    },
     /// One flipped bit was corrected.
     Corrected {
         /// The position of the corrected byte in the store.
@@ -116,13 +126,22 @@ pub(super) fn assemble(
     own: Option<&FileAt>,
     lacking: &Lacking,
     pieces: &Pieces,
+    frames: &BTreeMap<u32, Reassembled>,
 ) -> Option<Assembled> {
-    let mut assembler = Assembler::new(reach, own, lacking, pieces)?;
+    let mut assembler = Assembler::new(reach, own, lacking, pieces, frames)?;
     assembler.run();
+    // A misplaced block can make a gap look too long. The later frames would then lie after the end
+    // of the store, where no scan finds them. So try again with the shortest possible gaps.
+    if lacking.length.is_some_and(|length| assembler.position > length) {
+        assembler = Assembler { is_shifted: true, ..Assembler::new(reach, own, lacking, pieces, frames)? };
+        assembler.run();
+    }
     assembler.finish(pieces)
 }
 
 struct Assembler<'a> {
+    /// The reassembled frames, keyed by ordinal.
+    frames: &'a BTreeMap<u32, Reassembled>,
     lacking: &'a Lacking,
     /// The open files. If `has_own` is true, `files[0]` is the store's own file.
     files: Vec<Opened>,
@@ -151,6 +170,7 @@ impl<'a> Assembler<'a> {
         own: Option<&FileAt>,
         lacking: &'a Lacking,
         pieces: &Pieces,
+        frames: &'a BTreeMap<u32, Reassembled>,
     ) -> Option<Assembler<'a>> {
         let open = |at: &FileAt| {
             let file = reach.open(at).ok()?;
@@ -164,15 +184,10 @@ impl<'a> Assembler<'a> {
         let has_own = !files.is_empty();
         let mut parts = Vec::new();
         if let Some(own) = own.filter(|_| has_own) {
-            parts.extend(lacking.runs.iter().map(|run| {
-                let whole = run.whole_ordinal == run.ordinals.end;
-                let block = Block {
-                    file: own.clone(),
-                    positions: run.positions.clone(),
-                    ordinals: run.ordinals.clone(),
-                    end: if whole { run.whole_position } else { run.positions.end },
-                };
-                Part { file: 0, block, is_known: true }
+            parts.extend(lacking.runs.iter().map(|run| Part {
+                file: 0,
+                block: Block::of(own, run, None),
+                is_known: true,
             }));
         }
         for block in &pieces.blocks {
@@ -197,6 +212,7 @@ impl<'a> Assembler<'a> {
             });
         Some(Assembler {
             is_shifted,
+            frames,
             lacking,
             files,
             has_own,
@@ -216,7 +232,7 @@ impl<'a> Assembler<'a> {
     fn run(&mut self) {
         while self.lacking.count.is_none_or(|count| self.ordinal < count) {
             self.activate();
-            let went_on = self.take() || self.correct() || self.join() || self.skip();
+            let went_on = self.take() || self.correct() || self.join() || self.insert() || self.skip();
             if !went_on {
                 break;
             }
@@ -276,11 +292,10 @@ impl<'a> Assembler<'a> {
         let (file, ordinals) = (part.block.file.clone(), self.ordinal..end);
         let next = self.position.saturating_add(until.saturating_sub(from));
         let is_known = part.is_known;
-        if !self.is_own(stream) {
-            self.patch(self.position..next, stream, 0);
-            self.note(ordinals.clone(), How::Found(file, from));
-        } else if !is_known {
-            self.note(ordinals.clone(), How::Hidden);
+        self.patch(self.position..next, stream, 0);
+        if !is_known {
+            let how = if self.is_own(stream) { How::Hidden } else { How::Found(file, from) };
+            self.note(ordinals.clone(), how);
         }
         self.advance(next, ordinals.end, stream);
         true
@@ -396,10 +411,23 @@ impl<'a> Assembler<'a> {
         Some(Half { source: file.source(), at: self.position.cast_signed().checked_add(stream.shift)? })
     }
 
+    /// Adds the next record if it was reassembled from fragments.
+    fn insert(&mut self) -> bool {
+        let Some(Reassembled { bytes, file, odds }) = self.frames.get(&self.ordinal).cloned() else {
+            return false;
+        };
+        let end = self.position.saturating_add(bytes.len() as u64);
+        self.patches.push(Patch { at: self.position..end, from: From::Memory(bytes), flip: 0 });
+        self.note(self.ordinal..self.ordinal + 1, How::Reassembled { file, odds });
+        self.advance(end, self.ordinal + 1, self.stream);
+        true
+    }
+
     /// Skips missing records, and continues with the next record that exists.
     fn skip(&mut self) -> bool {
-        let Some(next) = self.parts.get(self.seen) else { return false };
-        let first = next.block.ordinals.start;
+        let intact = self.parts.get(self.seen).map(|next| next.block.ordinals.start);
+        let reassembled = self.frames.range(self.ordinal..).next().map(|(ordinal, _)| *ordinal);
+        let Some(first) = intact.into_iter().chain(reassembled).min() else { return false };
         let candidates =
             || self.parts.iter().skip(self.seen).take_while(|part| part.block.ordinals.start == first);
         let lost = u64::from(first - self.ordinal);
@@ -431,24 +459,32 @@ impl<'a> Assembler<'a> {
 
     fn finish(mut self, pieces: &Pieces) -> Option<Assembled> {
         let before = self.lacking.runs.iter().map(|run| u64::from(run.ordinals.end - run.ordinals.start));
-        if self.records <= before.sum() {
+        let gains_base = !self.lacking.has_base && !pieces.bases.is_empty();
+        let is_better = match self.records.cmp(&before.sum()) {
+            Ordering::Greater => true,
+            Ordering::Equal => self.records > 0 && gains_base && self.lacking.base.is_none(),
+            Ordering::Less => false,
+        };
+        if !is_better {
             return None;
         }
         let own_length = self.files.first().filter(|_| self.has_own).map_or(0, |own| own.length);
         // If disk blocks were swapped, the bytes after `self.position` may belong to another store.
-        let is_moved = self.patches.iter().any(|patch| matches!(patch.from, From::File(..)));
+        let is_moved =
+            self.patches.iter().any(|patch| matches!(patch.from, From::File(..) | From::Memory(_)));
         if self.has_own && self.position < own_length && is_moved {
             self.patches.push(Patch { at: self.position..own_length, from: From::Zeros, flip: 0 });
         }
         self.patches.retain(|patch| patch.from != From::Own || patch.flip != 0);
+        let base = pieces.bases.first().map(|(file, base)| (file.clone(), base.position));
         let sectors = [
-            (self.lacking.has_head, &pieces.heads, 0..BASE_POSITION),
-            (self.lacking.has_base, &pieces.bases, BASE_POSITION..FIRST_FRAME),
+            (self.lacking.has_head, pieces.heads.first().cloned(), 0..BASE_POSITION),
+            (self.lacking.has_base, base, BASE_POSITION..FIRST_FRAME),
         ];
         let sectors = sectors.into_iter().filter(|(is_there, ..)| !is_there);
-        let sectors = sectors.filter_map(|(_, copies, at)| {
-            let (file, position) = copies.first()?;
-            Some(Patch { at, from: From::File(file.clone(), *position), flip: 0 })
+        let sectors = sectors.filter_map(|(_, copy, at)| {
+            let (file, position) = copy?;
+            Some(Patch { at, from: From::File(file, position), flip: 0 })
         });
         let patches = sectors.chain(self.patches).filter(|patch| !patch.at.is_empty()).collect();
         let length = own_length.max(self.position).max(self.lacking.length.unwrap_or(0));

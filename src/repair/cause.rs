@@ -112,7 +112,7 @@ impl Recovered {
     pub(super) fn continues_in(&self, next: &Recovered) -> bool {
         let file = |how: &How| match how {
             How::Found(file, _) | How::Joined(file, _) => Some(file.clone()),
-            How::Moved(_) | How::Hidden | How::Corrected { .. } => None,
+            How::Moved(_) | How::Hidden | How::Corrected { .. } | How::Reassembled { .. } => None,
         };
         let is_same_file = file(&self.how).is_some() && file(&self.how) == file(&next.how);
         self.id == next.id && self.offsets.end == next.offsets.start && is_same_file

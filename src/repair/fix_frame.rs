@@ -22,7 +22,7 @@ const BLOCK_BYTES: u64 = 512;
 const ORDINAL: Range<u64> = 8..12;
 /// The maximum number of split points to try in one frame. The repair does not join a frame that
 /// exceeds this limit.
-const MOST_CUTS: u64 = 1 << 20;
+const MOST_CUTS: u64 = (1 << 32) / LEAST_ODDS;
 
 /// A frame with one corrected bit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub(super) fn corrected(
     None
 }
 
-fn length_of(bytes: &[u8; HEADER_LENGTH]) -> u32 {
+pub(super) fn length_of(bytes: &[u8; HEADER_LENGTH]) -> u32 {
     let word = bytes.get(4..).and_then(|rest| rest.first_chunk()).map_or(0, |word| u32::from_le_bytes(*word));
     word & MAX_PAYLOAD_BYTES
 }
@@ -124,6 +124,21 @@ pub(super) struct Half<'a> {
 impl Half<'_> {
     fn window(&self) -> Window<'_, FileSource<'_>> {
         Window::new(&self.source, self.source.length, PROBE_BYTES, Ahead::No)
+    }
+
+    /// Returns the checksum of each chunk between `edges`. The frame starts at `position`.
+    fn checksums(&self, edges: &[u64], position: u64) -> Vec<u32> {
+        let mut window = self.window();
+        let piece = |pair: &[u64]| match pair {
+            [from, until] => {
+                let at = u64::try_from(self.at.checked_add_unsigned(from - position)?).ok()?;
+                (at.checked_add(until - from)? <= window.end).then_some(())?;
+                window.checksum_from(0, at, until - from)
+            }
+            _ => None,
+        };
+        // Chunks after the end of the file cannot be joined, so they need no checksum.
+        edges.windows(2).map(piece).map(Option::unwrap_or_default).collect()
     }
 
     /// Reads the header of the frame. Uses zeros for bytes that are not in the file.
@@ -188,20 +203,7 @@ pub(super) fn cut(
         .collect();
     let inner: Vec<u64> = cuts.iter().copied().filter(|cut| *cut > start).collect();
     let edges: Vec<u64> = std::iter::once(start).chain(inner.iter().copied()).chain([end]).collect();
-    let pieces = |half: &Half<'_>| -> Option<Vec<u32>> {
-        let mut window = half.window();
-        let piece = |pair: &[u64]| match pair {
-            [from, until] => {
-                let at = u64::try_from(half.at.checked_add_unsigned(from - position)?).ok()?;
-                (at.checked_add(until - from)? <= window.end).then_some(())?;
-                window.checksum_from(0, at, until - from)
-            }
-            _ => None,
-        };
-        // Chunks after the end of the file cannot be joined, so they need no checksum.
-        Some(edges.windows(2).map(piece).map(Option::unwrap_or_default).collect())
-    };
-    let (before, behind) = (pieces(first)?, pieces(second)?);
+    let (before, behind) = (first.checksums(&edges, position), second.checksums(&edges, position));
     // For each possible cut, the checksum of all bytes after the cut.
     let mut rest = vec![0u32; edges.len()];
     for number in (0..behind.len()).rev() {

@@ -1,7 +1,8 @@
 //! Detects forks. A fork is a copy of a store to which a program later appended different records.
 //!
 //! A fork has valid checksums, and can have the same epoch as the log. Invariant: the repair takes
-//! nothing from a file that contradicts an intact record of the log.
+//! nothing from a file that contradicts an intact record of the log, unless the MANIFEST shows that
+//! this file is the original.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +11,10 @@ use super::places::{FileAt, Reach};
 use super::search::{Block, Pieces};
 use crate::format::frame::{self, HEADER_BYTES, HEADER_LENGTH};
 use crate::format::scan::{self, Source};
-use crate::segment::store::FileSource;
+use crate::segment::store::{FIRST_FRAME, FileSource};
 
-/// Returns the files that contradict `own`, and removes their blocks from `pieces`. `own` is the
-/// file of `store`.
-pub(super) fn remove(
-    reach: Reach<'_>,
-    own: &FileAt,
-    store: &Lacking,
-    pieces: &mut Pieces,
-) -> BTreeSet<FileAt> {
+/// Returns the files that contradict `own`. `own` is the file of `store`.
+pub(super) fn find(reach: Reach<'_>, own: &FileAt, store: &Lacking, pieces: &Pieces) -> BTreeSet<FileAt> {
     let header = |file: &FileAt, position: u64, ordinals| {
         let file = reach.open(file).ok()?;
         let source = FileSource { file: file.as_ref(), length: file.length().ok()? };
@@ -46,8 +41,32 @@ pub(super) fn remove(
         Some(ours != header(&block.file, block.positions.start, block.ordinals.start..last)?)
     };
     let others = pieces.blocks.iter().filter(|block| block.file.path() != own.path());
-    let forks: BTreeSet<FileAt> =
-        others.filter(|block| differs(block) == Some(true)).map(|block| block.file.clone()).collect();
-    pieces.blocks.retain(|block| !forks.contains(&block.file));
-    forks
+    others.filter(|block| differs(block) == Some(true)).map(|block| block.file.clone()).collect()
+}
+
+/// Detects that a fork has replaced the log's store. Returns the file among `others` that contains
+/// the original store.
+///
+/// The original must have exactly the record count and the length that the MANIFEST states. The
+/// log's file must have no gaps, and its records must have other sizes.
+pub(super) fn original(
+    reach: Reach<'_>,
+    store: &Lacking,
+    pieces: &Pieces,
+    others: &BTreeSet<FileAt>,
+) -> Option<FileAt> {
+    let ([run], count, length) = (store.runs.as_slice(), store.count?, store.length?) else { return None };
+    let has_no_gap = run.ordinals.start == 0 && run.positions.start == FIRST_FRAME;
+    let size = |block: &Block, records: u32| {
+        let file = reach.open(&block.file).ok()?;
+        let source = FileSource { file: file.as_ref(), length: file.length().ok()? };
+        Some(FIRST_FRAME + scan::locate(&source, block.positions.start, 0..records)? - block.positions.start)
+    };
+    let is_original = |block: &&Block| {
+        others.contains(&block.file)
+            && block.ordinals == (0..count)
+            && size(block, count) == Some(length)
+            && size(block, run.whole_ordinal).is_some_and(|size| size != run.whole_position)
+    };
+    pieces.blocks.iter().find(is_original).filter(|_| has_no_gap).map(|block| block.file.clone())
 }

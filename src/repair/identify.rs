@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::misplaced::{self, StrayManifest, Strays, Wanted};
+use super::places::Reach;
 use super::renamed;
 use super::text_mode::{Conversion, first_bytes};
+use super::traces::Traces;
 use super::view::Misnamed;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{Damage, Error, Result};
@@ -39,7 +41,8 @@ pub(super) struct Known {
 
 impl Known {
     /// Reads the start of the files in `directory` and its subdirectories.
-    pub(super) fn of(disk: &dyn Disk, directory: &Path, listing: &Listing) -> Result<Known> {
+    pub(super) fn of(reach: Reach<'_>, listing: &Listing) -> Result<Known> {
+        let Reach { disk, directory, .. } = reach;
         let looker = Looker { disk, directory, listing };
         let mut known = Known {
             reading: if listing.exists { manifest::read(disk, directory)? } else { Reading::Absent },
@@ -70,7 +73,13 @@ impl Known {
             known.reading = Reading::Damaged(looker.damage("it belongs to another log"));
             known.entries_in = None;
         }
-        looker.without_manifest(&strays, known)
+        let mut known = looker.without_manifest(&strays, known)?;
+        // If only a subdirectory contains a log, the caller has probably chosen the wrong directory.
+        let is_parent = listing.stores.is_empty() && strays.stores.iter().any(|stray| stray.is_in_log);
+        if known.uuid.is_none() && !is_parent {
+            known.uuid = Traces::of(reach).uuid();
+        }
+        Ok(known)
     }
 }
 
@@ -195,7 +204,7 @@ impl Looker<'_> {
 
 /// Finds the uuid of the log. If the store files disagree, the most frequent uuid wins. Store files
 /// with wrong names are counted too.
-pub(super) fn identity(
+fn identity(
     disk: &dyn Disk,
     directory: &Path,
     listing: &Listing,

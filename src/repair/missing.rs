@@ -34,57 +34,27 @@ pub(super) struct Lacking {
     /// Whether the head sector and the base sector are intact.
     pub(super) has_head: bool,
     pub(super) has_base: bool,
+    /// Whether a newer copy of the store can have more than `count` records.
+    pub(super) is_open: bool,
 }
 
-/// Returns the stores of the log in which records are missing.
-pub(super) fn lacking(findings: &Findings, state: &State) -> Vec<Lacking> {
+/// Returns the stores of the log in which records are missing. With `may_be_outdated`, even a
+/// closed log may have later records.
+pub(super) fn lacking(findings: &Findings, state: &State, may_be_outdated: bool) -> Vec<Lacking> {
     let Some(assessment) = &findings.assessment else { return Vec::new() };
     let mut all = Vec::new();
     let mut before = None;
     for (number, segment) in findings.segments.iter().enumerate() {
         let next = findings.segments.get(number + 1).and_then(|next| next.base);
-        all.extend(look(segment, state, assessment, before, next));
+        all.extend(look(segment, state, assessment, before, next, may_be_outdated));
         before = segment.state.seal.map(|seal| seal.next_offset);
-    }
-    all
-}
-
-/// Finds segments that may be missing between or after the known segments. Returns each candidate
-/// and the range of offsets that it may contain. Without a MANIFEST, no file lists these segments.
-pub(super) fn unnamed(findings: &Findings, state: &State) -> Vec<(Lacking, Range<u64>)> {
-    /// The search tries at most this many segment ids between two known segments. Usually, only a
-    /// few ids are missing.
-    const MOST_IDS: usize = 16;
-    let mut all = Vec::new();
-    for pair in findings.segments.windows(2) {
-        let [before, next] = pair else { continue };
-        let records =
-            before.scan.as_ref().and_then(|scan| scan.runs.last()).map_or(0, |run| run.ordinals.end);
-        let end = before.base.map(|base| base.saturating_add(u64::from(records)));
-        let (Some(end), Some(next_base)) = (end, next.base) else { continue };
-        let offsets = end.max(state.front)..next_base;
-        if offsets.is_empty() || state.lost.covers(&offsets) {
-            continue;
-        }
-        let ids = (before.id + 1..next.id).take(MOST_IDS);
-        all.extend(ids.map(|id| (Lacking::unknown(id, Seed::of_segment(&state.uuid, id)), offsets.clone())));
-    }
-    // The newest stores can be missing too. Accept only stores with the same epoch as the last
-    // known records. A store with a later epoch may belong to a copy of the log.
-    let last = findings.segments.iter().rev().find_map(|last| Some((last.id, last.store.epoch()?)));
-    if let Some(((id, epoch), assessment)) = last.zip(findings.assessment.as_ref()) {
-        let ids = (id + 1..).take(MOST_IDS).filter(|id| !state.segments.contains_key(id));
-        all.extend(ids.map(|id| {
-            let store = Lacking::unknown(id, Seed::of_segment(&state.uuid, id));
-            (Lacking { epoch: Some(epoch), ..store }, assessment.valid_end..u64::MAX)
-        }));
     }
     all
 }
 
 impl Lacking {
     /// Describes a missing store when only its id is known.
-    fn unknown(id: u64, seed: Seed) -> Lacking {
+    pub(super) fn unknown(id: u64, seed: Seed) -> Lacking {
         Lacking {
             id,
             seed,
@@ -96,6 +66,7 @@ impl Lacking {
             missing: missing_of(&[], u32::MAX),
             has_head: false,
             has_base: false,
+            is_open: true,
         }
     }
 }
@@ -115,6 +86,7 @@ fn look(
     assessment: &Assessment,
     before: Option<u64>,
     next: Option<u64>,
+    may_be_outdated: bool,
 ) -> Option<Lacking> {
     let placed = assessment.placed.iter().find(|place| place.id == segment.id).map(|place| place.base);
     let base = segment.base.or(placed).or(before);
@@ -142,7 +114,7 @@ fn look(
     let certain = ordinal(certain).unwrap_or(0).max(if end.is_some() { 0 } else { last });
     let mut missing = missing_of(runs, certain);
     let may_go_on = next.and_then(ordinal).is_none_or(|count| count > last);
-    let is_open = end.is_none() && state.closed.is_none();
+    let is_open = segment.state.seal.is_none() && (state.closed.is_none() || may_be_outdated);
     if (is_open && (is_gone || may_go_on || !missing.is_empty())) || (is_gone && base.is_none()) {
         // It is unknown how many records the store contained.
         let from = runs.last().map_or(0, |run| run.ordinals.end).max(certain);
@@ -172,6 +144,7 @@ fn look(
         missing,
         has_head: head.is_some(),
         has_base: segment.store.base().is_some(),
+        is_open,
     })
 }
 

@@ -71,13 +71,6 @@ impl FileAt {
     }
 }
 
-/// A file and its length. The length is `u64::MAX` if it is unknown.
-#[derive(Debug, Clone)]
-pub(super) struct Listed {
-    pub(super) file: FileAt,
-    pub(super) length: u64,
-}
-
 /// Opens files in the log's directory and in `Places`.
 #[derive(Clone, Copy)]
 pub(super) struct Reach<'a> {
@@ -105,7 +98,7 @@ impl<'a> Reach<'a> {
     /// Calls `each` once per directory, and passes the directory's files. So only the names from
     /// one directory are in memory at a time. A directory that cannot be listed is treated as a
     /// file.
-    pub(super) fn walk(&self, mut each: impl FnMut(Vec<Listed>)) {
+    pub(super) fn walk(&self, mut each: impl FnMut(Vec<FileAt>)) {
         let inside = FileAt::inside("");
         let others = self.places.0.iter().enumerate();
         let others =
@@ -115,8 +108,7 @@ impl<'a> Reach<'a> {
             while let Some((at, depth)) = left.pop() {
                 let Some(entries) = self.list(&at) else {
                     // The path may be a file, for example a disk image.
-                    let length = self.open(&at).and_then(|file| file.length());
-                    each(vec![Listed { file: at, length: length.unwrap_or(u64::MAX) }]);
+                    each(vec![at]);
                     continue;
                 };
                 let mut files = Vec::new();
@@ -125,7 +117,7 @@ impl<'a> Reach<'a> {
                     match entry.is_directory {
                         true if depth < MOST_DEPTH => left.push((file, depth + 1)),
                         true => {}
-                        false => files.push(Listed { file, length: entry.length }),
+                        false => files.push(file),
                     }
                 }
                 each(files);

@@ -46,6 +46,8 @@ pub struct Plan {
     /// records. Nothing proves that any record from the gap onwards was acknowledged. The repair
     /// keeps the files with the intact records.
     pub beyond: Vec<Range<u64>>,
+    /// Whether the repair leaves out intact records because their offsets are unknown.
+    pub has_unplaced: bool,
     pub(super) state: State,
     pub(super) generation: u64,
     pub(super) copy: Option<Copy>,
@@ -229,6 +231,7 @@ impl Planner<'_> {
             unknown: self.unknown(),
             offsets: core.state.front..core.next_offset,
             beyond: self.beyond(core.next_offset),
+            has_unplaced: !self.survey.unplaced.is_empty(),
             causes: self.causes(&recovered),
             recovered,
             state: core.state,

@@ -79,6 +79,11 @@ impl Hints {
         hints
     }
 
+    /// Whether an edit states the log's first offset.
+    pub(super) fn knows_start(&self) -> bool {
+        self.front.or(self.first_offset).is_some()
+    }
+
     /// Whether the MANIFEST gave no usable facts, not even the uuid.
     fn is_empty(&self) -> bool {
         self.uuid.is_none()
@@ -350,11 +355,11 @@ pub(super) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
         unknown.push("truncated records may appear again, at the start or the end of the log".to_string());
         if let Some(first) = settled.places.first().filter(|place| place.base > 0) {
             unknown.push(format!(
-                "no store contains records below offset {}. The repair treats them as truncated",
+                "the repaired log begins at offset {}. The repair assumes that earlier records were truncated",
                 first.base
             ));
         }
-        unknown.push("if an earlier repair gave up records, this plan lists them as lost again".to_string());
+        unknown.push("the plan may list losses that you accepted in an earlier repair".to_string());
     } else {
         unknown.push("the latest changes of named values (put_meta) may be lost".to_string());
         unknown.push(
@@ -365,12 +370,6 @@ pub(super) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
         unknown.push(format!(
             "the repair leaves out the records of segment {id:x} from offset {end} on. Newer records have the \
              same offsets"
-        ));
-    }
-    for id in &settled.unplaced {
-        unknown.push(format!(
-            "the offsets of the records in segment {id:x} are unknown. The repair keeps the store. To copy its \
-             records, use log-repair salvage"
         ));
     }
     unknown

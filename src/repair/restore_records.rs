@@ -1,21 +1,22 @@
 //! Restores missing records. Only records that cannot be restored count as lost.
 //!
 //! The first attempt uses only the file of the damaged store. If records are still missing after
-//! that, the second attempt searches all files.
+//! that, the second attempt searches all files. The third attempt reassembles frames from fragments.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use super::assemble::{Assembled, Back, assemble};
 use super::forks;
-use super::missing::{Lacking, lacking, unnamed};
+use super::fragments::Fragments;
+use super::missing::{Lacking, lacking};
 use super::places::{FileAt, Reach, store_at};
-use super::search::{Found, Pieces, Scanned, search};
+use super::reassemble::Reassembler;
+use super::search::{Block, Found, Pieces, Scanned, search};
 use super::skipped::Skipped;
+use super::unlisted;
 use super::view::{Arrangement, Patched};
-use crate::format::frame::ALIGNMENT;
 use crate::format::names;
-use crate::manifest::State;
+use crate::manifest::{OffsetRanges, State};
 use crate::recovery::Findings;
 
 /// The stores that can be restored.
@@ -37,73 +38,164 @@ impl Restored {
     }
 }
 
-/// Searches for all records that are missing in `findings`. `files` contains the segment ids in the
-/// names of the store files. `is_rebuilt` means that `state` was computed from the stores and may
-/// lack some epochs.
-pub(super) fn restore(
-    reach: Reach<'_>,
-    findings: &Findings,
-    state: &State,
-    arranged: &Arrangement,
-    files: &BTreeSet<u64>,
-    is_rebuilt: bool,
-) -> Restored {
-    let own = |id: u64| own_file(id, arranged, files);
-    let mut restored = Restored::default();
-    let mut left: Vec<Lacking> = Vec::new();
-    for store in lacking(findings, state) {
-        match assemble(reach, own(store.id).as_ref(), &store, &Pieces::default()) {
-            Some(whole) if whole.is_whole => restored.add(store.id, whole),
-            _ => left.push(store),
+/// Restores the missing records of one log.
+pub(super) struct Restorer<'a> {
+    pub(super) reach: Reach<'a>,
+    pub(super) findings: &'a Findings,
+    pub(super) state: &'a State,
+    pub(super) arranged: &'a Arrangement,
+    /// The segment ids in the names of the store files.
+    pub(super) files: &'a BTreeSet<u64>,
+    /// Whether `state` may lack some segments and epochs.
+    pub(super) is_rebuilt: bool,
+    /// Whether the log's first offset comes from a MANIFEST.
+    pub(super) knows_start: bool,
+}
+
+impl Restorer<'_> {
+    pub(super) fn restore(&self) -> Restored {
+        let mut restored = Restored::default();
+        let has_other_files = !self.findings.listing.strange.is_empty() || !self.reach.places.is_empty();
+        let mut left = lacking(self.findings, self.state, has_other_files);
+        left.retain(|store| !self.assemble(store, &Pieces::default(), &mut restored) || store.is_open);
+        if left.is_empty() && !self.is_rebuilt && !has_other_files {
+            return restored;
         }
-    }
-    let unnamed = if is_rebuilt { unnamed(findings, state) } else { Vec::new() };
-    // A store that is not in the MANIFEST must begin in the offset gap between its neighbours.
-    let limits: BTreeMap<u64, Range<u64>> =
-        unnamed.iter().map(|(store, offsets)| (store.id, offsets.clone())).collect();
-    left.extend(unnamed.into_iter().map(|(store, _)| store));
-    let intact = |segment: &crate::recovery::SegmentFindings| -> Option<(FileAt, Vec<Range<u64>>)> {
-        let runs = &segment.scan.as_ref()?.runs;
-        let ranges = runs.iter().map(|run| run.positions.clone()).filter(|range| !range.is_empty());
-        Some((own(segment.id)?, ranges.collect()))
-    };
-    let scanned: Scanned = findings.segments.iter().filter_map(intact).collect();
-    let history = Some(&state.history).filter(|_| !is_rebuilt);
-    let mut pieces: BTreeMap<u64, Pieces> = BTreeMap::new();
-    for shifts in [0..1, 1..ALIGNMENT] {
-        if left.is_empty() {
-            break;
-        }
-        let mut found = search(reach, &left, &scanned, history, shifts);
-        left.retain(|store| {
-            let all = pieces.entry(store.id).or_default();
-            all.append(found.pieces.remove(&store.id).unwrap_or_default());
-            if let Some(own) = own(store.id) {
-                found.forks.extend(forks::remove(reach, &own, store, all));
+        let segments = self.findings.segments.iter();
+        let scanned: Scanned<'_> =
+            segments.filter_map(|it| Some((self.own(it.id)?, it.scan.as_ref()?.runs.as_slice()))).collect();
+        let mut found = search(self.reach, &left, &scanned, self.state, self.is_rebuilt);
+        let unlisted = unlisted::choose(self.findings, self.state, self.knows_start, &mut found);
+        left.extend(unlisted.accepted);
+        left.retain_mut(|store| {
+            let pieces = found.pieces.entry(store.id).or_default();
+            found.forks.extend(self.remove_forks(store, pieces, &mut restored));
+            if store.is_open && pieces.blocks.iter().any(|block| Some(block.ordinals.end) > store.count) {
+                (store.count, store.length) = (None, None);
             }
-            let fits =
-                limits.get(&store.id).is_none_or(|limits| all.base.is_some_and(|b| limits.contains(&b)));
-            let assembled = if fits { assemble(reach, own(store.id).as_ref(), store, all) } else { None };
-            let is_whole = assembled.as_ref().is_some_and(|assembled| assembled.is_whole);
-            if let Some(assembled) = assembled {
+            !self.assemble(store, pieces, &mut restored)
+        });
+        if !left.is_empty() {
+            self.reassemble(&left, &mut found, &mut restored);
+        }
+        restored.notes.extend(self.notes(&found, &unlisted.unplaced));
+        Restored { unplaced: unlisted.unplaced, skipped: found.skipped, ..restored }
+    }
+
+    fn own(&self, id: u64) -> Option<FileAt> {
+        own_file(id, self.arranged, self.files)
+    }
+
+    /// Restores as much of `store` as possible. Returns whether the store is complete.
+    fn assemble(&self, store: &Lacking, pieces: &Pieces, restored: &mut Restored) -> bool {
+        let own = self.own(store.id);
+        let Some(assembled) = assemble(self.reach, own.as_ref(), store, pieces, &BTreeMap::new()) else {
+            return false;
+        };
+        let is_whole = assembled.is_whole;
+        restored.add(store.id, assembled);
+        is_whole
+    }
+
+    /// Removes the records that a program wrote to a copy of the log. Returns their files.
+    fn remove_forks(&self, store: &mut Lacking, pieces: &mut Pieces, restored: &mut Restored) -> Vec<FileAt> {
+        let is_known = |epoch| self.is_rebuilt || self.state.history.holds_to(epoch).is_some();
+        let mut files = pieces.keep_epochs(|epoch| store.epoch.map_or(is_known(epoch), |own| own == epoch));
+        let Some(own) = self.own(store.id) else { return files };
+        let others = forks::find(self.reach, &own, store, pieces);
+        match forks::original(self.reach, store, pieces, &others).filter(|_| !self.is_rebuilt) {
+            Some(original) => {
+                pieces.blocks.retain(|block| block.file == original);
+                store.runs.clear();
+                let [own, original] = [&own, &original].map(|file| names::shell(file.path()));
+                restored.notes.insert(format!(
+                    "{own} and {original} contain different records. Only {original} matches the MANIFEST, so \
+                     the repair uses that file"
+                ));
+            }
+            None => {
+                pieces.blocks.retain(|block| !others.contains(&block.file));
+                files.extend(others);
+            }
+        }
+        files
+    }
+
+    /// Reassembles the records that are still missing from `stores`.
+    fn reassemble(&self, stores: &[Lacking], found: &mut Found, restored: &mut Restored) {
+        found.gaps.retain(|gap| !found.forks.contains(&gap.file));
+        let fragments = Fragments::read(self.reach, std::mem::take(&mut found.gaps));
+        let mut reassembler = Reassembler::new(&fragments);
+        for store in stores {
+            let pieces = found.pieces.entry(store.id).or_default();
+            if store.base.is_none() && pieces.bases.is_empty() && pieces.blocks.is_empty() {
+                continue;
+            }
+            let mut present = OffsetRanges::default();
+            for Back { ordinals, .. } in restored.back.get(&store.id).into_iter().flatten() {
+                present.insert(ordinals.start.into()..ordinals.end.into());
+            }
+            let last = pieces.blocks.iter().map(|block| block.ordinals.end);
+            let last = last.chain(store.runs.last().map(|run| run.ordinals.end)).max().unwrap_or(0);
+            let missing = store.missing.iter().filter(|range| !range.is_empty());
+            let missing = missing.flat_map(|range| fragments.starts.range(range.clone()));
+            let mut frames = BTreeMap::new();
+            for (&ordinal, _) in missing {
+                // If the record count is unknown, stop soon after the last found record.
+                let last = frames.last_key_value().map_or(last, |(ordinal, _)| last.max(*ordinal));
+                if ordinal >= store.count.unwrap_or(last.saturating_add(4)) {
+                    break;
+                }
+                if !present.covers(&(ordinal.into()..u64::from(ordinal) + 1)) {
+                    frames.extend(reassembler.frame(store.seed, ordinal).map(|frame| (ordinal, frame)));
+                }
+            }
+            if !frames.is_empty()
+                && let Some(assembled) =
+                    assemble(self.reach, self.own(store.id).as_ref(), store, pieces, &frames)
+            {
                 restored.add(store.id, assembled);
             }
-            !is_whole
-        });
-        restored.notes.extend(notes(&found));
-        restored.skipped.extend(found.skipped);
+        }
     }
-    for (id, all) in pieces.iter().filter(|(id, all)| limits.contains_key(id) && all.base.is_none()) {
-        let Some(block) = all.blocks.first() else { continue };
-        restored.unplaced.insert(*id);
-        restored.notes.insert(format!(
-            "{} contains records of segment {id:x}, but their offsets are unknown. To copy these records, \
-             run: log-repair salvage {} --carve --out DEST",
-            block.file.path().display(),
-            names::shell(block.file.within().map_or(block.file.path(), |_| reach.directory))
-        ));
+
+    /// Describes the search results that need a decision by the operator.
+    fn notes(&self, found: &Found, unplaced: &BTreeSet<u64>) -> Vec<String> {
+        /// Each list has at most this many entries.
+        const MOST: usize = 5;
+        let directory = self.reach.directory;
+        let shown = |file: &FileAt| names::shell(file.path());
+        let mut notes = Vec::new();
+        for file in found.forks.iter().take(MOST) {
+            notes.push(format!(
+                "{} has different records than this log, so the repair does not use it. To copy its records \
+                 into a new log, run: log-repair salvage {} --carve --out DEST",
+                shown(file),
+                file.within().map_or(shown(file), |path| names::shell(&directory.join(path)))
+            ));
+        }
+        for Block { file, .. } in
+            unplaced.iter().filter_map(|id| found.pieces.get(id)?.blocks.first()).take(MOST)
+        {
+            notes.push(format!(
+                "the repair leaves out records in {}, because their offsets are unknown. To guess the offsets \
+                 and copy all records into a new log, run: log-repair salvage {} --carve --guess-offsets --out DEST",
+                shown(file),
+                file.within().map_or(shown(file), |_| names::shell(directory))
+            ));
+        }
+        if let Some(file) = found.manifest.as_ref().filter(|_| !self.knows_start) {
+            notes.push(format!(
+                "{} contains a MANIFEST of this log. To keep the named values, extract that MANIFEST into the \
+                 log's directory before the repair",
+                shown(file)
+            ));
+        }
+        if found.is_cut {
+            notes.push("the search found too many pieces, and ignored some. Search fewer files".to_string());
+        }
+        notes
     }
-    restored
 }
 
 /// Returns the file that contains the store of segment `id`.
@@ -114,24 +206,4 @@ fn own_file(id: u64, arranged: &Arrangement, files: &BTreeSet<u64>) -> Option<Fi
         None if arranged.misnamed.values().any(|path| *path == names::store(id)) => None,
         None => Some(store_at(id)).filter(|_| files.contains(&id)),
     }
-}
-
-fn notes(found: &Found) -> Vec<String> {
-    /// The description lists at most this many files.
-    const MOST: usize = 5;
-    let mut notes = Vec::new();
-    for file in found.forks.iter().take(MOST) {
-        notes.push(format!(
-            "{} is a copy of this log, but a program wrote other records to the copy. The repair does not use \
-             these records. To read them, use log-repair salvage",
-            file.path().display()
-        ));
-    }
-    if found.is_cut {
-        notes.push(
-            "the missing records are in too many places for one search. Repair the log again after this repair"
-                .to_string(),
-        );
-    }
-    notes
 }

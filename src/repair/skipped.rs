@@ -4,6 +4,7 @@
 //! an operator accepts a loss.
 
 use super::places::FileAt;
+use super::text_mode::first_bytes;
 use crate::disk::{self, DiskFile};
 
 /// A file or a directory that was not searched.
@@ -26,15 +27,35 @@ pub enum Obstacle {
 
 /// Recognises a compressed or encoded file by its first bytes. Returns the name of the format.
 fn format_of(first: &[u8]) -> Option<&'static str> {
-    const FORMATS: [(&[u8], &str); 7] = [
+    const FORMATS: &[(&[u8], &str)] = &[
         (b"\x1f\x8b\x08", "gzip"),
         (b"\x28\xb5\x2f\xfd", "zstd"),
         (b"\xfd7zXZ\0", "xz"),
         (b"BZh", "bzip2"),
         (b"\x04\x22\x4d\x18", "lz4"),
         (b"PK\x03\x04", "zip"),
-        // The first bytes of a store, in Base64.
-        (b"U1RPTkVMT0", "base64"),
+        (b"\x1f\x9d\x90", "gzip"),
+        (b"\x5d\0\0\x80\0\xff", "xz"),
+        (b"LZIP", "lzip"),
+        (b"\x89LZO", "lzop"),
+        (b"7z\xbc\xaf", "7z"),
+        (b"Rar!\x1a", "rar"),
+        (b"hsqs", "squashfs"),
+        (b"QFI\xfb", "qcow2"),
+        (b"\x78\x01", "zlib"),
+        (b"\x78\x5e", "zlib"),
+        (b"\x78\x9c", "zlib"),
+        (b"\x78\xda", "zlib"),
+        (b"PACK\0\0\0", "git"),
+        (b"Salted__", "encrypted"),
+        (b"age-encryption.org", "encrypted"),
+        (b"-----BEGIN PGP MESSAGE", "encrypted"),
+        (b"begin 6", "uuencode"),
+        // The encoded first bytes of a store, of a MANIFEST, or of a gzip file.
+        (b"U1RPTkV", "base64"),
+        (b"H4sI", "base64"),
+        (b"53544f4e45", "hex"),
+        (b"00000000: 5354 4f4e", "xxd"),
     ];
     FORMATS.iter().find(|(magic, _)| first.starts_with(magic)).map(|(_, name)| *name)
 }
@@ -54,7 +75,11 @@ pub(super) fn packing(file: &dyn DiskFile) -> Option<&'static str> {
         }
         position += BLOCK + length.next_multiple_of(BLOCK);
     }
-    format_of(&block(0)?)
+    let first = first_bytes(file);
+    let is_mail = || {
+        !first.contains(&0) && String::from_utf8_lossy(&first).contains("Content-Transfer-Encoding: base64")
+    };
+    format_of(&first).or_else(|| is_mail().then_some("mail"))
 }
 
 fn tar_member_length(header: &[u8]) -> Option<u64> {

@@ -11,18 +11,17 @@ use std::path::Path;
 
 use super::assemble::Back;
 use super::identify::{self, Known};
-use super::misplaced::Strays;
 use super::places::{Places, Reach};
 use super::rebuild::{self, Hints};
-use super::restore_records::{Restored, restore};
+use super::restore_records::{Restored, Restorer};
 use super::skipped::Skipped;
 use super::view::{Arrangement, View};
 use crate::disk::Disk;
 use crate::error::Result;
 use crate::format::frame::Seed;
 use crate::format::names;
-use crate::format::scan::Defect;
-use crate::manifest::{self, Reading, Seal, State, Tail};
+use crate::format::scan::{Defect, Run};
+use crate::manifest::{self, OffsetRanges, Reading, Seal, State, Tail};
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{
     Before, find_positions, inspect_again, inspect_as, list, lost_edit, position_behind, sectors, verdict,
@@ -152,6 +151,8 @@ pub struct Survey {
     pub(super) unplaced: Vec<u64>,
     /// Descriptions of the data that the search for missing records could not use.
     pub(super) notes: Vec<String>,
+    /// Whether the log's first offset comes from a MANIFEST.
+    knows_start: bool,
 }
 
 impl Survey {
@@ -160,10 +161,27 @@ impl Survey {
         self.mends.iter().map(|mend| mend.id).chain(damage.map(|damage| damage.id)).collect()
     }
 
+    /// Whether segment `id` lacks a record that was intact in `before`. A restored store must never
+    /// be worse than the damaged store.
+    fn has_lost_records(&self, before: &Survey, id: u64) -> bool {
+        let Some((old, new)) = before.segment(id).zip(self.segment(id)) else { return false };
+        let count = new.state.seal.zip(new.base).map(|(seal, base)| seal.next_offset.saturating_sub(base));
+        let ordinals = |run: &Run| u64::from(run.ordinals.start)..u64::from(run.ordinals.end);
+        let mut lost = OffsetRanges::default();
+        old.scan.iter().flat_map(|scan| &scan.runs).for_each(|run| lost.insert(ordinals(run)));
+        new.scan.iter().flat_map(|scan| &scan.runs).for_each(|run| lost.remove(ordinals(run)));
+        lost.iter().any(|range| count.is_none_or(|count| range.start < count))
+    }
+
+    fn segment(&self, id: u64) -> Option<&SegmentFindings> {
+        let segments = &self.findings.segments;
+        segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?)
+    }
+
     /// Returns the `Mend` for segment `id`. Adds one to `mends` if necessary.
     fn write_again(&mut self, id: u64) -> Option<&mut Mend> {
         if !self.mends.iter().any(|mend| mend.id == id) {
-            let segment = self.findings.segments.iter().find(|segment| segment.id == id)?;
+            let segment = self.segment(id)?;
             let (head, epoch) = (*segment.store.head()?, segment.store.epoch());
             let base = segment.base.or(segment.store.base())?;
             self.mends.push(Mend::of_whole(id, head, base, epoch));
@@ -224,7 +242,8 @@ pub fn survey_seen(
     seen: &[SegmentFindings],
 ) -> Result<Survey> {
     let listing = list(disk, directory)?;
-    let known = Known::of(disk, directory, &listing)?;
+    let reach = Reach { disk, directory, places };
+    let known = Known::of(reach, &listing)?;
     let mut arranged = Arrangement { misnamed: known.misnamed.clone(), ..Arrangement::default() };
     let view = View::new(disk, directory, places, &arranged);
     let before = Before { segments: seen, changed: view.moved() };
@@ -233,17 +252,30 @@ pub fn survey_seen(
     survey.was_damaged =
         survey.findings.assessment.as_ref().is_some_and(|found| found.verdict == Verdict::Damage);
     let files: BTreeSet<u64> = listing.stores.keys().copied().collect();
-    let reach = Reach { disk, directory, places };
-    let restored = match survey.state() {
-        Some(state) => restore(reach, &survey.findings, state, &arranged, &files, survey.rebuilt.is_some()),
-        None => Restored::default(),
-    };
-    if !restored.patched.is_empty() {
-        arranged.patched = restored.patched;
+    let (findings, is_rebuilt, knows_start) =
+        (&survey.findings, survey.rebuilt.is_some(), survey.knows_start);
+    let mut restored = survey.state().map_or_else(Restored::default, |state| {
+        Restorer { reach, findings, state, arranged: &arranged, files: &files, is_rebuilt, knows_start }
+            .restore()
+    });
+    if matches!(known.reading, Reading::Absent)
+        && findings.listing.stores.is_empty()
+        && restored.patched.is_empty()
+    {
+        // No store was found. A repair must not create an empty log.
+        return survey_as_named(&view, directory, &Known { uuid: None, ..known }, basis, &before);
+    }
+    arranged.patched = restored.patched;
+    while !arranged.patched.is_empty() {
         let view = View::new(disk, directory, places, &arranged);
         let changed = arranged.patched.keys().copied().collect();
         let before = Before { segments: &survey.scanned, changed };
         let whole = survey_as_named(&view, directory, &known, basis, &before)?;
+        if let Some(id) = arranged.patched.keys().copied().find(|id| whole.has_lost_records(&survey, *id)) {
+            arranged.patched.remove(&id);
+            restored.back.remove(&id);
+            continue;
+        }
         let Survey { scanned, mut hit, was_damaged, .. } = survey;
         // A missing store can make its intact predecessor look too short. So keep only the damage
         // that the second scan confirms.
@@ -251,10 +283,12 @@ pub fn survey_seen(
         hit.retain(|id| left.contains(id));
         hit.extend(arranged.patched.keys());
         survey = Survey { scanned, hit, was_damaged, ..whole };
+        break;
     }
     survey.notes = restored.notes.into_iter().collect();
     survey.skipped = restored.skipped.into_iter().collect();
     survey.open_end |= known.may_be_old || survey.ends_before(restored.unplaced.last());
+    survey.unplaced.extend(restored.unplaced);
     for (id, path) in &arranged.misnamed {
         if let Some(mend) = survey.write_again(*id) {
             mend.misnamed = Some(path.clone());
@@ -284,7 +318,7 @@ fn survey_as_named(
     let listing = list(disk, directory)?;
     let findings = inspect_again(disk, directory, listing, known.reading.clone(), Depth::Everything, before)?;
     let gone = match &findings.manifest {
-        Reading::Absent if findings.listing.stores.is_empty() => None,
+        Reading::Absent if findings.listing.stores.is_empty() && known.uuid.is_none() => None,
         Reading::Absent => Some(("it is missing".to_string(), 0)),
         Reading::Damaged(damage) => Some((damage.what.clone(), 0)),
         Reading::Whole { state, generation, .. } => match (lost_edit(&findings, state), basis) {
@@ -301,7 +335,7 @@ fn survey_as_named(
     };
     let entries = known.entries_in.as_ref().filter(|_| basis == Basis::Manifest);
     let remains = entries.map(|name| manifest::remains_of(disk, directory, name)).transpose()?;
-    rebuild(disk, findings, remains.unwrap_or_default(), why, generation)
+    rebuild(disk, findings, remains.unwrap_or_default(), known.uuid, why, generation)
 }
 
 /// Computes the state of the log from its stores.
@@ -309,6 +343,7 @@ fn rebuild(
     disk: &dyn Disk,
     findings: Findings,
     remains: manifest::Remains,
+    uuid: Option<[u8; 16]>,
     why: String,
     generation: u64,
 ) -> Result<Survey> {
@@ -332,11 +367,7 @@ fn rebuild(
         let stores = findings.listing.stores.keys();
         hints.dropped.extend(stores.filter(|id| **id <= state.last_id && !known.contains(id)));
     }
-    let uuid = match hints.uuid {
-        Some(uuid) => uuid,
-        None => identify::identity(disk, &directory, &findings.listing, &Strays::default())?
-            .ok_or_else(|| identify::no_identity(&directory))?,
-    };
+    let uuid = hints.uuid.or(uuid).ok_or_else(|| identify::no_identity(&directory))?;
     let mut stores = BTreeMap::new();
     for id in findings.listing.stores.keys() {
         stores.insert(*id, sectors(disk, &directory, *id, Seed::of_segment(&uuid, *id))?);
@@ -362,6 +393,7 @@ fn rebuild(
     let findings = inspect_as(disk, &directory, listing, reading(state), Depth::Everything)?;
     let mut survey = mended(disk, findings, Some(Rebuilt { why, found_in: None, unknown }))?;
     let reach = survey.findings.assessment.as_ref().map_or(0, |found| found.proven_end.max(found.valid_end));
+    survey.knows_start = hints.knows_start();
     survey.unplaced = settled.unplaced.clone();
     // If the ignored MANIFEST lists more records than the stores contain, the end of the log is
     // unknown.
@@ -440,6 +472,7 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         shadowed: Vec::new(),
         unplaced: Vec::new(),
         notes: Vec::new(),
+        knows_start: true,
     };
     let Reading::Whole { state, .. } = &survey.findings.manifest else { return Ok(survey) };
     let placed: Vec<(u64, u64)> = findings

@@ -32,6 +32,8 @@ pub(super) enum Conversion {
     LineEndings,
     /// The file was read as Latin-1, and saved as UTF-8.
     Utf8,
+    /// The bytes of each pair were swapped, as by `dd conv=swab`.
+    ByteOrder,
 }
 
 impl Conversion {
@@ -39,7 +41,9 @@ impl Conversion {
     pub(super) fn of(first: &[u8]) -> Option<Conversion> {
         let is_utf8 = || std::str::from_utf8(first).err().is_none_or(|error| error.error_len().is_none());
         let is_crlf = || first.windows(2).all(|pair| !pair.ends_with(b"\n") || pair == b"\r\n");
-        if !first.starts_with(b"STONELOG") {
+        if first.starts_with(b"TSNOLEGO") {
+            Some(Conversion::ByteOrder)
+        } else if !first.starts_with(b"STONELOG") {
             None
         } else if !first.is_ascii() && is_utf8() {
             Some(Conversion::Utf8)
@@ -51,6 +55,9 @@ impl Conversion {
     /// Undoes the conversion of `bytes`. The last byte of `bytes` is lookahead, and produces no
     /// output of its own.
     pub(super) fn undo(self, bytes: &[u8]) -> Vec<u8> {
+        if self == Conversion::ByteOrder {
+            return bytes.as_chunks().0.iter().flat_map(|[one, other]| [*other, *one]).collect();
+        }
         let original = |pair: &[u8]| match (self, pair) {
             (Conversion::LineEndings, b"\r\n") | (Conversion::Utf8, [0x80..=0xbf, _]) => None,
             (Conversion::Utf8, [lead @ (0xc2 | 0xc3), next]) => Some(lead << 6 | next & 0x3f),

@@ -30,6 +30,8 @@ pub(super) enum From {
     File(FileAt, u64),
     /// Use zeros, because no file contains these bytes.
     Zeros,
+    /// Use this reassembled frame.
+    Memory(Arc<[u8]>),
 }
 
 /// A byte range of a store that the view replaces or corrects.
@@ -273,6 +275,10 @@ impl Content for PatchedFile {
             From::File(file, start) => {
                 let from = start.saturating_add(position - patch.at.start);
                 self.files.get(file).map_or(Ok(0), |file| file.read_at(buffer, from))?
+            }
+            From::Memory(bytes) => {
+                let skipped = usize::try_from(position - patch.at.start).unwrap_or(usize::MAX);
+                io::Read::read(&mut bytes.get(skipped..).unwrap_or_default(), buffer)?
             }
             From::Zeros => {
                 buffer.fill(0);

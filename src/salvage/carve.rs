@@ -18,6 +18,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use super::candidates::skippable;
 use crate::format::frame::{self, HEADER_BYTES, Header, Kind, PayloadChecksum, Seed};
 use crate::format::scan::prefix::Prefixes;
 use crate::format::scan::window::{Ahead, Window};
@@ -44,6 +45,8 @@ const MOST_ACTIVE: usize = 16;
 /// accepted only if the source is large enough.
 const LIKELY_ORDINALS: u64 = 1 << 26;
 const SECTOR: usize = 512;
+/// One random read takes about as long as hashing this many bytes.
+const READ_COST: u64 = 16 << 10;
 
 /// The head sector of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +109,8 @@ pub struct Wanted {
     ordinals: BTreeMap<u32, Vec<Range<u32>>>,
     /// The range from the lowest to the highest ordinal in `ordinals`.
     all: Range<u32>,
+    /// The highest ordinal at which a range in `ordinals` begins.
+    highest_start: u32,
 }
 
 impl Wanted {
@@ -118,6 +123,7 @@ impl Wanted {
             true => ordinals.clone(),
             false => self.all.start.min(ordinals.start)..self.all.end.max(ordinals.end),
         };
+        self.highest_start = self.highest_start.max(ordinals.start);
         self.ordinals.entry(seed.value()).or_default().push(ordinals);
     }
 
@@ -134,18 +140,32 @@ impl Wanted {
 
 /// Searches `range` of `source` for frames. Tries every position `range.start + 8 * n`.
 pub fn carve(source: &(impl Source + ?Sized), range: Range<u64>) -> Carved {
-    carve_for(source, range, &Wanted::default())
+    let most_ordinals = LIKELY_ORDINALS.max(source.length() / HEADER_BYTES);
+    search(source, range, &Wanted::default(), frame::ALIGNMENT, most_ordinals)
 }
 
-/// Like [`carve`], but also finds frames of `wanted` that have no neighbours.
+/// Like [`carve`], but tries every byte position, and also finds isolated frames of `wanted`.
+/// Hostile input can make this search eight times slower than [`carve`].
 pub fn carve_for(source: &(impl Source + ?Sized), range: Range<u64>, wanted: &Wanted) -> Carved {
+    search(source, range, wanted, 1, LIKELY_ORDINALS + u64::from(wanted.highest_start))
+}
+
+fn search(
+    source: &(impl Source + ?Sized),
+    range: Range<u64>,
+    wanted: &Wanted,
+    step: u64,
+    most_ordinals: u64,
+) -> Carved {
     let end = range.end.min(source.length());
     let mut carver = Carver {
         window: Window::new(source, end, WINDOW_BYTES, Ahead::Yes),
         probe: Window::new(source, end, PROBE_BYTES, Ahead::No),
         start: range.start,
         end,
-        most_ordinals: LIKELY_ORDINALS.max(end / HEADER_BYTES).min(u64::from(u32::MAX)),
+        step,
+        guessed: 0,
+        most_ordinals: most_ordinals.min(u64::from(u32::MAX)),
         active: VecDeque::new(),
         looked_to: range.start,
         credit: 0,
@@ -174,6 +194,10 @@ struct Carver<'a, S: Source + ?Sized> {
     probe: Window<'a, S>,
     start: u64,
     end: u64,
+    /// The distance between two positions that the search tries.
+    step: u64,
+    /// The work that was spent on unlikely candidates, in hashed bytes.
+    guessed: u64,
     most_ordinals: u64,
     active: VecDeque<Active>,
     /// All bytes before this position were already searched.
@@ -196,14 +220,16 @@ impl<S: Source + ?Sized> Carver<'_, S> {
                 self.credit = BLOCK_BYTES.min(self.end - position);
                 self.prefixes = None;
             }
+            // Move the window if it ends inside this header.
+            self.window.header_bytes(position);
             let Some(bytes) = self.window.bytes_from(position) else { break };
-            let zeros = leading_zero_words(bytes) as u64;
-            if zeros > 0 {
-                let all = zeros * frame::ALIGNMENT == bytes.len() as u64;
-                position += zeros * frame::ALIGNMENT;
-                if all {
-                    position = self.window.skip_hole(position);
-                }
+            let limit = u8::try_from(self.most_ordinals.div_ceil(1 << 24)).unwrap_or(u8::MAX);
+            let skipped = skippable(bytes, limit) as u64;
+            if skipped > 0 {
+                let is_hole = bytes.len() == WINDOW_BYTES && leading_zero_words(bytes) == WINDOW_BYTES / 8;
+                // A header can begin with zeros, so stop before the end of the hole.
+                let data = if is_hole { self.window.skip_hole(position) - position } else { 0 };
+                position += skipped.max(data.saturating_sub(HEADER_BYTES)).next_multiple_of(self.step);
                 continue;
             }
             if self.is_full() {
@@ -223,7 +249,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
 
     /// Searches one position. Returns the next position to search.
     fn look(&mut self, position: u64) -> u64 {
-        let next = position + frame::ALIGNMENT;
+        let next = position + self.step;
         let Some(bytes) = self.window.header_bytes(position) else { return next };
         if bytes.starts_with(b"STON") && self.look_for_sector(position) {
             return position + SECTOR as u64;
@@ -279,12 +305,22 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         behind: u64,
     ) -> Option<Seed> {
         self.active.retain(|active| active.position.saturating_add(LONE_REACH) > position);
-        let expected = self.wanted.all.contains(&header.ordinal)
-            || self.active.iter().any(|active| active.may_have(header.ordinal, position));
+        let is_aligned = |start: u64| position.abs_diff(start).is_multiple_of(frame::ALIGNMENT);
+        let expected =
+            self.active.iter().any(|it| is_aligned(it.position) && it.may_have(header.ordinal, position));
+        // Random bytes usually look like a huge record after millions of other records.
+        let is_odd = header.length.min(header.ordinal.max(header.lag.records().unwrap_or(0))) >= 1 << 20;
+        let is_likely = expected || (is_aligned(self.start) && !is_odd);
+        if !is_likely && !self.window.holds(behind) && !self.may_guess(position, READ_COST) {
+            return None;
+        }
         let window = if self.window.holds(behind) { &mut self.window } else { &mut self.probe };
         let neighbour =
             window.header(behind).ok().filter(|next| Some(next.ordinal) == header.ordinal.checked_add(1));
-        if !expected && neighbour.is_none() {
+        let is_guess = !(expected || (is_likely && neighbour.is_some()));
+        let hashed = header.frame_bytes() + neighbour.map_or(0, |next| next.frame_bytes());
+        let is_useful = neighbour.is_some() || (!is_odd && self.wanted.all.contains(&header.ordinal));
+        if is_guess && !(is_useful && self.may_guess(position, hashed)) {
             return None;
         }
         let seed = Seed::of_frame(bytes, self.payload(position, header)?);
@@ -296,17 +332,29 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         {
             return Some(seed);
         }
-        let mut hashed = header.frame_bytes();
         if let Some(next) = neighbour {
             let window = if self.window.holds(behind) { &mut self.window } else { &mut self.probe };
             let bytes = window.header_bytes(behind)?;
             if Seed::of_frame(&bytes, self.payload(behind, &next)?) == seed {
                 return Some(seed);
             }
-            hashed += next.frame_bytes();
         }
-        self.charge(position, hashed);
+        if !is_guess {
+            self.charge(position, hashed);
+        }
         None
+    }
+
+    /// Whether the search may spend `cost` on an unlikely candidate. Binary files contain millions
+    /// of false candidates, so the budget grows only with the searched bytes.
+    fn may_guess(&mut self, position: u64, cost: u64) -> bool {
+        const FREE: u64 = 512;
+        let advance = (self.end - self.start).saturating_mul(64).min(FRAME_REACH);
+        let left = (position - self.start).saturating_add(advance).saturating_sub(self.guessed);
+        // One long candidate must not use up the budget of many short ones.
+        let is_allowed = cost <= left / 4;
+        self.guessed += if is_allowed { cost } else { 0 };
+        is_allowed || cost <= FREE
     }
 
     /// Returns the payload checksum of the frame at `position`. The frame must end within the

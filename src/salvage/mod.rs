@@ -2,6 +2,7 @@
 //!
 //! [`carve`] finds records in raw bytes. [`importer`] creates the new log.
 
+mod candidates;
 pub mod carve;
 pub(crate) mod importer;
 

@@ -9,9 +9,11 @@ mod finding;
 mod list;
 mod orphans;
 mod scan_orphans;
+mod strays;
 
 pub(crate) use code::{Certainty, Code, Severity};
 pub(crate) use finding::{Finding, path, unreadable};
 pub(crate) use list::{NOTHING_TO_DO, Seen, list};
 pub(crate) use orphans::{OrphanStore, see_the_plan};
 pub(crate) use scan_orphans::scan_orphans;
+pub(crate) use strays::{other_logs, strays};

@@ -18,7 +18,9 @@ pub(crate) struct Outlook {
     pub(crate) cause: String,
     pub(crate) plan: Plan,
     /// The number of compressed or unreadable files that the search skipped.
-    pub(crate) unsearched: u64,
+    unsearched: u64,
+    /// All skipped files, even if no record is known to be missing.
+    skipped: Vec<unsearched::Unsearched>,
 }
 
 impl Outlook {
@@ -34,7 +36,8 @@ impl Outlook {
         let survey = repair::survey_seen(disk, directory, Basis::Manifest, places, seen).ok()?;
         let plan = repair::plan(&survey, None).ok()?;
         let unsearched = unsearched::list(directory, &plan, &survey).len() as u64;
-        Some(Outlook { unsearched, cause: words::happened(&plan, &survey, Basis::Manifest), plan })
+        let skipped = unsearched::describe_all(directory, survey.skipped.iter());
+        Some(Outlook { unsearched, skipped, cause: words::happened(&plan, &survey, Basis::Manifest), plan })
     }
 
     /// What a repair can do, in one sentence.
@@ -51,6 +54,9 @@ impl Outlook {
             }
             _ if self.plan.loss.open_from.is_some() => {
                 "A repair needs your help, because the end of the log is unknown.".to_string()
+            }
+            _ if self.plan.has_unplaced => {
+                "A repair needs your help, because some records have unknown offsets.".to_string()
             }
             (0, 0) => "A repair is possible, and loses no record.".to_string(),
             (_, 0) => format!("A repair recovers {}, and loses no record.", output::count(back, "record")),
@@ -76,6 +82,19 @@ impl Outlook {
             .about(Some(it.offsets.clone()))
         };
         found.map(finding).collect()
+    }
+
+    /// Reports the archives that the search could not read.
+    pub(crate) fn archives(&self, directory: &Path) -> Vec<Finding> {
+        let findings = self.skipped.iter().filter_map(|it| {
+            let next = format!(
+                "if the log should have more records, unpack this file and check again. To unpack it, run: {}",
+                it.command.as_ref()?
+            );
+            let name = Path::new(&it.file).strip_prefix(directory).unwrap_or(Path::new(&it.file));
+            Some(Finding::new(Code::Strange, &it.what, next).in_file(words::shown(name)))
+        });
+        findings.collect()
     }
 
     /// How a repair restores the records in `offsets`.

@@ -113,6 +113,9 @@ impl Planned {
                 "Repair plan: an unknown number of records will be lost".to_string()
             }
             () if lost > 0 => format!("Repair plan: {} will be lost", output::count(lost, "record")),
+            () if self.plan.has_unplaced => {
+                "Repair plan: records with unknown offsets will be left out".to_string()
+            }
             () if self.has_damage || self.basis == Basis::Stores => {
                 "Repair plan: no record will be lost".to_string()
             }
@@ -238,6 +241,7 @@ impl RecoveredDocument {
             How::Found(file, position) => ("found", shown(file), Some(*position), None),
             How::Hidden => ("hidden", None, None, None),
             How::Joined(file, position) => ("joined", shown(file), Some(*position), None),
+            How::Reassembled { file, odds } => ("joined", shown(file), None, Some(*odds)),
             How::Corrected { position, odds } => ("corrected", None, Some(*position), Some(*odds)),
         };
         let (offsets, what) = (Span::from(&recovered.offsets), words::comes_back(recovered));

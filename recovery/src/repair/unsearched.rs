@@ -16,10 +16,10 @@ use crate::output::Output;
 /// A file that may contain missing records.
 #[derive(Debug, Serialize)]
 pub(crate) struct Unsearched {
-    file: String,
-    pub(super) what: String,
+    pub(crate) file: String,
+    pub(crate) what: String,
     /// The command that unpacks the file.
-    pub(super) command: Option<String>,
+    pub(crate) command: Option<String>,
 }
 
 /// Describes the skipped files, except those that the operator has already unpacked.
@@ -29,13 +29,23 @@ pub(super) fn list(directory: &Path, plan: &Plan, survey: &Survey) -> Vec<Unsear
     let matters = |skipped: &&Skipped| {
         !plan.loss.is_nothing() || (is_open && matches!(skipped.obstacle, Obstacle::Packed(_)))
     };
-    survey.skipped.iter().filter(matters).filter_map(|skipped| describe(directory, skipped)).collect()
+    describe_all(directory, survey.skipped.iter().filter(matters))
+}
+
+pub(super) fn describe_all<'a>(
+    directory: &Path,
+    files: impl Iterator<Item = &'a Skipped>,
+) -> Vec<Unsearched> {
+    let mut all: Vec<Unsearched> = files.filter_map(|skipped| describe(directory, skipped)).collect();
+    // All objects of a Git repository have the same description.
+    all.dedup_by(|one, other| one.file == other.file);
+    all
 }
 
 /// Lists the compressed files in `directory`. Use this function if no log was found there.
 pub(crate) fn packed(disk: &dyn Disk, directory: &Path) -> Vec<Unsearched> {
     let files = stonelog::repair::packed_files(disk, directory);
-    files.iter().filter_map(|skipped| describe(directory, skipped)).collect()
+    describe_all(directory, files.iter())
 }
 
 /// Prints the commands that unpack `files`. Returns `false` if there is nothing to unpack.
@@ -47,35 +57,100 @@ pub(super) fn advise(files: &[Unsearched], plan: &str, output: &mut Output) -> i
     output.line("Do not repair the log yet. Unpack the compressed files, and make a new plan:")?;
     commands.try_for_each(|command| output.command(command))?;
     output.command(plan)?;
-    output.line("If unpacking fails, keep the incomplete files. The search can still read them.")?;
+    output.line("If a command unpacks only a part, keep that part. The search can read it.")?;
     output.line("To ignore a compressed file, move it out of the searched directories.")?;
     Ok(true)
 }
 
 fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Unsearched> {
-    let path = file.within().map_or(file.path().to_path_buf(), |inside| directory.join(inside));
-    let from = names::shell(&path);
+    let full = |path: &Path| if file.within().is_some() { directory.join(path) } else { path.to_path_buf() };
+    let is_repository =
+        |path: &&Path| file.path().starts_with(path.join("objects")) && full(path).join("HEAD").exists();
+    let repository = file.path().ancestors().find(is_repository);
+    let name = repository.unwrap_or(file.path());
+    // Files in different directories can have the same name.
+    let target =
+        directory.join(format!("unpacked-{:08x}", crc32fast::hash(name.as_os_str().as_encoded_bytes())));
+    if has_content(&target) {
+        return None;
+    }
+    let path = full(name);
+    let (from, to) = (names::shell(&path), names::shell(&target));
     let (what, command) = match obstacle {
+        _ if repository.is_some() => (
+            format!("{from} is a Git repository"),
+            Some(format!("git --git-dir {from} cat-file --batch-all-objects --batch > {to}")),
+        ),
+        Obstacle::Unreadable(_) if from.contains(char::REPLACEMENT_CHARACTER) => {
+            let name = path.to_string_lossy();
+            let parts: Vec<String> =
+                name.split(char::REPLACEMENT_CHARACTER).map(|part| names::shell(Path::new(part))).collect();
+            (format!("the name {from} is not UTF-8"), Some(format!("tar -cf {to} -- {}", parts.join("*"))))
+        }
+        Obstacle::Unreadable(_) if path.is_symlink() => {
+            let real = path.canonicalize().ok()?;
+            if directory.canonicalize().is_ok_and(|directory| real.starts_with(directory)) {
+                return None;
+            }
+            (
+                format!(
+                    "{from} is a symbolic link. To search its target, add --search {}",
+                    names::shell(&real)
+                ),
+                None,
+            )
+        }
         Obstacle::Unreadable(error) => {
             (format!("{from} cannot be read: {error}. Fix this error, and make a new plan"), None)
         }
-        Obstacle::Packed(format) => {
-            // Files in different directories can have the same name.
-            let hash = crc32fast::hash(file.path().as_os_str().as_encoded_bytes());
-            let target = directory.join(format!("unpacked-{hash:08x}"));
-            if has_content(&target) {
-                return None;
-            }
-            let to = names::shell(&target);
-            let command = match *format {
-                "zip" => format!("unzip -q {from} -d {to}"),
-                "tar" => format!("mkdir -p {to} && tar -xf {from} -C {to}"),
-                program => format!("{program} -d < {from} > {to}"),
-            };
-            (format!("{from} is a {format} file. It may contain missing records"), Some(command))
-        }
+        Obstacle::Packed(format) => match unpack(format, &path, &to) {
+            None => (format!("the search cannot read {from} ({format}). Unpack this file to {to}"), None),
+            command => (format!("the search cannot read {from} ({format})"), command),
+        },
     };
     Some(Unsearched { file: path.display().to_string(), what, command })
+}
+
+/// Returns the shell command that unpacks `path` to `to`.
+fn unpack(format: &str, path: &Path, to: &str) -> Option<String> {
+    let from = names::shell(path);
+    if let Some(volumes) = volumes(path) {
+        return Some(format!("cat {volumes} > {to}"));
+    }
+    let python =
+        |module: &str, code: &str| format!("python3 -c 'import sys, {module}; {code}' < {from} > {to}");
+    Some(match format {
+        "gzip" | "zstd" | "xz" | "bzip2" | "lz4" | "lzip" | "lzop" | "base64" => {
+            format!("{format} -d < {from} > {to}")
+        }
+        "zip" if path.ends_with("fixed.zip") => format!("unzip -qB {from} -d {to}"),
+        // `unzip` needs the table at the end of the file. `zip -FF` can rebuild this table.
+        "zip" => format!(
+            "mkdir -p {to} && unzip -qB {from} -d {to} || echo y | zip -qFF {from} --out {to}/fixed.zip"
+        ),
+        "tar" => format!("mkdir -p {to} && tar -xf {from} -C {to}"),
+        "7z" | "rar" => format!("7z x -o{to} {from}"),
+        "squashfs" => format!("unsquashfs -d {to} {from}"),
+        "qcow2" => format!("qemu-img convert -O raw {from} {to}"),
+        "uuencode" => format!("uudecode -o {to} {from}"),
+        "hex" => format!("xxd -r -p < {from} > {to}"),
+        "xxd" => format!("xxd -r < {from} > {to}"),
+        "zlib" => python(
+            "zlib",
+            "sys.stdout.buffer.write(zlib.decompressobj().decompress(sys.stdin.buffer.read()))",
+        ),
+        "mail" => format!("mkdir -p {to} && munpack -C {to} < {from}"),
+        _ => return None,
+    })
+}
+
+/// If `path` is the first volume of a split archive, returns a shell pattern for all volumes.
+fn volumes(path: &Path) -> Option<String> {
+    let suffixes = [("aa", "ab", "[a-z][a-z]"), ("00", "01", "[0-9][0-9]"), ("01", "02", "[0-9][0-9]")];
+    suffixes.into_iter().find_map(|(first, second, pattern)| {
+        let stem = path.to_str()?.strip_suffix(first)?;
+        Path::new(&format!("{stem}{second}")).exists().then(|| names::shell(Path::new(stem)) + pattern)
+    })
 }
 
 /// Whether `path` is a non-empty file or directory. If the unpacking program is not installed, the

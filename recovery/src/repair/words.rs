@@ -55,7 +55,9 @@ fn alike(causes: &[Cause]) -> Vec<String> {
             [Cause::Damaged { .. }, _, ..] => clauses.push(format!("{count} are damaged")),
             [Cause::Missing { .. }, _, ..] => clauses.push(format!("{count} are missing")),
             [Cause::Misnamed { .. }, _, ..] => clauses.push(format!("{count} were moved or renamed")),
-            [Cause::TextCopy { .. }, _, ..] => clauses.push(format!("{count} were saved as text")),
+            [Cause::TextCopy { .. }, _, ..] => {
+                clauses.push(format!("a program changed the encoding of {count}"))
+            }
             group => clauses.extend(group.iter().map(clause)),
         }
     }
@@ -92,10 +94,9 @@ fn clause(cause: &Cause) -> String {
             format!("{bits} bits in {} are wrong", output::count(ids.len() as u64, "store file"))
         }
         Cause::Misnamed { id, path } => {
-            let deed = if path.contains('/') { "moved" } else { "renamed" };
-            format!("{} was {deed} to {}", store(id), output::escaped(path.as_bytes()))
+            format!("{} was found in {}", store(id), output::escaped(path.as_bytes()))
         }
-        Cause::TextCopy { id } => format!("{} was saved as text, which changed its bytes", store(id)),
+        Cause::TextCopy { id } => format!("a program changed the encoding of {}", store(id)),
         Cause::Shifted { id } => format!("bytes were inserted into {}, or removed from it", store(id)),
         Cause::Missing { id } => format!("{} is missing", store(id)),
         Cause::Damaged { id } => format!("{} is damaged", store(id)),
@@ -137,6 +138,10 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
         How::Joined(file, position) => {
             format!("{records}: the missing part was found in {}, at byte {position}", shown(file.path()))
         }
+        How::Reassembled { file, odds } => format!(
+            "{records}: reassembled from fragments, starting in {}. The chance of a mistake is 1 in {odds}",
+            shown(file.path())
+        ),
         How::Corrected { position, odds } => format!(
             "{records}: the repair corrects one wrong bit, in byte {position}. The chance of a wrong correction \
              is 1 in {odds}"
@@ -144,11 +149,11 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
     }
 }
 
-fn shown(path: &Path) -> String {
+pub(super) fn shown(path: &Path) -> String {
     output::escaped(path.as_os_str().as_encoded_bytes())
 }
 
 /// Whether any of the recovered bytes were in the wrong file or at the wrong position.
 pub(super) fn is_elsewhere(recovered: &Recovered) -> bool {
-    matches!(recovered.how, How::Found(..) | How::Joined(..))
+    matches!(recovered.how, How::Found(..) | How::Joined(..) | How::Moved(_) | How::Reassembled { .. })
 }

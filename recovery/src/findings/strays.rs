@@ -1,0 +1,60 @@
+//! Finds stores that have a wrong name, are in a subdirectory, or belong to another log.
+//!
+//! A repair never uses the stores of another log. But a new log may have replaced the log that the
+//! operator wants. So `check` says how to get the other log's records.
+
+use std::collections::BTreeMap;
+
+use stonelog::disk::Disk;
+use stonelog::internals::manifest::Reading;
+use stonelog::internals::names;
+use stonelog::internals::recovery::Findings;
+use stonelog::repair::{self as library, Stray};
+
+use super::code::Code;
+use super::finding::Finding;
+use crate::output;
+
+/// Finds the store files of this log that have a wrong name or are in a subdirectory. Skips the
+/// search if the directory looks normal: an intact MANIFEST, no missing store, and no unknown file
+/// name.
+pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
+    let listing = &findings.listing;
+    let uuid = match &findings.manifest {
+        Reading::Whole { state, .. } => {
+            let is_complete = state.segments.keys().all(|id| listing.stores.contains_key(id));
+            if is_complete && listing.strange.is_empty() {
+                return Vec::new();
+            }
+            Some(state.uuid)
+        }
+        Reading::Absent | Reading::Damaged(_) => None,
+    };
+    let mut strays = library::strays(disk, &findings.directory);
+    // Ignore the stores of other logs. Without a MANIFEST, this log's uuid is unknown, so ignore
+    // every subdirectory that contains its own log.
+    strays.retain(|stray| uuid.map_or(!stray.is_in_log, |uuid| uuid == stray.head.uuid));
+    strays
+}
+
+/// Returns one finding for each other log that has stores in the directory.
+pub(crate) fn other_logs(disk: &dyn Disk, findings: &Findings) -> Vec<Finding> {
+    let (Reading::Whole { state, .. }, [_, ..]) = (&findings.manifest, findings.listing.strange.as_slice())
+    else {
+        return Vec::new();
+    };
+    let strays = library::strays(disk, &findings.directory).into_iter().rev();
+    let mut logs: BTreeMap<_, _> = strays.map(|stray| (stray.head.uuid, stray.path)).collect();
+    logs.remove(&state.uuid);
+    let finding = |(uuid, path): ([u8; 16], String)| {
+        let next = format!(
+            "make sure that this directory contains the right log. To recover the other log, run: log-repair \
+             salvage {} --carve --uuid {} --out DEST",
+            names::shell(&findings.directory),
+            output::uuid(&uuid)
+        );
+        Finding::new(Code::Strange, "this file is a store of another log", next)
+            .in_file(output::escaped(path.as_bytes()))
+    };
+    logs.into_iter().map(finding).collect()
+}

@@ -1,0 +1,171 @@
+//! Keeps the bytes that belong to no intact frame. These fragments may contain parts of missing
+//! frames.
+//!
+//! Invariant: at most `MOST_BYTES` are in memory, whatever the size of the searched files.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::places::{FileAt, Reach};
+use crate::disk;
+use crate::format::frame::{self, HEADER_LENGTH, Header};
+use crate::format::names;
+
+const MOST_BYTES: u64 = 32 << 20;
+const MOST_GAPS: usize = 1 << 14;
+/// Only this many bytes are kept at each end of a long gap.
+pub(super) const EDGE_BYTES: u64 = 2 << 20;
+/// The maximum number of possible headers, in total and for one ordinal.
+const MOST_HEADERS: usize = 1 << 17;
+const MOST_PER_ORDINAL: usize = 256;
+
+/// A byte range without intact frames.
+#[derive(Debug, Clone)]
+pub(super) struct Gap {
+    pub(super) file: FileAt,
+    pub(super) bytes: Range<u64>,
+    /// The ordinal that is expected at the start of the gap.
+    pub(super) first: Option<u32>,
+    /// The ordinal of the frame after the gap.
+    pub(super) next: Option<u32>,
+}
+
+impl Gap {
+    /// Returns the gap itself if it is short, and otherwise its two ends.
+    pub(super) fn edges(self) -> Vec<Gap> {
+        let Range { start, end } = self.bytes;
+        if end - start <= 2 * EDGE_BYTES {
+            return vec![self];
+        }
+        let head = Gap { bytes: start..start + EDGE_BYTES, next: None, ..self.clone() };
+        vec![head, Gap { bytes: end - EDGE_BYTES..end, first: None, ..self }]
+    }
+
+    /// Sorts the most promising gaps first: short gaps next to intact frames.
+    fn rank(&self) -> (bool, bool, u64) {
+        let is_index = self.file.path().to_str().and_then(names::id_of_index).is_some();
+        (is_index, self.first.or(self.next).is_none(), self.bytes.end - self.bytes.start)
+    }
+}
+
+/// Drops the least promising gaps if there are too many.
+pub(super) fn limit(gaps: &mut Vec<Gap>) {
+    if gaps.len() > 2 * MOST_GAPS {
+        gaps.sort_by_cached_key(Gap::rank);
+        gaps.truncate(MOST_GAPS);
+    }
+}
+
+/// A gap and its bytes.
+pub(super) struct Fragment {
+    pub(super) gap: Gap,
+    pub(super) bytes: Vec<u8>,
+}
+
+/// A position relative to the start of a fragment. The position may be outside the fragment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Cursor {
+    pub(super) fragment: usize,
+    pub(super) at: isize,
+}
+
+impl Cursor {
+    pub(super) fn plus(self, bytes: usize) -> Cursor {
+        Cursor { at: self.at.saturating_add_unsigned(bytes), ..self }
+    }
+
+    pub(super) fn minus(self, bytes: usize) -> Cursor {
+        Cursor { at: self.at.saturating_sub_unsigned(bytes), ..self }
+    }
+}
+
+/// The fragments of all searched files.
+#[derive(Default)]
+pub(super) struct Fragments {
+    /// The fragments, sorted by file name and position.
+    pub(super) all: Vec<Fragment>,
+    /// For each ordinal, the positions where its frame may begin.
+    pub(super) starts: BTreeMap<u32, Vec<Cursor>>,
+}
+
+impl Fragments {
+    /// Reads the most promising gaps. Leaves out gaps that are unreadable or contain only zeros.
+    pub(super) fn read(reach: Reach<'_>, mut gaps: Vec<Gap>) -> Fragments {
+        gaps.sort_by_cached_key(Gap::rank);
+        let mut total = 0;
+        gaps.retain(|gap| {
+            total += gap.bytes.end - gap.bytes.start;
+            total <= MOST_BYTES
+        });
+        gaps.sort_by(|one, other| (&one.file, one.bytes.start).cmp(&(&other.file, other.bytes.start)));
+        let mut all = Vec::new();
+        for gaps in gaps.chunk_by(|one, other| one.file == other.file) {
+            let Some(Ok(file)) = gaps.first().map(|gap| reach.open(&gap.file)) else { continue };
+            for gap in gaps {
+                let mut bytes = vec![0; usize::try_from(gap.bytes.end - gap.bytes.start).unwrap_or(0)];
+                let is_read = disk::read_exact_at(file.as_ref(), &mut bytes, gap.bytes.start).is_ok();
+                if is_read && bytes.iter().any(|byte| *byte != 0) {
+                    all.push(Fragment { gap: gap.clone(), bytes });
+                }
+            }
+        }
+        Fragments::of(all)
+    }
+
+    pub(super) fn of(all: Vec<Fragment>) -> Fragments {
+        let numbered = || all.iter().enumerate().map(|(fragment, it)| (Cursor { fragment, at: 0 }, it));
+        let edges = numbered().flat_map(|(start, it)| {
+            [it.gap.first.zip(Some(start)), it.gap.next.zip(Some(start.plus(it.bytes.len())))]
+        });
+        let headers = numbered().flat_map(|(start, it)| {
+            let windows = it.bytes.windows(HEADER_LENGTH).enumerate();
+            windows.filter_map(move |(at, bytes)| Some((plausible(bytes)?.ordinal, start.plus(at))))
+        });
+        let mut starts: BTreeMap<u32, Vec<Cursor>> = BTreeMap::new();
+        for (ordinal, cursor) in edges.flatten().chain(headers).take(MOST_HEADERS) {
+            let cursors = starts.entry(ordinal).or_default();
+            if cursors.len() < MOST_PER_ORDINAL && !cursors.contains(&cursor) {
+                cursors.push(cursor);
+            }
+        }
+        Fragments { all, starts }
+    }
+
+    /// The bytes from `cursor` to the end of its fragment.
+    pub(super) fn rest(&self, cursor: Cursor) -> &[u8] {
+        let rest = || self.all.get(cursor.fragment)?.bytes.get(usize::try_from(cursor.at).ok()?..);
+        rest().unwrap_or_default()
+    }
+
+    /// Copies `length` bytes. Bytes outside the fragment are zeros.
+    pub(super) fn copy(&self, cursor: Cursor, length: usize) -> Vec<u8> {
+        let mut bytes = vec![0; cursor.at.min(0).unsigned_abs().min(length)];
+        let rest = self.rest(cursor.plus(bytes.len()));
+        bytes.extend_from_slice(rest.get(..length - bytes.len()).unwrap_or(rest));
+        bytes.resize(length, 0);
+        bytes
+    }
+
+    /// The position of `cursor` in its file. A position before the file wraps around.
+    pub(super) fn position(&self, cursor: Cursor) -> u64 {
+        let start = self.all.get(cursor.fragment).map_or(0, |it| it.gap.bytes.start);
+        start.wrapping_add_signed(cursor.at as i64)
+    }
+
+    /// The distance from `cursor` to the next multiple of `block` in its file.
+    pub(super) fn to_boundary(&self, cursor: Cursor, block: usize) -> usize {
+        usize::try_from(self.position(cursor).wrapping_neg() % block as u64).unwrap_or(0)
+    }
+
+    /// The start of each fragment.
+    pub(super) fn cursors(&self) -> impl Iterator<Item = Cursor> + use<> {
+        (0..self.all.len()).map(|fragment| Cursor { fragment, at: 0 })
+    }
+}
+
+/// Decodes a header whose frame could fit into a fragment.
+fn plausible(bytes: &[u8]) -> Option<Header> {
+    let header = frame::decode_header(bytes.first_chunk()?)?;
+    let is_small = header.ordinal.max(header.lag.records().unwrap_or(0)) < 1 << 24;
+    (is_small && header.frame_bytes() <= EDGE_BYTES && !bytes.starts_with(&[0; 4])).then_some(header)
+}

@@ -1,0 +1,413 @@
+//! Reassembles a frame from fragments. All functions are pure.
+//!
+//! Each method tries the combinations that one kind of accident produces. The frame's checksum
+//! shows which combination is right. But a wrong combination also matches, once in 2^32 trials.
+//! Invariant: every trial is counted, so that a plan can state the odds of a mistake.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::fix_frame::{LEAST_ODDS, length_of};
+use super::fragments::{Cursor, EDGE_BYTES, Fragments};
+use super::places::FileAt;
+use crate::format::frame::{self, HEADER_LENGTH, PayloadChecksum, Seed, flip};
+use crate::format::scan::prefix::shifted;
+
+const SECTOR: usize = 512;
+/// The maximum number of trials for one frame.
+const MOST_TRIALS: u64 = (1 << 32) / LEAST_ODDS;
+/// The risk of a mistake adds up over all lost frames. So after `MOST_FAILED` trials for lost
+/// frames, each further frame gets only `FEW_TRIALS`.
+const MOST_FAILED: u64 = 4 * MOST_TRIALS;
+const FEW_TRIALS: u64 = 2048;
+/// The maximum size of all reassembled frames.
+const MOST_BYTES: usize = 64 << 20;
+
+/// A reassembled frame with a valid checksum.
+#[derive(Debug, Clone)]
+pub(super) struct Reassembled {
+    pub(super) bytes: Arc<[u8]>,
+    /// The file that contains the start of the frame.
+    pub(super) file: FileAt,
+    /// The chance of a wrong result is 1 in `odds`.
+    pub(super) odds: u64,
+}
+
+/// Reassembles frames, within limits for time, memory, and the risk of a mistake.
+pub(super) struct Reassembler<'a> {
+    fragments: &'a Fragments,
+    /// The remaining time, as a number of bytes to hash or copy.
+    work: u64,
+    failed: u64,
+    bytes: usize,
+}
+
+impl<'a> Reassembler<'a> {
+    pub(super) fn new(fragments: &'a Fragments) -> Self {
+        let bytes: u64 = fragments.all.iter().map(|it| it.bytes.len() as u64).sum();
+        Reassembler { fragments, work: (bytes << 13).min(16 << 30), failed: 0, bytes: 0 }
+    }
+
+    /// Tries to reassemble the record `ordinal` of the store with `seed`.
+    pub(super) fn frame(&mut self, seed: Seed, ordinal: u32) -> Option<Reassembled> {
+        let fragments = self.fragments;
+        let starts = fragments.starts.get(&ordinal).filter(|_| self.bytes < MOST_BYTES)?;
+        let limit = if self.failed < MOST_FAILED { MOST_TRIALS } else { FEW_TRIALS };
+        let share = self.work / 8;
+        let mut attempt = Attempt { fragments, seed, ordinal, trials: 0, limit, work: share };
+        // The methods with the fewest trials come first.
+        let methods = [
+            Attempt::consecutive_files,
+            Attempt::split_header,
+            Attempt::split_at_sector,
+            Attempt::merged_copies,
+            Attempt::misplaced_block,
+            Attempt::regular_insertions,
+            Attempt::split_anywhere,
+            Attempt::flipped_bit,
+        ];
+        let found = methods.iter().find_map(|method| {
+            starts.iter().find_map(|start| Some((method(&mut attempt, *start)?, start.fragment)))
+        });
+        self.work -= share - attempt.work;
+        let Some((bytes, fragment)) = found else {
+            self.failed += attempt.trials;
+            return None;
+        };
+        self.bytes += bytes.len();
+        let file = fragments.all.get(fragment)?.gap.file.clone();
+        Some(Reassembled { bytes: bytes.into(), file, odds: (1 << 32) / attempt.trials.max(1) })
+    }
+}
+
+/// The search for one frame. Each method gets a position where the frame may begin.
+struct Attempt<'a> {
+    fragments: &'a Fragments,
+    seed: Seed,
+    ordinal: u32,
+    trials: u64,
+    limit: u64,
+    work: u64,
+}
+
+impl Attempt<'_> {
+    /// Counts trials and work. Returns `None` if they would exceed a limit.
+    fn spend(&mut self, trials: usize, bytes: usize) -> Option<()> {
+        self.work = self.work.checked_sub((bytes + 64 * (trials + 1)) as u64)?;
+        self.trials = Some(self.trials + trials as u64).filter(|trials| *trials <= self.limit)?;
+        Some(())
+    }
+
+    /// The size of the frame without padding, if `bytes` begin with a header of the wanted record.
+    fn size(&self, bytes: &[u8]) -> Option<usize> {
+        let header = frame::decode_header(bytes.first_chunk()?)?;
+        let fits =
+            header.kind.is_record() && header.ordinal == self.ordinal && header.frame_bytes() <= EDGE_BYTES;
+        fits.then_some(HEADER_LENGTH + header.length as usize)
+    }
+
+    /// Copies the damaged frame at `start`, without padding.
+    fn damaged(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        let size = self.size(self.fragments.rest(start))?;
+        self.spend(0, size)?;
+        Some(self.fragments.copy(start, size))
+    }
+
+    /// Returns the padded frame if its checksum matches. Every result passes this function.
+    fn verify(&mut self, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+        bytes.resize(self.size(&bytes)?, 0);
+        self.spend(1, bytes.len())?;
+        let (header, payload) = bytes.split_first_chunk()?;
+        frame::verifies(header, PayloadChecksum::of(payload), self.seed).then_some(())?;
+        bytes.resize(bytes.len().next_multiple_of(8), 0);
+        Some(bytes)
+    }
+
+    /// Finds the fragments that may contain the frame's last bytes. Each cursor points to where
+    /// the frame would begin.
+    fn endings(&mut self, size: usize) -> Vec<Cursor> {
+        let fragments = self.fragments;
+        if self.spend(0, 16 * fragments.all.len()).is_none() {
+            return Vec::new();
+        }
+        let next = self.ordinal.checked_add(1).and_then(|next| fragments.starts.get(&next));
+        // The last frame of a sealed store ends with its file.
+        let files = fragments.cursors().zip(&fragments.all).filter(|(_, it)| it.gap.next.is_none());
+        let files = files.map(|(start, it)| start.plus(it.bytes.len()));
+        let ends = next.into_iter().flatten().copied().chain(files);
+        ends.map(|end| end.minus(size.next_multiple_of(8))).collect()
+    }
+
+    /// The store was split into several files, for example by `split`.
+    fn consecutive_files(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        let fragments = self.fragments;
+        let later = || fragments.cursors().skip(start.fragment + 1);
+        let joined = || std::iter::once(start).chain(later()).flat_map(|at| fragments.rest(at)).copied();
+        let size = self.size(&joined().take(HEADER_LENGTH).collect::<Vec<_>>())?;
+        self.spend(0, 8 * size)?;
+        self.verify(joined().take(size).collect())
+    }
+
+    /// The frame was cut in two inside its header.
+    fn split_header(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        let fragments = self.fragments;
+        let header = fragments.copy(start, HEADER_LENGTH);
+        let mut others = self.endings(HEADER_LENGTH + length_of(header.first_chunk()?) as usize);
+        others.extend(fragments.starts.get(&self.ordinal)?);
+        // The rest of the frame may follow a few inserted bytes, or begin another file.
+        others.extend((1..=128).map(|inserted| start.plus(inserted)));
+        let kept = fragments.rest(start).len();
+        others.extend(fragments.cursors().take_while(|_| kept <= HEADER_LENGTH).map(|at| at.minus(kept)));
+        for other in others {
+            self.spend(0, 256)?;
+            let mut joined = fragments.copy(other, HEADER_LENGTH);
+            for (at, byte) in header.iter().enumerate() {
+                let is_new = std::mem::replace(joined.get_mut(at)?, *byte) != *byte;
+                // `split_at_sector` and `split_anywhere` handle an intact header.
+                let Some(size) = self.size(&joined).filter(|_| is_new && joined != header) else { continue };
+                self.spend(0, size)?;
+                let payload = fragments.copy(other.plus(HEADER_LENGTH), size - HEADER_LENGTH);
+                if let Some(frame) = self.verify([joined.clone(), payload].concat()) {
+                    return Some(frame);
+                }
+            }
+        }
+        None
+    }
+
+    /// The frame was cut in two at a sector boundary, or at the end of a file.
+    fn split_at_sector(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        let (fragments, first) = (self.fragments, self.damaged(start)?);
+        let kept = fragments.rest(start).len();
+        let files = fragments.cursors().take_while(|_| kept < first.len()).map(|at| (at.minus(kept), 0));
+        let endings = self.endings(first.len()).into_iter().map(|other| (other, first.len()));
+        endings.chain(files).filter(|(other, _)| *other != start).find_map(|(other, until)| {
+            let sectors = |at| (fragments.to_boundary(at, SECTOR)..until).step_by(SECTOR);
+            let cuts: BTreeSet<usize> = sectors(start).chain(sectors(other)).chain([kept]).collect();
+            self.join(&first, other, cuts.into_iter().take_while(|cut| *cut <= kept))
+        })
+    }
+
+    /// The frame was cut in two at any byte.
+    fn split_anywhere(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        let first = self.damaged(start)?;
+        let kept = self.fragments.rest(start).len().min(first.len());
+        let next = self.fragments.starts.get(&self.ordinal.checked_add(1)?);
+        let is_near = |other: &Cursor| other.fragment == start.fragment;
+        let is_followed = |other: &Cursor| {
+            next.is_some_and(|next| next.contains(&other.plus(first.len().next_multiple_of(8))))
+        };
+        let mut others = self.endings(first.len());
+        // If the next frame is in its usual place, this frame was overwritten rather than split.
+        others.retain(|other| {
+            *other != start && !is_followed(&start) && (is_near(other) || is_followed(other))
+        });
+        others.sort_by_key(|other| other.fragment.abs_diff(start.fragment));
+        others.into_iter().find_map(|other| self.join(&first, other, 0..=kept))
+    }
+
+    /// Takes the bytes before a cut from `first`, and the rest from `other`. `cuts` must ascend.
+    fn join(&mut self, first: &[u8], other: Cursor, cuts: impl Iterator<Item = usize>) -> Option<Vec<u8>> {
+        self.spend(0, 3 * first.len())?;
+        let possible = HEADER_LENGTH.max(other.at.min(0).unsigned_abs())..first.len();
+        let mut splice = Splice::new(first, self.fragments.copy(other, first.len()))?;
+        for cut in cuts.filter(|cut| possible.contains(cut)) {
+            self.spend(1, 0)?;
+            splice.advance(cut)?;
+            if splice.matches(0, self.seed) {
+                return self.verify(splice.bytes);
+            }
+        }
+        None
+    }
+
+    /// One disk block of the frame is in another place.
+    fn misplaced_block(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        let first = self.damaged(start)?;
+        let next = self.fragments.starts.get(&self.ordinal.checked_add(1)?).into_iter().flatten();
+        let mut others: Vec<Cursor> = next.map(|end| end.minus(first.len().next_multiple_of(8))).collect();
+        let phase = |at: Cursor| self.fragments.to_boundary(at, SECTOR);
+        others.retain(|other| *other != start && phase(*other) == phase(start));
+        others.insert(0, start);
+        // Leave most trials to the later methods.
+        let limit = self.limit;
+        self.limit /= 4;
+        let found = [4096, 65536, 32768, 16384, 8192, 2048, 1024, SECTOR].into_iter().find_map(|block| {
+            others.iter().find_map(|other| self.replace_block(&first, start, *other, block))
+        });
+        self.limit = limit;
+        found
+    }
+
+    /// Like `join`, but puts a block from any fragment between the two parts.
+    fn replace_block(&mut self, first: &[u8], start: Cursor, other: Cursor, block: usize) -> Option<Vec<u8>> {
+        let fragments = self.fragments;
+        let cuts = (fragments.to_boundary(start, block)..first.len()).step_by(block);
+        self.spend(0, 4 * first.len())?;
+        let mut splice = Splice::new(first, fragments.copy(other, first.len()))?;
+        let (mut blocks, mut length) = (Vec::new(), 0);
+        for cut in cuts.filter(|cut| (HEADER_LENGTH..=fragments.rest(start).len()).contains(cut)) {
+            let range = cut..first.len().min(cut + block);
+            if length != range.len() {
+                length = range.len();
+                let aligned =
+                    fragments.cursors().map(|at| fragments.rest(at.plus(fragments.to_boundary(at, block))));
+                let all: Vec<&[u8]> =
+                    aligned.flat_map(|bytes| bytes.chunks(block)).filter_map(|it| it.get(..length)).collect();
+                self.spend(0, all.len() * (length + 64) + 16 * fragments.all.len())?;
+                blocks = all.into_iter().map(|bytes| (crc32fast::hash(bytes), bytes)).collect();
+                blocks.sort_unstable_by_key(|(checksum, _)| *checksum);
+                blocks.dedup_by_key(|(checksum, _)| *checksum);
+            }
+            self.spend(blocks.len(), 0)?;
+            splice.advance(cut)?;
+            let old = crc32fast::hash(splice.bytes.get(range.clone())?);
+            let after = u32::try_from(first.len() - range.end).ok()?;
+            if let Some((_, bytes)) =
+                blocks.iter().find(|(new, _)| splice.matches(shifted(old ^ new, after), self.seed))
+            {
+                splice.bytes.get_mut(range)?.copy_from_slice(bytes);
+                return self.verify(splice.bytes);
+            }
+        }
+        None
+    }
+
+    /// Several copies of the store are damaged in different sectors.
+    fn merged_copies(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        const MOST_COPIES: usize = 8;
+        const MOST_COMBINATIONS: usize = 1 << 12;
+        let (fragments, first) = (self.fragments, self.damaged(start)?);
+        let (position, size) = (fragments.position(start), first.len());
+        self.spend(0, 16 * fragments.all.len())?;
+        let same_position = fragments.cursors().filter_map(|at| {
+            Some(at.plus(usize::try_from(position.checked_sub(fragments.position(at))?).ok()?))
+        });
+        let others: BTreeSet<Cursor> =
+            same_position.chain(fragments.starts.get(&self.ordinal)?.iter().copied()).collect();
+        let mut copies = vec![first];
+        for other in others.into_iter().filter(|other| !fragments.rest(*other).is_empty()) {
+            self.spend(0, size)?;
+            let (copy, first) = (fragments.copy(other, size), copies.first()?);
+            let is_related =
+                copy.chunks(16).zip(first.chunks(16)).any(|(a, b)| a == b && a.iter().any(|byte| *byte != 0));
+            if is_related && copies.len() < MOST_COPIES && !copies.contains(&copy) {
+                copies.push(copy);
+            }
+        }
+        let choices = choices(&copies, fragments.to_boundary(start, SECTOR));
+        let combinations = choices.iter().fold(1, |all: usize, (_, copies)| all.saturating_mul(copies.len()));
+        (0..combinations.min(MOST_COMBINATIONS)).find_map(|mut number| {
+            self.spend(0, size)?;
+            let mut bytes = Vec::with_capacity(size);
+            for (range, options) in &choices {
+                let copy = copies.get(*options.get(number.checked_rem(options.len())?)?)?;
+                bytes.extend_from_slice(copy.get(range.clone())?);
+                number /= options.len();
+            }
+            self.verify(bytes)
+        })
+    }
+
+    /// A container has put a header before each page of the store. Examples are database pages,
+    /// HTTP chunks, and sectors of 520 bytes.
+    fn regular_insertions(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        const MOST_INSERTED: usize = 256;
+        let rest = self.fragments.rest(start);
+        let size = self.size(rest)?;
+        let others = self.endings(size).into_iter().filter(|other| other.fragment == start.fragment);
+        let extra = others.filter_map(|other| usize::try_from(other.at - start.at).ok()).min()?;
+        for inserted in (1..=MOST_INSERTED.min(extra / 2)).filter(|inserted| extra.is_multiple_of(*inserted))
+        {
+            let count = extra / inserted;
+            for page in (9..=16).flat_map(|power| [1 << power, (1 << power) - inserted]) {
+                // The first insertion must be at a position that gives exactly `count` insertions.
+                let last = size.next_multiple_of(8).saturating_sub((count - 1).saturating_mul(page));
+                for cut in last.saturating_sub(page).max(HEADER_LENGTH)..=last.min(page) {
+                    self.spend(0, size / 4)?;
+                    let (head, pages) = rest.get(..size + extra)?.split_at_checked(cut)?;
+                    let pages = pages.chunks(inserted + page).filter_map(|page| page.get(inserted..));
+                    if let Some(frame) =
+                        self.verify(std::iter::once(head).chain(pages).collect::<Vec<_>>().concat())
+                    {
+                        return Some(frame);
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    /// One bit is wrong, in a frame that follows no intact frame.
+    fn flipped_bit(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        let mut bytes = self.damaged(start)?;
+        self.spend(8 * bytes.len(), 0)?;
+        let (header, payload) = bytes.split_first_chunk()?;
+        let flip = flip::flipped_bit(header, PayloadChecksum::of(payload), self.seed)?;
+        *bytes.get_mut(usize::try_from(flip.byte).ok()?)? ^= flip.mask;
+        self.verify(bytes)
+    }
+}
+
+/// Splits a frame into ranges, and lists the copies that may be right in each range. `boundary` is
+/// the first sector boundary in the frame.
+fn choices(copies: &[Vec<u8>], boundary: usize) -> Vec<(Range<usize>, Vec<usize>)> {
+    // Rescue tools fill unreadable sectors with zeros or with a short pattern.
+    let is_filler = |bytes: &[u8]| {
+        (1..=32.min(bytes.len() / 4))
+            .any(|period| bytes.get(period..).is_some_and(|rest| bytes.starts_with(rest)))
+    };
+    let size = copies.first().map_or(0, Vec::len);
+    let mut all: Vec<(Range<usize>, Vec<usize>)> = Vec::new();
+    for end in (boundary..size).step_by(SECTOR).chain([size]) {
+        let start = all.last().map_or(0, |(range, _)| range.end);
+        let sector =
+            |copy: usize| copies.get(copy).and_then(|bytes| bytes.get(start..end)).unwrap_or_default();
+        let mut options: Vec<usize> = (0..copies.len())
+            .filter(|copy| (0..*copy).all(|earlier| sector(earlier) != sector(*copy)))
+            .collect();
+        if options.iter().any(|copy| !is_filler(sector(*copy))) {
+            options.retain(|copy| !is_filler(sector(*copy)));
+        }
+        match all.last_mut() {
+            Some((range, last)) if *last == options => range.end = end,
+            _ => all.push((start..end, options)),
+        }
+    }
+    all
+}
+
+/// A frame that consists of two parts. The cut between the parts can move forward.
+///
+/// CRC-32 is linear, so a move needs to hash only the bytes that change.
+struct Splice<'a> {
+    first: &'a [u8],
+    bytes: Vec<u8>,
+    cut: usize,
+    checksum: u32,
+}
+
+impl<'a> Splice<'a> {
+    /// Takes the header from `first`, and the payload from `bytes`.
+    fn new(first: &'a [u8], mut bytes: Vec<u8>) -> Option<Self> {
+        let (header, payload) = bytes.split_first_chunk_mut::<HEADER_LENGTH>()?;
+        *header = *first.first_chunk()?;
+        Some(Splice { checksum: crc32fast::hash(payload), first, bytes, cut: HEADER_LENGTH })
+    }
+
+    fn advance(&mut self, cut: usize) -> Option<()> {
+        let (old, new) = (self.bytes.get_mut(self.cut..cut)?, self.first.get(self.cut..cut)?);
+        let after = u32::try_from(self.first.len() - cut).ok()?;
+        self.checksum ^= shifted(crc32fast::hash(old) ^ crc32fast::hash(new), after);
+        old.copy_from_slice(new);
+        self.cut = cut;
+        Some(())
+    }
+
+    /// Whether the frame is valid if the payload's checksum changes by `difference`.
+    fn matches(&self, difference: u32, seed: Seed) -> bool {
+        let payload = PayloadChecksum::from_value(self.checksum ^ difference);
+        self.first.first_chunk().is_some_and(|header| frame::verifies(header, payload, seed))
+    }
+}

@@ -1,0 +1,90 @@
+//! Decides whether a found segment belongs to the log, although the MANIFEST does not list it. The
+//! MANIFEST may be missing or outdated. All functions are pure.
+//!
+//! Invariant: such a segment must add records that the log lacks. It must fill a gap, or extend the
+//! log at one end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use super::missing::Lacking;
+use super::search::{Found, Pieces};
+use crate::format::frame::Seed;
+use crate::manifest::State;
+use crate::recovery::Findings;
+
+/// Without a head, a segment's id must be this close to a known id. The id is computed from the
+/// checksum seed, so frames of other logs get random ids.
+const NEAR: u64 = 16;
+
+/// The found segments that the MANIFEST does not list.
+#[derive(Debug, Default)]
+pub(super) struct Unlisted {
+    pub(super) accepted: Vec<Lacking>,
+    /// Segments whose first offset is unknown.
+    pub(super) unplaced: BTreeSet<u64>,
+}
+
+/// Chooses the segments to add to the log. `knows_start` says whether the log's first offset comes
+/// from a MANIFEST.
+pub(super) fn choose(findings: &Findings, state: &State, knows_start: bool, found: &mut Found) -> Unlisted {
+    let mut placed = offsets(findings);
+    let last = placed.last_key_value().map(|(id, _)| *id);
+    let epoch = last_epoch(findings, state, knows_start);
+    let with_head = found.pieces.iter().filter(|(_, pieces)| !pieces.heads.is_empty()).map(|(id, _)| id);
+    let known: BTreeSet<u64> = with_head.chain(state.segments.keys()).copied().collect();
+    let mut unlisted = Unlisted::default();
+    // Go backwards, so that each earlier segment can connect to its successor.
+    for (&id, pieces) in found.pieces.iter_mut().rev().filter(|(id, _)| !state.segments.contains_key(id)) {
+        if known.range(id.saturating_sub(NEAR)..=id.saturating_add(NEAR)).next().is_none() {
+            continue;
+        }
+        let is_later = last.is_none_or(|last| id > last);
+        let epoch = epoch.filter(|_| is_later).or(pieces.bases.first().map(|(_, base)| base.epoch));
+        found.forks.extend(pieces.keep_epochs(|other| Some(other) == epoch));
+        let before = placed.range(..id).next_back().map(|(_, offsets)| offsets.end);
+        let next = placed.range(id..).next().map(|(id, offsets)| (*id, offsets.start));
+        let start = before.unwrap_or(0).max(if knows_start { state.front } else { 0 });
+        let gap = start..next.map_or(u64::MAX, |(_, base)| base);
+        if gap.is_empty() || state.lost.covers(&gap) {
+            continue;
+        }
+        let Some(offsets) = offsets_of(pieces) else {
+            unlisted.unplaced.extend(pieces.blocks.first().map(|_| id));
+            continue;
+        };
+        // An old backup can contain segments that were truncated long ago.
+        let is_detached = !is_later
+            && before.is_none()
+            && next.is_some_and(|(next, base)| offsets.end < base && id + NEAR < next);
+        if offsets.start < gap.end && (offsets.end > gap.start || offsets.start == gap.start) && !is_detached
+        {
+            unlisted.accepted.push(Lacking::unknown(id, Seed::of_segment(&state.uuid, id)));
+            placed.insert(id, offsets);
+        }
+    }
+    unlisted
+}
+
+/// The epoch that later segments must have. Another epoch may belong to a copy of the log.
+fn last_epoch(findings: &Findings, state: &State, has_manifest: bool) -> Option<u64> {
+    let of_store = findings.segments.iter().rev().find_map(|segment| segment.store.epoch());
+    if has_manifest { Some(state.history.current().id) } else { of_store }
+}
+
+/// For each segment of the log, the offsets from its base to its last intact record.
+fn offsets(findings: &Findings) -> BTreeMap<u64, Range<u64>> {
+    let offsets = findings.segments.iter().filter_map(|segment| {
+        let last = segment.scan.as_ref().and_then(|scan| scan.runs.last());
+        let (base, records) = (segment.base?, last.map_or(0, |run| run.ordinals.end));
+        let limit = segment.state.seal.map_or(u64::MAX, |seal| seal.next_offset);
+        Some((segment.id, base..base.saturating_add(u64::from(records)).min(limit)))
+    });
+    offsets.collect()
+}
+
+fn offsets_of(pieces: &Pieces) -> Option<Range<u64>> {
+    let base = pieces.bases.first()?.1.base;
+    let records = pieces.blocks.iter().map(|block| block.ordinals.end).max().unwrap_or(0);
+    Some(base..base.saturating_add(u64::from(records)))
+}
