@@ -81,9 +81,9 @@ impl Change {
         self
     }
 
-    /// Makes the values of this change lazy: the log does not sync them at once. Lazy values become
-    /// durable at the next non-lazy change or [`Log::sync`](crate::Log::sync). Closing the log also
-    /// makes lazy values durable. A truncation is never lazy.
+    /// Makes the change lazy: the log does not sync the new values at once. They become durable at
+    /// the next non-lazy change, at [`Log::sync`](crate::Log::sync), or when the log closes. A
+    /// truncation is never lazy.
     pub fn lazy(mut self) -> Change {
         self.lazy = true;
         self

@@ -71,8 +71,9 @@ impl Consumer {
         Ok(bytes.and_then(|bytes| Position::from_bytes(&bytes).ok()))
     }
 
-    /// The number of durable records that this consumer has not committed yet. After a truncation,
-    /// new records can reuse committed offsets. The lag includes these new records.
+    /// The number of durable records that this consumer has not committed yet. If a truncation
+    /// removes committed records, new records can get the same offsets. The new records count as
+    /// uncommitted.
     ///
     /// # Errors
     /// [`Error::Forked`].
@@ -85,8 +86,8 @@ impl Consumer {
     /// returns. When this call returns, the new position is durable.
     ///
     /// # Errors
-    /// [`Error::StaleCommit`] if another worker has changed the position. For other errors, see
-    /// [`Log::put_meta`](crate::Log::put_meta).
+    /// Returns [`Error::StaleCommit`] if another worker has changed the position. For other errors,
+    /// see [`Log::put_meta`](crate::Log::put_meta).
     pub fn commit(&self, from: Option<Position>, to: Position) -> Result<()> {
         let core = self.core.check()?;
         core.change(&self.commit_change(from, to)).map_err(|error| self.stale(error))?;
@@ -98,8 +99,8 @@ impl Consumer {
     /// position is durable.
     ///
     /// # Errors
-    /// Returns only errors that the call detects at once. The ticket returns later errors. See
-    /// [`Consumer::commit`].
+    /// The errors are the same as for [`Consumer::commit`]. If an error occurs after this call has
+    /// returned, the ticket reports it.
     pub fn start_commit(&self, from: Option<Position>, to: Position) -> Result<Ticket<()>> {
         let group =
             self.core.check()?.put(&self.commit_change(from, to)).map_err(|error| self.stale(error))?;
@@ -125,8 +126,8 @@ impl Consumer {
         }
     }
 
-    /// Sets whether `truncate_front` must keep the records that this consumer has not committed.
-    /// The setting is durable when this call returns.
+    /// If `holds` is `true`, `truncate_front` must keep each record until this consumer has
+    /// committed it. The setting is durable when this call returns.
     ///
     /// # Errors
     /// See [`Log::put_meta`](crate::Log::put_meta).

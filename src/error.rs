@@ -102,8 +102,8 @@ pub enum Error {
     #[error(transparent)]
     InvalidPosition(#[from] InvalidPosition),
 
-    /// `truncate_back` removed records before the reader's position. New records may now have the
-    /// same offsets.
+    /// `truncate_back` cut the log below the reader's position. New records may reuse offsets that
+    /// the reader has already passed.
     #[error(
         "truncate_back removed all records from offset {end} on, but this reader was at offset {offset}. Start a \
          new reader at offset {end}"
@@ -111,8 +111,8 @@ pub enum Error {
     Truncated {
         /// The reader's position.
         offset: u64,
-        /// The offset for a new reader: the truncation offset or the log's first offset, whichever
-        /// is higher.
+        /// Start a new reader at this offset. It is the truncation offset or the log's first
+        /// offset, whichever is higher.
         end: u64,
     },
 
@@ -367,7 +367,7 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// The advice for an error of the operating system.
+/// Returns advice that tells the user how to fix an OS error.
 fn advice(error: &io::Error) -> &'static str {
     use io::ErrorKind as Kind;
     // `std::io::ErrorKind` has no variants for the errno values below. The values are the same on
@@ -431,8 +431,7 @@ impl Error {
         Error::io(SYNCING, path, None, source)
     }
 
-    /// Whether this error comes from a failed sync. Returns `false` if the disk or the quota was
-    /// full.
+    /// Whether a sync failed for a reason other than a full disk or quota.
     pub(crate) fn is_failed_sync(&self) -> bool {
         matches!(self, Error::Io { action, source, .. } if *action == SYNCING && !is_full(source))
     }

@@ -105,9 +105,9 @@ impl Follower {
         self.reader.next_record(end)
     }
 
-    /// Returns an error if the start offset is after the end of the log. For example, a truncation
-    /// can make the caller's offset stale. Without this check, the follower would skip new records
-    /// below its start offset.
+    /// Rejects a start offset beyond the end of the log, for example a stale offset after a
+    /// truncation. Suppose the log ends at 5 and the follower starts at 8. Without this check, the
+    /// follower would silently skip the new records 5 to 7.
     fn begin(&mut self) -> Result<()> {
         let (core, offset) = (self.reader.core()?, self.offset());
         if offset > core.offsets().end {
@@ -176,8 +176,8 @@ impl Follower {
         };
         self.place = Some(core.followers.wait(self.offset(), self.place.take(), waiter()));
         let watched = core.watch();
-        // Check whether the log is closed before looking for a record. All records of a closed log
-        // are durable, so the follower misses none.
+        // Check whether the log is closed, and only then look for a record. In the opposite order,
+        // the follower could miss a record that became durable just before the log closed.
         let over = watched.and_then(|()| core.check_over());
         let missed = if mutant::on(Mutant::FollowerLooksOnce) { Ok(None) } else { self.step() };
         match missed.transpose().or(over.err().map(Err)) {

@@ -52,8 +52,8 @@ struct Handle {
     lock: Mutex<Option<Box<dyn DiskLock>>>,
     /// The result of the first call of `close`. `None` means that the log is open.
     closed: Mutex<Option<Result<()>>>,
-    /// The disk from the options. Backups need this disk, because the engine's own disk can access
-    /// only the log's directory.
+    /// The `Disk` from `Options`. Backups use it to write to other directories. The engine's `Disk`
+    /// can access only the log's directory.
     disk: Arc<dyn Disk>,
 }
 
@@ -86,7 +86,8 @@ impl Handle {
         if let Some(outcome) = &*closed {
             return outcome.clone();
         }
-        // The lock can be released even if closing fails, because the log accepts no more appends.
+        // Even a failed `close` stops all appends, so it is always safe to release the lock
+        // afterwards.
         let outcome = self.core.close();
         self.core.end_work();
         lock(&self.lock).take();
@@ -132,7 +133,7 @@ impl Log {
         Ok(Log { handle: Arc::new(handle) })
     }
 
-    /// Returns the engine, or an error in a forked child. Every method must call `core` before it
+    /// Returns the engine. Fails in a forked child process. Every method must call `core` before it
     /// waits or takes a lock.
     #[inline]
     pub(crate) fn core(&self) -> Result<&Arc<Core>> {
@@ -211,8 +212,8 @@ impl Log {
 
     /// Returns a follower that begins at the offset `from`. A follower returns only durable
     /// records. At the end of the log, the follower waits for new records. This call does the same
-    /// as `log.reader(from).follow()`. The first read returns [`Error::OutOfRange`] if the log
-    /// begins after `from`, or ends before `from`.
+    /// as `log.reader(from).follow()`. If `from` is outside the log's `start..=end`, the first read
+    /// returns [`Error::OutOfRange`].
     pub fn follow(&self, from: u64) -> Follower {
         self.reader(from).follow()
     }
@@ -228,9 +229,9 @@ impl Log {
     /// `truncate_back` removes records before this position.
     ///
     /// # Errors
-    /// [`Error::PositionMismatch`] if the position is invalid. The error contains the reason.
-    /// [`Error::OutOfRange`] if `truncate_front` removed the next record, or if the log ends before
-    /// the position.
+    /// Returns [`Error::PositionMismatch`] with the reason if the position is invalid. Returns
+    /// [`Error::OutOfRange`] if the position is beyond the end of the log. You get the same error
+    /// if `truncate_front` removed the record at the position.
     pub fn resume(&self, position: Position) -> Result<Reader> {
         self.resume_known(position).or_else(|_| {
             // Refresh and retry, because another process may have written new records.
@@ -253,8 +254,8 @@ impl Log {
         Err(Error::OutOfRange { offset: position.offset, offsets })
     }
 
-    /// Returns the consumer with this name. The first commit saves the consumer's position in the
-    /// log. If the log is open read-only, the position can be read, but not changed.
+    /// Returns the consumer with this name. The log saves a new consumer only when you commit its
+    /// position. On a read-only log, you can read the position, but not change it.
     ///
     /// # Errors
     /// [`Error::InvalidOption`] or [`Error::TooLarge`] if the name is empty or has more than 200
@@ -271,11 +272,11 @@ impl Log {
         Ok(self.core()?.values.consumers())
     }
 
-    /// Skips damaged and lost records. Searches from `offset` for the first record that may be
-    /// readable. Returns that record's offset, or the end of the log if the search finds nothing.
+    /// Skips records that are known to be damaged or lost, starting at `offset`. Returns the offset
+    /// at which to continue reading. If no record remains, returns the end of the log.
     pub fn readable_from(&self, offset: u64) -> u64 {
-        // Load `visible_end` before the view, so that the view contains the segment of every
-        // visible record.
+        // Load `visible_end` before the view. In the opposite order, `end` could point into a new
+        // segment that is missing from the view.
         let end = self.handle.core.visible_end();
         self.handle.core.view.load().readable_from(offset, end)
     }
@@ -294,8 +295,8 @@ impl Log {
     }
 
     /// Deletes the records that exceed the limits of [`Options::retention`]. Returns the offsets of
-    /// the deleted records. If the last segment becomes empty, the log frees its space too.
-    /// Retention also runs automatically whenever the log seals a segment. See
+    /// the deleted records. If no records remain, the log frees even the active segment. Retention
+    /// also runs automatically whenever the log seals a segment. See
     /// [`Retention`](crate::Retention).
     ///
     /// # Errors
@@ -344,9 +345,9 @@ impl Log {
         self.change(Change::reset_to(offset))
     }
 
-    /// Saves a small named value, for example a vote. When this call returns, the value and all
-    /// earlier records are durable. Concurrent calls share one sync. A key has at most 255 bytes,
-    /// and a value has at most 64 KiB. All keys and values together have at most 4 MiB.
+    /// Saves a small named value, for example a Raft vote. When this call returns, the value and
+    /// all earlier records are durable. Concurrent calls share one sync. The size limits are 255
+    /// bytes per key and 64 KiB per value. The total limit for all keys and values is 4 MiB.
     ///
     /// # Errors
     /// [`Error::TooLarge`]. For other errors, see [`Log::truncate_front`].
@@ -377,9 +378,9 @@ impl Log {
     /// durable. A truncation runs in the background.
     ///
     /// # Errors
-    /// This call returns only the errors that it detects at once. The ticket returns later errors.
-    /// The possible errors of this call are [`Error::UnexpectedValue`], [`Error::TooLarge`],
-    /// [`Error::Poisoned`], [`Error::Closed`], [`Error::ReadOnly`].
+    /// This call can fail immediately with [`Error::UnexpectedValue`], [`Error::TooLarge`],
+    /// [`Error::Poisoned`], [`Error::Closed`], or [`Error::ReadOnly`]. If the change fails later,
+    /// the ticket returns the error.
     pub fn start(&self, change: Change) -> Result<Ticket<()>> {
         let core = self.core()?;
         let (group, work) = if change.truncation.is_some() {
@@ -422,10 +423,10 @@ impl Log {
     /// removes truncated records. If the call is interrupted, the earlier backup stays usable. To
     /// finish the new backup, repeat the call.
     ///
-    /// If both directories are on the same filesystem, the backup contains hard links to the
-    /// complete segments of the log. Hard links need no extra space. They protect against deletion
-    /// and truncation, but not against a broken disk. If the directories are on different
-    /// filesystems, the call copies the segments, and checks every record.
+    /// If both directories are on the same filesystem, the backup uses hard links for complete
+    /// segments. Hard links need no extra space. They protect against deletion and truncation, but
+    /// not against a broken disk. If the directories are on different filesystems, the call copies
+    /// the segments, and checks every record.
     ///
     /// ```
     /// # fn main() -> stonelog::Result<()> {
@@ -456,16 +457,17 @@ impl Log {
 
     /// Like [`Log::backup_to`], with two more parameters.
     ///
-    /// If `end` is set, the backup contains only the records before this offset. To restore an
-    /// older state, open a backup with [`Log::open_read_only`]. Then call this method with `end`
-    /// and a new directory. The backup always contains the current named values, not older ones.
+    /// If `end` is set, the backup contains only the records before this offset. `end` does not
+    /// affect named values: the call always copies their current state. For a point-in-time
+    /// restore, open an existing backup with [`Log::open_read_only`]. Call `backup_with` on that
+    /// backup, and pass `end` and a new directory.
     ///
     /// `on_progress(done, total)` reports the progress in bytes. If the log is truncated during the
     /// backup, `done` can restart at 0.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if the log ends before `end`, or begins after `end`. For other errors,
-    /// see [`Log::backup_to`].
+    /// Returns [`Error::OutOfRange`] if `end` is outside the log. For other errors, see
+    /// [`Log::backup_to`].
     pub fn backup_with(
         &self,
         directory: impl AsRef<Path>,
@@ -565,9 +567,9 @@ impl Options {
         Ok(log)
     }
 
-    /// Opens the log in `directory` for reading only. This call takes no lock and writes nothing.
-    /// So another process can write to the log while you read it. The log can also be on read-only
-    /// media. Readers see a record only if the files prove that the record is durable.
+    /// Opens the log in `directory` for reading only. This call takes no lock, so another process
+    /// can write to the log while you read it. The call writes nothing, so it works on read-only
+    /// media. Readers see only records that are known to be durable.
     ///
     /// # Errors
     /// [`Error::NoLog`], [`Error::Damaged`], [`Error::Busy`], [`Error::UnsupportedVersion`],

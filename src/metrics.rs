@@ -148,8 +148,8 @@ impl Timer {
     }
 }
 
-/// Creates the metrics with the crate `metrics`. The metrics go to the recorder that was installed
-/// before the log was opened.
+/// Registers the metrics with the `metrics` crate. The application must install its recorder before
+/// it opens the log.
 #[cfg(feature = "metrics")]
 mod recorder {
     pub(super) use ::metrics::{Counter, Gauge, Histogram};

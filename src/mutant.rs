@@ -1,5 +1,5 @@
 //! A mutant is a deliberate bug: it switches off one rule of the engine. Each mutant must make at
-//! least one test fail. So mutants show whether the tests are good enough.
+//! least one test fail. If all tests still pass, a test for that rule is missing.
 //!
 //! At most one mutant is on in a process. The environment variable `STONELOG_MUTANT` chooses the
 //! mutant when the process starts. Invariant: without the feature `_mutants`, [`on`] is always

@@ -14,8 +14,8 @@ pub const MIN_SEGMENT_BYTES: u64 = 4 << 10;
 pub const MAX_SEGMENT_BYTES: u64 = 16 << 30;
 /// The largest offset for [`Options::first_offset`] and [`Log::reset_to`](crate::Log::reset_to).
 pub const MAX_OFFSET: u64 = 1 << 62;
-/// The maximum size of a batch in bytes, including frame headers. All records of a batch are in the
-/// same segment. So a segment can exceed `segment_bytes` by at most `MAX_BATCH_BYTES`.
+/// The maximum size of a batch in bytes, including frame headers. A batch is never split across
+/// segments, so a segment can exceed `segment_bytes` by up to this size.
 pub const MAX_BATCH_BYTES: u64 = 512 << 20;
 
 /// Decides when an append returns, and which records a crash can lose.
@@ -27,11 +27,10 @@ pub enum Durability {
     /// is the approximate delay. A crash can lose the records that were appended after the last
     /// commit.
     Interval(Duration),
-    /// `append` returns at once. To make records durable, call `sync`, or wait for a ticket. If the
-    /// process is killed, records that were not written yet are lost. If the power fails, records
-    /// that were not synced yet are lost.
+    /// `append` returns at once. To make records durable, call `sync`, or wait for a ticket.
+    /// Killing the process loses all unwritten records. A power cut loses all unsynced records.
     ///
-    /// The log also syncs after every 16 MiB, so that a recovery takes little time.
+    /// To keep recovery fast, the log syncs automatically after every 16 MiB.
     Manual,
 }
 
@@ -93,9 +92,9 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Returns the default options: segments of 64 MiB, [`Durability::Always`], records of up to 16
-    /// MiB, and reading through memory maps. Reads verify checksums, and readers see only durable
-    /// records. By default, a damaged log is not opened.
+    /// Returns the default options: segments of 64 MiB, records of up to 16 MiB, and
+    /// [`Durability::Always`]. Readers use memory maps, verify checksums, and see only durable
+    /// records. Opening a damaged log fails.
     pub fn new() -> Options {
         Options {
             segment_bytes: 64 << 20,
@@ -132,8 +131,8 @@ impl Options {
         self
     }
 
-    /// Sets whether reads verify checksums. A read always checks the record's ordinal and the file
-    /// bounds.
+    /// Sets whether to verify checksums when reading. The record's ordinal and the file bounds are
+    /// always checked.
     pub fn verify_reads(mut self, verify: bool) -> Options {
         self.verify_reads = verify;
         self

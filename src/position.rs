@@ -7,9 +7,9 @@ use std::str::FromStr;
 
 /// A position in a log that can be saved and checked later.
 ///
-/// After `truncate_back`, the same offset can belong to another record. So a position also contains
-/// the uuid and the epoch of the log. [`Log::resume`](crate::Log::resume) checks the uuid and the
-/// epoch.
+/// An offset alone does not identify a record, because the log reuses offsets after
+/// `truncate_back`. A position therefore includes the log's uuid and epoch.
+/// [`Log::resume`](crate::Log::resume) checks both.
 ///
 /// Save a position as text (`to_string`, `parse`) or as bytes ([`Position::to_bytes`]).
 ///
@@ -130,11 +130,12 @@ pub struct InvalidPosition {
 pub enum Misfit {
     /// The position belongs to another log.
     OtherLog,
-    /// A later `truncate_back` removed records below the saved offset.
+    /// After the position was saved, `truncate_back` removed records below its offset.
     CutBack {
         /// The records below this offset did not change.
         end: u64,
-        /// Where to continue: the maximum of `end` and the log's first offset.
+        /// The offset at which to resume reading. It is `end` or the log's first offset, whichever
+        /// is higher.
         next: u64,
     },
     /// The log does not know the epoch of the position. The position may belong to a copy of this

@@ -1,9 +1,8 @@
 //! Reads records into memory in the background, so that async followers do not wait for the disk.
 //!
-//! A background thread loads the next records into the page cache. The follower then reads the same
-//! records again, and checks them. If several followers need the same records, the background
-//! thread reads these records only once. Invariant: the background thread returns no records and no
-//! errors. A follower returns only what it has read itself.
+//! A background thread loads the next records into the page cache, where the follower reads and
+//! checks them. If several followers need the same records, the thread loads them only once.
+//! Invariant: the thread only warms the cache. It never passes records or errors to a follower.
 
 use std::hint::black_box;
 use std::sync::Arc;

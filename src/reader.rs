@@ -1,8 +1,8 @@
 //! Types that read records in order.
 //!
 //! [`Reader`] returns records without copying them. [`Records`] returns records that the caller can
-//! keep. Invariants: a reader returns only visible records. A reader never skips a record silently.
-//! For an unreadable record, the reader returns an error before it moves on.
+//! keep. Invariants: a reader returns only visible records, and always returns an error before it
+//! skips an unreadable record.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
@@ -87,7 +87,7 @@ impl Deref for RecordRef<'_> {
 pub struct Reader {
     core: CoreRef,
     next: u64,
-    /// The last known end of the visible records.
+    /// A cached value of `Core::visible_end`.
     limit: u64,
     /// The sequence number of the last truncation that this reader noticed.
     truncations: u64,
@@ -99,9 +99,9 @@ pub struct Reader {
 
 impl Reader {
     pub(crate) fn new(core: CoreRef, from: u64) -> Reader {
-        // Load `epoch` before `truncations`, so that `epoch` is never too new. With an epoch that
-        // is too new, `Log::resume` could accept a wrong position. With an old epoch, `Log::resume`
-        // at worst rejects a valid position.
+        // Load `epoch` first, because a truncation can happen between the two loads. In this order,
+        // `epoch` may be stale, and `Log::resume` at worst rejects a valid position. In the
+        // opposite order, `Log::resume` could accept an invalid position.
         let epoch = core.view.load().history.current().id;
         let truncations = core.truncations.epoch();
         Reader { next: from, limit: 0, truncations, epoch, walk: None, current: None, core }
@@ -131,10 +131,10 @@ impl Reader {
     /// later call returns them.
     ///
     /// # Errors
-    /// [`Error::Damaged`] or [`Error::Lost`] if the next record cannot be read. The next call skips
-    /// this record. [`Error::Truncated`] if `truncate_back` removed records before the reader's
-    /// position. [`Error::OutOfRange`] if `truncate_front` removed the next record. Another
-    /// possible error is [`Error::Io`].
+    /// Returns [`Error::Damaged`] or [`Error::Lost`] for an unreadable record. The next call skips
+    /// that record. Returns [`Error::Truncated`] if `truncate_back` removed records before the
+    /// reader's position. Returns [`Error::OutOfRange`] if `truncate_front` removed the next
+    /// record. Another possible error is [`Error::Io`].
     ///
     /// A `Reader` is not an `Iterator`, because a record is valid only until the next call.
     /// `Log::records` returns an iterator.
@@ -243,7 +243,8 @@ impl Reader {
         Ok(Some((offset, None)))
     }
 
-    /// Updates the end of the visible records. The caller reads only the records below `end`.
+    /// Updates `limit`. If the reader needs records below `end` that are still buffered, writes
+    /// them to the store.
     fn refresh(&mut self, end: u64) -> Result<()> {
         self.limit = self.core.visible_end();
         let wanted = self.limit.min(end);

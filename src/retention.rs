@@ -64,8 +64,9 @@ impl Retention {
         Retention::default()
     }
 
-    /// Sets the maximum size of all segments together, in bytes. The log deletes whole segments,
-    /// but never the active segment. So `segment_bytes` should be much smaller than this limit.
+    /// Sets the maximum size of all segments together, in bytes. The log deletes only whole
+    /// segments, and always keeps the active segment. To stay close to this limit, choose a much
+    /// smaller `segment_bytes`.
     #[must_use]
     pub fn max_bytes(mut self, bytes: u64) -> Retention {
         self.usual.bytes = Some(bytes);
@@ -87,8 +88,8 @@ impl Retention {
         self
     }
 
-    /// Sets a size limit that overrides consumer holds. Above this size, the log deletes expired
-    /// records even if a consumer still needs them. Set this limit or
+    /// Sets a size limit that applies even to held records. Above this size, the log deletes
+    /// expired records even if a consumer still needs them. Set this limit or
     /// [`max_held_age`](Retention::max_held_age). Otherwise, a stopped consumer can hold records
     /// until the disk is full. See [`Consumer::hold`](crate::Consumer::hold).
     #[must_use]
@@ -97,8 +98,8 @@ impl Retention {
         self
     }
 
-    /// Sets an age limit that overrides consumer holds. The log deletes expired records above this
-    /// age even if a consumer still needs them.
+    /// Sets an age limit that applies even to held records. Once an expired record is older than
+    /// `age`, the log deletes it even if a consumer still needs it.
     #[must_use]
     pub fn max_held_age(mut self, age: Duration) -> Retention {
         self.held.age = Some(age);

@@ -1,8 +1,8 @@
 //! Reads sealed segments at a limited rate, to find damage before a reader needs the records.
 //!
 //! A scrub bypasses the page cache if possible, because the cache can hide damage on the disk.
-//! Invariants: a scrub never reports records that were truncated or marked as lost. A scrub does
-//! not stop at the first damage in a segment.
+//! Invariants: a scrub never reports records that were truncated or marked as lost. After finding
+//! damage, a scrub still checks the rest of the segment.
 
 use std::collections::VecDeque;
 use std::io;
@@ -78,7 +78,8 @@ impl Scrub {
         let end = end_of(core, segment).unwrap_or(from);
         let found = look(core, segment, from.max(segment.base)..end, self.rate)?;
 
-        // If the segment was truncated during the scrub, missing records are not damage.
+        // Discard the result if the segment was truncated during the scrub. The removed records
+        // would look like damage.
         let view = core.view.load_full();
         let same = view.segments.iter().any(|now| now.id == segment.id && now.sealed == segment.sealed);
         if same {
@@ -124,8 +125,8 @@ fn end_of(core: &Core, segment: &Segment) -> Option<u64> {
     if mutant::on(Mutant::ScrubUnsealed) { sealed.or(Some(core.offsets().end)) } else { sealed }
 }
 
-/// Reads one segment, and returns the damage in it. `wanted` is the expected offset range of the
-/// segment. A missing record counts as damage too.
+/// Reads one segment, and returns the damage in it. Every record in the offset range `wanted` must
+/// be present. A missing record counts as damage.
 fn look(core: &Core, segment: &Segment, wanted: Range<u64>, rate: u64) -> Result<Vec<Damage>> {
     let damage = |store: &Store, position, offsets, what: String| Damage {
         directory: core.place.directory.clone(),

@@ -55,7 +55,8 @@ pub struct Stats {
     pub fsyncs: u64,
     /// The number of commits. Each commit makes a group of records durable.
     pub commits: u64,
-    /// The records that each consumer holds. See [`Consumer::hold`](crate::Consumer::hold).
+    /// The records that each consumer protects from `truncate_front`. See
+    /// [`Consumer::hold`](crate::Consumer::hold).
     pub held: Vec<Held>,
 }
 

@@ -22,8 +22,9 @@ use crate::ticket::{Ticket, poll_group};
 /// Records that are being submitted. The records may have to wait until the log has room for them.
 /// See [`Log::submit`](crate::Log::submit).
 ///
-/// To wait, use `.await` on any runtime, or call [`Submit::wait`], which blocks. Both ways return
-/// the [`Ticket`]. Waiting is optional if `submit` could accept the records at once.
+/// To wait, use `.await` on any runtime, or call the blocking [`Submit::wait`]. Both return the
+/// [`Ticket`]. If the log has room, `submit` accepts the records immediately. Otherwise, the log
+/// accepts them only if you wait.
 #[derive(Debug)]
 #[must_use = "without waiting, records for which there was no room are not accepted"]
 pub struct Submit {
@@ -44,7 +45,8 @@ struct Waiting {
     records: Vec<(Vec<u8>, PayloadChecksum)>,
     bytes: u64,
     expected: Option<u64>,
-    /// Tracks the background job that makes room. Retry the batch when the job ends.
+    /// Tracks the background job that makes room for this batch. When the job ends, `Submit` tries
+    /// the batch again.
     room: Arc<Group>,
     polled: bool,
 }

@@ -1,32 +1,31 @@
 //! The locks, atomics, and threads of the engine.
 //!
-//! In a normal build, these types come from the standard library. In a build with `--cfg shuttle`,
-//! they come from the crate `shuttle`. Shuttle runs a test many times. Each run uses a different
-//! thread schedule. Invariant: in a normal build, this module only re-exports types of the standard
-//! library and of `arc_swap`.
+//! Invariant: in a normal build, this module only re-exports types from `std` and `arc_swap`. With
+//! `--cfg shuttle`, the types come from the `shuttle` crate instead. Shuttle runs a test many
+//! times, each time with a different thread schedule.
 //!
 //! Under shuttle, only one thread runs at a time. Shuttle switches to another thread only at a
 //! *scheduling point*. A scheduling point precedes each atomic operation, `lock` call, and `park`
 //! call. If you change the engine, remember these facts about shuttle:
 //!
-//! - At a scheduling point, a thread must not hold a lock of the standard library. Otherwise, the
-//!   test could deadlock. `SimDisk` has a lock of the standard library, but releases this lock
-//!   before each call returns.
-//! - [`OnceLock`] and [`ArcSwap`] contain no scheduling point. So the wrappers in this module add a
-//!   scheduling point before each use. Some caches use the standard library's `OnceLock` without a
-//!   wrapper, because it does not matter which thread fills these caches.
-//! - Counters and index entries use the atomics of the standard library. Index entries are still
-//!   safe: a thread always reads a shuttle atomic before it reads an index entry.
-//! - Time is not simulated. Every deadline that the engine checks has already passed. But a
-//!   time-out never wakes a waiting thread.
+//! - Never hold a `std` lock across a scheduling point, because the test could deadlock. `SimDisk`
+//!   uses a `std` lock, but always releases it before returning.
+//! - Shuttle cannot see operations on [`OnceLock`] and [`ArcSwap`], so this module wraps both
+//!   types. The wrappers add a scheduling point before each use. Some caches use the plain `std`
+//!   `OnceLock`, because it does not matter which thread fills them.
+//! - Counters and index entries use `std` atomics, which shuttle cannot see. Shuttle can still
+//!   switch threads before each index lookup, because the lookup starts by reading a shuttle
+//!   atomic.
+//! - Shuttle does not simulate time. When the engine checks a deadline, the deadline always appears
+//!   expired. However, a blocked thread never times out.
 //! - All atomic operations are sequentially consistent. So shuttle cannot find errors that occur
 //!   only with a weaker memory ordering.
 //!
-//! `shuttle` is a cfg flag. If it were a cargo feature, any crate could enable it for the whole
-//! build.
+//! `shuttle` is deliberately a cfg flag, not a cargo feature. Any crate could turn on a feature for
+//! the whole build.
 
-/// Whether this build runs under shuttle. Under shuttle, buffers and segments are so small that a
-/// few records fill them. So shuttle has fewer thread schedules to explore.
+/// Whether this build runs under shuttle. Under shuttle, buffers and segments are tiny, so tests
+/// need only a few records to fill them. Shorter tests have fewer thread schedules to explore.
 pub(crate) const EXPLORED: bool = cfg!(shuttle);
 
 #[cfg(not(shuttle))]
@@ -46,8 +45,8 @@ pub(crate) mod thread {
     pub(crate) use std::thread::{Builder, Thread, ThreadId, current, park, park_timeout, sleep, yield_now};
 }
 
-/// Scoped threads. They come from the standard library even under shuttle, because simulated disks
-/// do not use them.
+/// Scoped threads. They always come from `std`: shuttle tests run on a simulated disk, where the
+/// log starts no scoped threads.
 pub(crate) mod scoped {
     pub(crate) use std::thread::{Builder, available_parallelism, scope};
 }
@@ -71,7 +70,7 @@ pub(crate) mod atomic {
 pub(crate) mod deadline {
     use std::time::{Duration, Instant};
 
-    /// The end of a time-out, or `None` if it is too far in the future for the clock.
+    /// The time at which a time-out expires. `None` if that time would overflow `Instant`.
     #[derive(Debug, Clone, Copy)]
     pub(crate) struct Deadline(Option<Instant>);
 
@@ -98,8 +97,7 @@ pub(crate) mod time {
 
 #[cfg(shuttle)]
 pub(crate) mod thread {
-    // In shuttle, `park_timeout` does the same as `park`. Both may return without a call of
-    // `unpark`.
+    // Under shuttle, `park_timeout` behaves like `park`. Both can wake up spuriously.
     pub(crate) use shuttle::thread::{
         Builder, Thread, ThreadId, current, park, park_timeout, sleep, yield_now,
     };

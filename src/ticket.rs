@@ -1,8 +1,8 @@
-//! Tickets, which show when work on the disk is done.
+//! A ticket tells the caller when a disk operation has finished.
 //!
-//! To wait for a ticket, a caller can block, use `.await`, or set a callback. Invariants: in every
-//! durability mode, waiting for a ticket starts its work. Polling a ticket never waits for the
-//! disk. Dropping a ticket does not cancel the work.
+//! To wait for a ticket, a caller can block, use `.await`, or set a callback. Invariants: waiting
+//! triggers the pending operation (for example, a commit) in every durability mode. Polling a
+//! ticket never waits for the disk. Dropping a ticket does not cancel the operation.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -14,12 +14,12 @@ use crate::engine::group::{Group, Waiter, Work};
 use crate::error::Result;
 use crate::sync::{Mutex, PoisonError};
 
-/// Represents work that may not be durable yet: new records, changed values, a sync, a truncation,
-/// or closing the log.
+/// A handle to an operation that may not be durable yet. The operation can append records, change
+/// named values, or sync, truncate, or close the log.
 ///
-/// There are three ways to wait for the work: call [`Ticket::wait`], use `.await` on any runtime,
-/// or set a callback with [`Ticket::on_done`]. Polling a ticket never waits for the disk. Dropping
-/// a ticket does not cancel the work.
+/// To wait for the operation, call [`Ticket::wait`] or use `.await` on any runtime. You can also
+/// set a callback with [`Ticket::on_done`]. Polling a ticket never waits for the disk. Dropping a
+/// ticket does not cancel the operation.
 #[derive(Debug)]
 #[must_use = "a ticket says whether the work succeeded; dropping it leaves that unknown"]
 pub struct Ticket<T = Range<u64>> {
@@ -45,7 +45,7 @@ impl<T> Ticket<T> {
     /// Waits until the work is durable, in any durability mode.
     ///
     /// # Errors
-    /// Returns the error of the failed work.
+    /// Returns an error if the work failed.
     pub fn wait(self) -> Result<T> {
         self.core.check()?;
         match self.work {
@@ -56,9 +56,9 @@ impl<T> Ticket<T> {
         Ok(self.value)
     }
 
-    /// Calls `done` with the result. If the result is already known, this thread calls `done` at
-    /// once. Otherwise, another thread calls `done` later. That thread must also wake other
-    /// waiters, so `done` must not block.
+    /// Calls `done` with the result. If the result is already known, `done` runs at once in the
+    /// calling thread. Otherwise, `done` runs later in another thread. `done` must not block,
+    /// because blocking would delay other waiters.
     pub fn on_done(self, done: impl FnOnce(Result<T>) + Send + 'static)
     where
         T: Send + 'static,
@@ -77,8 +77,8 @@ impl<T> Ticket<T> {
 }
 
 impl Ticket {
-    /// The offsets of the submitted records. Use these offsets only after you have waited for the
-    /// ticket. If the write fails, other records can get these offsets.
+    /// The offsets of the submitted records. Wait for the ticket before you use them. If the write
+    /// fails, the log may reuse the offsets for other records.
     pub fn offsets(&self) -> Range<u64> {
         self.value.clone()
     }
@@ -110,7 +110,7 @@ pub(crate) fn demand(core: &Core, work: Work) {
     }
 }
 
-/// Polls a group. If the group has no result yet, this function requests `work`.
+/// Polls the result of `group`. If there is no result yet, asks a background thread to do `work`.
 pub(crate) fn poll_group(
     core: &Core,
     group: &Group,
@@ -124,8 +124,8 @@ pub(crate) fn poll_group(
         .or_else(|| group.register(Waiter::Task(context.waker().clone()), again))
         .or_else(|| {
             demand(core, work);
-            // If the disk does not allow background threads, `demand` has already done the work. So
-            // check the result again.
+            // Check the result again. When background threads are disabled, `demand` does the work
+            // before it returns.
             group.outcome()
         });
     outcome.map_or(Poll::Pending, Poll::Ready)

@@ -33,9 +33,9 @@ impl Log {
     /// # }
     /// ```
     ///
-    /// Records that are written together share one timestamp: the time of the write to the file.
-    /// With [`Durability::Always`](crate::Durability::Always), the records are written during the
-    /// append. In the other modes, the records can be written much later.
+    /// A record gets its timestamp when the log writes it to the file. All records in one write
+    /// share one timestamp. With [`Durability::Always`](crate::Durability::Always), the write
+    /// happens during the append. In the other modes, the write can happen much later.
     ///
     /// Timestamps never decrease. If the clock goes back, new records reuse the last timestamp
     /// until the clock catches up.
@@ -67,9 +67,8 @@ impl Log {
     }
 
     /// Returns the time when the record at `offset` was written. See [`Log::offset_at`]. Returns
-    /// `None` if the time is unknown. The time is unknown until the log writes the record to its
-    /// file. The time is also unknown if `log-repair salvage` found the record without its
-    /// timestamp.
+    /// `None` if the log has not yet written the record to a file. A record that `log-repair
+    /// salvage` recovered without a timestamp also gives `None`.
     ///
     /// # Errors
     /// [`Error::OutOfRange`](crate::Error::OutOfRange), [`Error::Io`](crate::Error::Io).

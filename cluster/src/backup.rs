@@ -1,8 +1,8 @@
 //! Backs up the data directory of a node. The node may be running.
 //!
 //! Invariants: In the backup, the log contains every entry that the checkpoint covers. The snapshot
-//! covers everything before the log's first entry. The node's identity is copied last. So an
-//! interrupted first backup does not look like a complete data directory.
+//! covers everything before the log's first entry. The node's identity is copied last. Without the
+//! identity, a half-written new backup cannot be mistaken for a complete data directory.
 
 use std::io;
 use std::path::Path;
@@ -50,8 +50,8 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
     };
     let path = Path::new("logs").join(log);
     for _ in 0..MOST_ATTEMPTS {
-        // The order of these steps makes an interrupted backup look like the directory of a crashed
-        // node.
+        // Keep these steps in this order. If the backup is interrupted, its files must look as if a
+        // node had crashed.
         let checkpoint = file(directory, "checkpoint").load()?;
         let snapshot = file(directory, "snapshot").load()?;
         if let Some(bytes) = &snapshot {
@@ -59,8 +59,8 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
         }
         let entries = Options::new().disk(disk.clone()).open_read_only(directory.join(&path))?;
         entries.backup_to(to.join(&path))?;
-        // A node saves a new snapshot before it removes entries. So if the snapshot has changed,
-        // the copy may lack entries.
+        // A changed snapshot means that the node may have removed entries during the copy, so try
+        // again. A node always saves a new snapshot before it removes entries.
         if file(directory, "snapshot").load()? != snapshot {
             continue;
         }

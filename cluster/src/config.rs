@@ -12,7 +12,7 @@ use crate::net::transport::{Tcp, Transport};
 use crate::retention::Retention;
 use crate::rules::{Rule, broken};
 
-/// The configuration of a node, as a builder.
+/// A builder for the configuration of a node.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub(crate) directory: PathBuf,
@@ -140,9 +140,9 @@ impl Config {
         self
     }
 
-    /// The free disk space that this node reserves for `truncate_front` (16 MiB by default). If
-    /// less space is free, the cluster rejects new records. The node also creates a file of this
-    /// size as a second reserve.
+    /// The disk space that this node keeps free for `truncate_front` (16 MiB by default). If free
+    /// space falls below this value, the cluster rejects new records. As a second reserve, the node
+    /// creates a file of the same size.
     pub fn reserve_bytes(mut self, bytes: u64) -> Config {
         self.reserve_bytes = bytes;
         self
@@ -181,8 +181,8 @@ impl Config {
             // entries.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: 0,
-            // A leader can send entries to followers, and then lose these entries in a crash. So
-            // after a restart, the old leader must not continue in its old term.
+            // A restarted leader must begin a new term. In a crash, it may have lost entries that
+            // its followers still have.
             enable_leader_restore: Some(broken(Rule::NewTermAfterStart)),
             enable_pre_vote: Some(true),
             ..openraft::Config::default()

@@ -8,8 +8,8 @@ use crate::log::ReplicatedLog;
 
 /// A named position in a log. See [`ReplicatedLog::consumer`].
 ///
-/// [`Config::retention`](crate::Config::retention) keeps the records at or after this position,
-/// unless they exceed a `max_held_*` limit.
+/// [`Config::retention`](crate::Config::retention) keeps the records at or after this position. The
+/// limits `max_held_bytes` and `max_held_age` override this protection.
 #[derive(Debug, Clone)]
 pub struct Consumer {
     log: ReplicatedLog,
@@ -43,8 +43,8 @@ impl Consumer {
     /// move the position back.
     ///
     /// # Errors
-    /// [`Error::StalePosition`] if another worker has moved the position. [`Error::TimedOut`] if it
-    /// is unknown whether the position was moved. In this case, repeat the call.
+    /// [`Error::StalePosition`] if another worker has moved the position. [`Error::TimedOut`] if
+    /// the outcome is unknown. After a timeout, repeat the call.
     pub async fn commit(&self, expected: Option<u64>, position: u64) -> Result<()> {
         let operation = Operation::Commit { consumer: self.name.clone(), expected, position };
         match self.log.operate(operation, self.log.deadline()).await? {

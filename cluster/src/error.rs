@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-/// A result with an [`Error`] of the cluster.
+/// The result type of this crate. The default error type is [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The errors of a node.
@@ -155,10 +155,10 @@ impl Unresolved {
     /// appends the records twice.
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`] if the outcome is still unknown. The cluster remembers the appends
-    /// of the last 4,096 producers (each log handle has one). If the cluster has forgotten the
-    /// producer, every retry returns `OutcomeUnknown`. You must then search the log for the
-    /// records.
+    /// [`Error::OutcomeUnknown`] if the outcome is still unknown. The cluster remembers appends
+    /// only for the 4,096 most recently used log handles. Once the cluster has forgotten your
+    /// handle, every retry returns `OutcomeUnknown`. To learn the outcome in that case, search the
+    /// log for your records.
     pub async fn retry(&self) -> Result<Range<u64>> {
         self.0.retry().await
     }

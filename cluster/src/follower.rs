@@ -27,7 +27,7 @@ const PIECE_BYTES: usize = 1 << 20;
 pub struct Follower {
     log: ReplicatedLog,
     position: Position,
-    /// The unfinished read of the next record, if the follower is used as a `Stream`.
+    /// The pending read of the next record. Only the `Stream` implementation uses this field.
     pending: Option<BoxFuture<'static, (Position, Result<Record>)>>,
 }
 
@@ -99,7 +99,7 @@ impl Position {
             let wanted = |progress: &Progress| progress.next_offset > next || progress.stopped;
             let now = progress.wait_for(wanted).await.map(|now| *now).map_err(|_| Error::Closed)?;
             if now.stopped {
-                // The log may start again soon, so try again.
+                // The log has stopped, but may restart soon. Wait and try again.
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 continue;
             }

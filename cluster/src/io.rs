@@ -1,7 +1,8 @@
 //! Runs blocking disk operations from async code.
 //!
 //! With a real disk, the operations run in tokio's blocking thread pool. With a simulated disk,
-//! they run in the current task. So two simulated runs with the same seed are identical.
+//! they run in the current task. Avoiding threads keeps a simulation deterministic: the same seed
+//! always gives the same run.
 
 use std::io;
 

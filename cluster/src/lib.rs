@@ -40,8 +40,8 @@
 //! | `files` | small files next to the logs |
 //! | [`offline`], `backup` | tools for the directory of a node |
 //!
-//! The API of this crate does not contain the types of openraft. The crate uses its own encodings
-//! for files and messages.
+//! The public API exposes no openraft types. Files and messages use this crate's own encodings, not
+//! openraft's.
 
 #![warn(
     missing_docs,

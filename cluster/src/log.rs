@@ -50,7 +50,7 @@ impl AppendOptions {
         self
     }
 
-    /// Appends only if the first record gets this offset. Otherwise, the append fails with
+    /// Appends only if `offset` is the log's next offset. Otherwise, the append fails with
     /// [`Error::UnexpectedOffset`].
     pub fn expected(mut self, offset: u64) -> AppendOptions {
         self.expected = Some(offset);
@@ -84,8 +84,8 @@ impl std::str::FromStr for Position {
     }
 }
 
-/// A handle of a replicated log. Cloning a handle is cheap. All clones share one limit for the
-/// number of unfinished appends.
+/// A handle to a replicated log. Cloning a handle is cheap. All clones share one limit on pending
+/// appends.
 #[derive(Debug, Clone)]
 pub struct ReplicatedLog {
     shared: Arc<Shared>,
@@ -169,11 +169,11 @@ impl ReplicatedLog {
         self.append_with(records, AppendOptions::default()).await
     }
 
-    /// Appends records, but only if the first record gets the offset `expected`.
+    /// Appends records only if the log's next offset equals `expected`.
     ///
     /// # Errors
-    /// [`Error::UnexpectedOffset`] if the first record would get another offset. Otherwise, the
-    /// same errors as [`ReplicatedLog::append`].
+    /// Returns [`Error::UnexpectedOffset`] if the log's next offset differs from `expected`. For
+    /// other errors, see [`ReplicatedLog::append`].
     pub async fn append_at<R: AsRef<[u8]>>(
         &self,
         expected: u64,
@@ -336,8 +336,8 @@ impl ReplicatedLog {
         let seen = lock(&self.shared.seen).clone();
         let reached = |now: &Progress| now.first_offset >= seen.start && now.next_offset >= seen.end;
         let (group, now) = self.shared.node.reach(self.name(), self.deadline(), reached).await?;
-        // Remember these offsets for later reads. If the log restarts, reads wait until the local
-        // node has caught up with them.
+        // Remember these offsets, so that later reads never see an older state, even after the log
+        // restarts.
         self.saw(now.offsets());
         Ok((group, now))
     }
@@ -408,8 +408,8 @@ impl ReplicatedLog {
     /// Reads the committed record at `offset` from this node's disk.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if there is no such record. [`Error::Io`] if the record cannot be
-    /// read. Otherwise, the same errors as [`ReplicatedLog::offsets`].
+    /// Returns [`Error::OutOfRange`] if there is no record at `offset`. Returns [`Error::Io`] if
+    /// the record cannot be read. For other errors, see [`ReplicatedLog::offsets`].
     pub async fn read(&self, offset: u64) -> Result<Record> {
         let (group, now) = self.caught_up().await?;
         read(group, now, offset).await
@@ -419,7 +419,7 @@ impl ReplicatedLog {
     /// cluster acknowledged before this call.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] if no leader answers. Otherwise, the same errors as
+    /// Returns [`Error::TimedOut`] if no leader answers. For other errors, see
     /// [`ReplicatedLog::read`].
     pub async fn read_latest(&self, offset: u64) -> Result<Record> {
         let (group, now) = self.up_to_date().await?;
@@ -439,8 +439,8 @@ impl ReplicatedLog {
     /// segments.
     ///
     /// # Errors
-    /// [`Error::Refused`] if `offset` is greater than the next offset. Otherwise, the same errors
-    /// as [`ReplicatedLog::read_latest`].
+    /// Returns [`Error::Refused`] if `offset` is greater than the log's next offset. For other
+    /// errors, see [`ReplicatedLog::read_latest`].
     pub async fn truncate_front(&self, offset: u64) -> Result<()> {
         match self.operate(Operation::TruncateFront { offset }, self.deadline()).await? {
             Outcome::Done => {
@@ -452,7 +452,7 @@ impl ReplicatedLog {
     }
 }
 
-/// Reads the record at `offset`. Returns an error if `now` does not include this offset.
+/// Reads the record at `offset`. Returns an error if `offset` is outside `now.offsets()`.
 async fn read(group: Arc<Group>, now: Progress, offset: u64) -> Result<Record> {
     if !now.offsets().contains(&offset) {
         return Err(Error::OutOfRange { offset, first: now.first_offset, next: now.next_offset });
@@ -489,8 +489,8 @@ struct Open<'a> {
 }
 
 impl Open<'_> {
-    /// Switches later writes to a new producer. A write that never gets an answer would block the
-    /// old producer.
+    /// Stops using this producer, because an unanswered write could block it. The next write will
+    /// register a new producer.
     fn abandon(self) {
         let mut session = lock(&self.shared.session);
         if session.producer == Some(self.producer) {

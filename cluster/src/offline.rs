@@ -4,8 +4,8 @@
 //! nodes is permanently lost. Invariant: `start_alone` never removes entries. It only adds entries
 //! that make this node the only member.
 //!
-//! A leader appends operations only after it has applied its earlier operations. So an entry with
-//! operations proves that all earlier records are committed.
+//! The leader appends one batch of operations at a time, and waits until that batch is committed
+//! and applied. So if the log contains a batch, all records before that batch are committed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -35,8 +35,8 @@ pub use crate::backup::backup;
 pub struct DumpedRecord {
     /// The record.
     pub record: Record,
-    /// Whether the files in this directory prove that the record is committed. After a crash, there
-    /// is no proof for the records of the last entry. Only the other nodes know whether those
+    /// Whether the node's own files prove that the record is committed. After a crash, this field
+    /// is `false` for the records in the last entry. Only the other nodes know whether those
     /// records are committed.
     pub committed: bool,
 }
@@ -92,8 +92,8 @@ pub fn dump(
     }))
 }
 
-/// Returns the records of a log in order. The iterator reads one entry ahead, because an entry's
-/// successor shows whether it is committed.
+/// Returns the records of a log in order. The iterator reads one entry ahead: the next entry can
+/// prove that the current entry is committed.
 struct Dump<I> {
     entries: I,
     /// According to the checkpoint, all entries below this index are committed.
@@ -188,9 +188,9 @@ pub fn positions(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Ve
 /// Makes a stopped node the only member of a new cluster. The node keeps all its records. The other
 /// nodes of the old cluster cannot join with their old data. Start them with empty directories.
 ///
-/// The new cluster loses all acknowledged records that this node has not received. The offsets of
-/// the lost records begin at [`Position::next_offset`]. The node keeps even the records at or after
-/// [`Position::committed_offset`]. Those records may never have been acknowledged.
+/// The new cluster loses every record that this node has not received, even an acknowledged record.
+/// The lost records begin at [`Position::next_offset`]. The new cluster may also contain records
+/// that were never acknowledged. These records are at or after [`Position::committed_offset`].
 ///
 /// If the process ends during this call, call the function again.
 ///
@@ -214,7 +214,8 @@ pub fn start_alone(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<
     })?;
     let mut identity = Identity::decode(bytes).map_err(damaged).map_err(&failed)?;
     let old = identity.raft;
-    // The lost nodes may start again. A new identity stops them from connecting to the new cluster.
+    // The lost nodes may come back. Choose a new Raft id and cluster id, so that those nodes cannot
+    // connect.
     identity.raft = disk.random().max(1);
     identity.cluster = Some(u128::from(disk.random()) << 64 | u128::from(disk.random()));
     identity.founding = 0;

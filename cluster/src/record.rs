@@ -1,4 +1,4 @@
-//! The records that users read, and how to find them in an entry.
+//! Defines the public `Record` type, and extracts records from Raft entries.
 
 use std::fmt;
 

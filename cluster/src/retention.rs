@@ -8,8 +8,8 @@ use crate::error::{Error, Result};
 /// oldest records. Without a limit, a log keeps all records. See
 /// [`Config::retention`](crate::Config::retention).
 ///
-/// Retention keeps the records that a [`Consumer`](crate::Consumer) has not processed yet, unless
-/// they exceed [`max_held_bytes`](Retention::max_held_bytes) or
+/// Retention keeps a record until every [`Consumer`](crate::Consumer) has processed it. To limit
+/// this protection, set [`max_held_bytes`](Retention::max_held_bytes) or
 /// [`max_held_age`](Retention::max_held_age).
 ///
 /// ```
@@ -52,8 +52,8 @@ impl Retention {
         self
     }
 
-    /// The maximum age of a record. The age starts when the leader writes the record to its own
-    /// disk.
+    /// The maximum age of a record. The age is measured from the time when the leader wrote the
+    /// record to its own disk.
     pub fn max_age(mut self, age: Duration) -> Retention {
         self.usual.age = Some(age);
         self

@@ -1,8 +1,8 @@
 //! The async runtime. It extends tokio with two features for simulations.
 //!
-//! A simulation runs many nodes in one thread and derives all random numbers from a seed. Each task
-//! belongs to the node that started it. So a test can kill or pause a node with all its tasks.
-//! Outside of tests, there is no seed and no task ownership.
+//! A simulation runs many nodes in one thread and derives all random numbers from a seed. It tracks
+//! which node started each task, so a test can kill or pause a whole node. Seeding and task
+//! tracking are active only in tests.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -28,7 +28,8 @@ pub(crate) use tokio::sync::watch;
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
     running: Mutex<Vec<AbortHandle>>,
-    /// The wakers of the tasks that will continue after a pause. `None` if the node is not paused.
+    /// While the node is paused, this field collects the wakers of its tasks. While the node runs,
+    /// the field is `None`.
     stopped: Mutex<Option<Vec<Waker>>>,
     /// The maximum extra delay per sync, in microseconds.
     slow_disk: AtomicU64,

@@ -73,7 +73,8 @@ pub struct LogStatus {
     pub first_offset: u64,
     /// The offset after the last committed record.
     pub next_offset: u64,
-    /// The replication lag of each other member. The list is empty unless this node is the leader.
+    /// How far each follower is behind the leader. Only the leader fills this list. On other nodes,
+    /// it is empty.
     pub followers: Vec<FollowerStatus>,
 }
 

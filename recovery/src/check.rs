@@ -1,9 +1,9 @@
 //! `check`: reads every byte of a log and reports all damage.
 //!
-//! This command reads the log twice. The first pass reads every byte and finds the damage. The
-//! second pass reads only the data needed to open the log, and predicts whether the log will open.
-//! If the log changed between the passes, an unfinished write can look like damage. So the command
-//! checks a changing log again, and reports damage only if two consecutive checks find it.
+//! A check has two passes. The first pass reads every byte to find damage, and the second predicts
+//! whether the log will open. If the log changes during a check, an unfinished write can look like
+//! damage. In that case, the command repeats the check. It reports the damage only if two
+//! consecutive checks find it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -85,12 +85,12 @@ pub(crate) struct Report {
     pub(crate) records: u64,
     bytes_read: u64,
     pub(crate) orphans: Vec<OrphanStore>,
-    /// What a repair could do. `None` if the log is intact, or if a program uses it.
+    /// A preview of the repair. `None` if the log is intact or in use.
     pub(crate) outlook: Option<Outlook>,
 }
 
-/// Checks the log in `directory`. Searches `directory` and the `--search` paths if records may be
-/// missing.
+/// Checks the log in `directory`. If records may be missing, looks for them in `directory` and in
+/// the `--search` paths.
 pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> Result<Report, Failure> {
     repair::refuse_unfinished(&ReadOnlyDisk::of(directory), directory)?;
     library::refuse_occupied(&ReadOnlyDisk::of(directory), directory)?;
@@ -185,8 +185,8 @@ fn look_once(
     Ok(Report { opening, holder, changed, list, lost, records, bytes_read: 0, orphans, outlook, findings })
 }
 
-/// Returns an error with advice if a subdirectory or a file contains parts of a log. Call this
-/// function only for a directory without a MANIFEST and without stores.
+/// Handles a directory that has no MANIFEST and no stores. Looks for log data in its files and
+/// subdirectories. If there is any, returns an error that tells the user which command to run.
 fn elsewhere(
     disk: &dyn Disk,
     findings: &Findings,
@@ -223,8 +223,9 @@ fn elsewhere(
     }
 }
 
-/// The state of a log during one pass. If two passes see different states, the log has changed. The
-/// second pass skips the stores of a closed log, so `Closed` describes only the MANIFEST.
+/// The state of a log during one pass. If two passes see different states, the log has changed.
+/// `Closed` describes only the MANIFEST, because the second pass does not read a closed log's
+/// stores.
 #[derive(PartialEq, Eq)]
 enum State {
     NoManifest(usize),
@@ -240,8 +241,8 @@ fn state_of(findings: &Findings) -> State {
         }
         Reading::Whole { generation, length, .. } => {
             let ends = findings.assessment.as_ref().map(|a| (a.valid_end, a.proven_end));
-            // A program may add a store after this pass has read the MANIFEST. The MANIFEST entry
-            // for the new store then seems to be missing.
+            // Include the stores that the MANIFEST does not list. A running program may have added
+            // them after this pass read the MANIFEST.
             let unnamed = findings.unnamed.iter().filter(|store| store.has_frames).map(|store| store.id);
             State::Open(*generation, *length, ends, stores, unnamed.collect())
         }
@@ -353,8 +354,8 @@ impl Report {
         if self.is_advisory() { format!("{line} (advisory: in use)") } else { line }
     }
 
-    /// Whether the number of lost records is known. If an active store is missing and the log was
-    /// not closed, the number is unknown.
+    /// Whether the number of lost records is known. The number is unknown if an active store is
+    /// missing after an unclean shutdown.
     fn loss_is_known(&self) -> bool {
         let (Reading::Whole { state, .. }, Some(assessment)) =
             (&self.findings.manifest, &self.findings.assessment)
@@ -383,7 +384,7 @@ impl Report {
             output.paragraph(Style::new(), &outlook.cause)?;
             output.paragraph(Style::new(), &outlook.sentence())?;
         }
-        // The output names the command `log-repair plan` only once, at the end.
+        // Suggest `log-repair plan` once at the end, instead of after every finding.
         let is_damaged = self.worst() == Some(Severity::Damage);
         let see_the_plan = findings::see_the_plan(&self.findings.directory);
         for finding in &self.list {

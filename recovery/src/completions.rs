@@ -1,7 +1,7 @@
 //! `completions`: prints shell completion scripts.
 //!
-//! The scripts are generated from the definition of the command line. So they always contain all
-//! commands and options.
+//! The completion scripts are generated from the `clap` definitions, so they always include every
+//! command and option.
 
 use clap::CommandFactory;
 use clap_complete::Shell;

@@ -76,7 +76,7 @@ struct Cli {
     /// When to use colours. `auto` uses colours on a terminal, unless NO_COLOR is set.
     #[arg(long, global = true, value_enum, default_value_t = Colour::Auto, value_name = "WHEN")]
     color: Colour,
-    /// Prints only damage and errors. Does not hide the results of stat, dump or --json.
+    /// Prints only damage and errors. stat, dump and --json still print their results.
     #[arg(long, short, global = true)]
     quiet: bool,
     #[command(subcommand)]
@@ -90,8 +90,8 @@ enum Colour {
     Never,
 }
 
-// Do not add doc comments to these variants. They would replace the help text, which clap takes
-// from each arguments struct.
+// Do not add doc comments to these variants. clap would show them instead of the help text from
+// each command's argument struct.
 #[derive(Debug, Subcommand)]
 enum Verb {
     Check(check::Arguments),
@@ -147,7 +147,7 @@ enum Failure {
     Said(String),
     /// The log is so damaged that the command cannot show anything.
     Damaged(String),
-    /// The command refused to continue, so the log is still damaged or unfinished.
+    /// The command refused to continue. The log still has damage or an unfinished repair.
     Left(String),
     /// Invalid arguments.
     Usage(String),
@@ -184,8 +184,8 @@ struct Directory {
 /// The `--search` option.
 #[derive(Debug, Default, clap::Args)]
 struct Search {
-    /// Also searches PLACE for missing records. PLACE is a directory tree, a file or a disk image,
-    /// and is never changed. You can repeat this option.
+    /// An extra place to search for missing records: a directory tree, a file or a disk image. The
+    /// command never changes PLACE. You can repeat this option.
     #[arg(long, value_name = "PLACE")]
     search: Vec<PathBuf>,
 }

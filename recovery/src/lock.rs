@@ -1,8 +1,9 @@
 //! Detects whether a program has the log open for writing. This module never takes the lock.
 //!
-//! This module reads the kernel's list of file locks. Taking the lock would be simpler, but could
-//! prevent another program from opening the log. The list exists only on Linux, and does not show
-//! programs in other containers. So `check` also reads the log twice and compares the results.
+//! Testing the lock by taking it could stop another program from opening the log. Instead, this
+//! module reads `/proc/locks`. That file exists only on Linux, and does not show programs in other
+//! containers. As a fallback, `check` detects a writer by reading the log twice and comparing the
+//! results.
 
 use std::path::Path;
 
@@ -22,8 +23,8 @@ pub(crate) struct Holder {
     pub(crate) pid: Option<u32>,
 }
 
-/// Finds the program that holds the lock of the log in `directory`. Returns `None` if the log is
-/// not locked, or if `/proc/locks` does not show the lock.
+/// Finds the program that has locked the log in `directory`. Returns `None` if `/proc/locks` shows
+/// no lock on the log. The log may still be locked, for example from another container.
 pub(crate) fn holder(directory: &Path) -> Option<Holder> {
     // Use a separate `ReadOnlyDisk`, so that the caller's `bytes_read` does not grow.
     let disk = &ReadOnlyDisk::of(directory);
@@ -35,10 +36,11 @@ pub(crate) fn holder(directory: &Path) -> Option<Holder> {
     find(&String::from_utf8_lossy(&locks), inode(&path), said)
 }
 
-/// Finds the lock holder in `/proc/locks`. An inode is unique only on one device, and a process may
-/// lock several logs. So a line must match both `inode` and `said` (the process id from the lock
-/// file). On btrfs and overlayfs, `/proc/locks` and `stat` report different device numbers, so this
-/// function ignores the device.
+/// Finds the lock holder in `/proc/locks`. A line must match both `inode` and `said` (the process
+/// id from the lock file). The inode alone is not enough, because files on different devices can
+/// have the same inode number. The process id alone is not enough, because one process may lock
+/// several logs. Device numbers do not help: on btrfs and overlayfs, `/proc/locks` and `stat`
+/// report different ones.
 fn find(locks: &str, inode: Option<u64>, said: Option<u32>) -> Option<Holder> {
     // 1: FLOCK  ADVISORY  WRITE 16225 fe:00:10010655 0 EOF
     locks.lines().find_map(|line| {
@@ -46,7 +48,7 @@ fn find(locks: &str, inode: Option<u64>, said: Option<u32>) -> Option<Holder> {
         let (class, _, access) = (fields.next()?, fields.next()?, fields.next()?);
         let (pid, file) = (fields.next()?.parse::<u32>().ok(), fields.next()?);
         let locked = file.rsplit(':').next().and_then(|text| text.parse::<u64>().ok());
-        // On NFS, the kernel lists a lock of the whole file as POSIX.
+        // Accept `POSIX`, because the kernel shows an `flock` on NFS as a `POSIX` lock.
         let exclusive = matches!(class, "FLOCK" | "POSIX" | "OFDLCK") && access == "WRITE";
         let same_file = locked.is_some() && locked == inode;
         let pid = pid.filter(|pid| *pid != 0);
@@ -66,7 +68,8 @@ fn read(disk: &dyn Disk, path: &Path, most: usize) -> Option<Vec<u8>> {
 #[cfg(unix)]
 fn inode(path: &Path) -> Option<u64> {
     use std::os::unix::fs::MetadataExt;
-    // The library has no function that returns the inode. This call does not open the file.
+    // Use `std` directly, because the Stonelog library has no function that returns the inode.
+    // `symlink_metadata` does not open the file.
     path.symlink_metadata().ok().map(|metadata| metadata.ino())
 }
 

@@ -4,10 +4,10 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // It is safe to stop the process at any point. Most commands only read. An interrupted salvage
-    // leaves a new log without a MANIFEST, so Stonelog refuses to open that log. After an
-    // interrupted repair, the next run continues from the journal. The handler only sets the exit
-    // code, so ignore an error from `set_handler`.
+    // Exiting on Ctrl-C is safe at any point. Most commands write nothing. An interrupted salvage
+    // leaves no MANIFEST, so no program can open the incomplete log. An interrupted repair resumes
+    // from its journal on the next run. An error from `set_handler` is harmless, because the
+    // handler only sets the exit code.
     let _ = ctrlc::set_handler(|| std::process::exit(log_repair::CANCELLED));
     ExitCode::from(log_repair::run(std::env::args_os(), log_repair::Streams::of_process()))
 }

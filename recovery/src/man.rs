@@ -1,7 +1,6 @@
 //! `man`: writes the manual pages. There is one page for the tool, and one page for each command.
 //!
-//! The text comes from `--help`, including the exit codes. So a manual page always contains the
-//! same text as the help.
+//! The pages are generated from the `--help` text, so the two always match.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +16,7 @@ use crate::{Cli, EXIT_CODES, Exit, Failure};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "To read a page: log-repair man check | man -l -")]
 pub(crate) struct Arguments {
-    /// Prints the page of this command. By default: the page of log-repair itself.
+    /// Prints the manual page for COMMAND. The default is the main page of log-repair.
     #[arg(value_name = "COMMAND", conflicts_with = "out")]
     verb: Option<String>,
     /// Writes all pages to this directory. Creates the directory if necessary, and replaces older

@@ -1,8 +1,8 @@
 //! Prints all output of this tool. Handles streams, colours, line wrapping, and value formatting.
 //!
-//! Only this module writes to stdout and stderr. A write error on stdout always reaches the caller,
-//! so a closed pipe ends the command. For safety, the module escapes bytes from a log before it
-//! prints them as text.
+//! Only this module writes to stdout and stderr. It returns every stdout error to the caller, so
+//! that the command stops when a pipe closes. Log data is untrusted, so the module escapes the data
+//! before printing it as text.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
@@ -80,8 +80,8 @@ impl fmt::Debug for Streams {
     }
 }
 
-/// A shared handle to stdout, for both text and raw bytes. Only text output passes through the
-/// colour filter.
+/// A shared handle to stdout. Text goes through `AutoStream`, which may remove colour codes. Raw
+/// bytes go directly to this handle.
 #[derive(Clone)]
 struct Sink(Arc<Mutex<Box<dyn Write + Send>>>);
 
@@ -198,7 +198,8 @@ impl Output {
         self.line(json(&serde_json::to_string(value).map_err(io::Error::from)?))
     }
 
-    /// Returns stdout without the colour filter, for binary data.
+    /// Returns stdout for binary data. The bytes are written unchanged, even if they look like
+    /// colour codes.
     pub(crate) fn raw(&mut self) -> io::Result<Raw> {
         self.writer.flush()?;
         Ok(Raw(io::BufWriter::with_capacity(64 << 10, self.sink.clone())))
@@ -218,8 +219,8 @@ impl Output {
 
     /// Prints an error on stderr.
     pub(crate) fn complain(&mut self, message: &str) {
-        // Escape control characters, because the message can contain file names that another user
-        // chose. If stderr is closed, the message is lost.
+        // Escape control characters, because the message can contain untrusted file names. If
+        // stderr is closed, the message is lost.
         let text = message_lines(&visible(message)).join("\n").replacen(NAME, &styled(BAD, NAME), 1);
         let _ = writeln!(self.complaints, "{text}");
     }
@@ -240,7 +241,7 @@ impl Write for Raw {
 
 /// Every message begins with the name of the tool.
 const NAME: &str = "log-repair";
-/// The maximum number of columns that text uses.
+/// The maximum width of a line of text, in columns.
 const TEXT_COLUMNS: usize = 100;
 /// The width of a label in characters.
 const LABEL_COLUMNS: usize = 13;
@@ -433,8 +434,8 @@ pub(crate) fn uuid(bytes: &[u8; 16]) -> String {
 /// Formats a time as RFC 3339 in UTC. `millis` is the number of milliseconds since the Unix epoch.
 pub(crate) fn time(millis: u64) -> String {
     let (days, rest) = (millis / 86_400_000, millis % 86_400_000);
-    // In this calculation, each year begins in March. So a leap day is the last day of a year. An
-    // era is 400 years.
+    // This calculation starts each year in March, so that 29 February falls at the end of the year.
+    // An `era` is 400 years.
     let shifted = days + 719_468;
     let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
     let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
@@ -460,8 +461,8 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// Escapes control characters above U+001F, because serde does not. These characters occur only
-/// inside strings, so the JSON stays valid.
+/// Escapes the control characters that serde leaves unchanged (those above U+001F). They occur only
+/// inside JSON strings, where `\u` escapes are valid.
 fn json(text: &str) -> Cow<'_, str> {
     let is_hidden = |character: char| character >= ' ' && names::is_hidden(character);
     if !text.chars().any(is_hidden) {
@@ -479,8 +480,8 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            // Escape backslashes, so that they do not look like escape sequences. Do not escape
-            // quotes.
+            // Keep quotes unchanged. `escape_debug` doubles each backslash, so a backslash in the
+            // data never looks like an escape sequence.
             if matches!(character, '\'' | '"') {
                 text.push(character)
             } else {

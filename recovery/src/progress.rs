@@ -44,7 +44,7 @@ impl Progress {
         Progress::new(if wanted { ProgressBar::new(0) } else { ProgressBar::hidden() }, OF_BYTES)
     }
 
-    /// Sets the bar to `done` of `total` bytes.
+    /// Updates the bar. Both `done` and `total` are in bytes.
     pub(crate) fn reached(&self, done: u64, total: u64) {
         self.bar.set_length(total);
         self.bar.set_position(done);
@@ -88,7 +88,7 @@ impl Progress {
         }
     }
 
-    /// Removes the total from the bar, because a search reads an unknown number of bytes.
+    /// Switches to a spinner, because a search reads an unknown number of bytes.
     pub(crate) fn search(&self) {
         self.style(LOOKING);
     }
@@ -99,7 +99,7 @@ impl Progress {
         self.bar.reset();
     }
 
-    /// Makes the bar count records, not bytes.
+    /// Switches the bar's unit from bytes to records.
     pub(crate) fn count_records(&self, records: u64) {
         self.reading.store(false, Ordering::Relaxed);
         self.style(OF_RECORDS);
@@ -150,8 +150,8 @@ fn total(path: &Path) -> u64 {
 
 /// Wraps the operating system's disk, and reports each read to the progress bar.
 ///
-/// `enter` and `like` must delegate to `inner`. Otherwise, a repair that runs as root would follow
-/// symlinks inside the log and create root-owned files.
+/// The methods `enter` and `like` must delegate to `inner`. Without `enter`, a repair would follow
+/// symlinks inside the log. Without `like`, running a repair as root would create root-owned files.
 struct CountedDisk {
     inner: Arc<dyn Disk>,
     on_read: OnRead,

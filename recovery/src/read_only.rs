@@ -1,12 +1,12 @@
 //! Read-only file access: `ReadOnlyDisk` for commands, and `StoreSource` for the scanner.
 //!
-//! [`ReadOnlyDisk`] forwards reads to the operating system and refuses everything else: creating,
-//! writing, renaming, removing, locking and mapping. So a command that only reads cannot change a
-//! log, even if the library has a bug.
+//! [`ReadOnlyDisk`] passes read requests to the operating system. It refuses to create, write,
+//! rename, remove, lock or map a file. So a read-only command cannot change a log, even if the
+//! library has a bug.
 //!
-//! `ReadOnlyDisk` keeps the log's directory open, and follows no symlinks inside that directory.
-//! Otherwise, the owner of a log could create a link to a secret file. If root then checked the
-//! log, the tool would read the secret file.
+//! `ReadOnlyDisk` keeps the log's directory open, and never follows symlinks inside it. The reason
+//! is that the tool may run as root. With a symlink, the log's owner could trick the tool into
+//! reading a secret file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ pub(crate) type OnRead = Arc<dyn Fn(u64) + Send + Sync>;
 pub(crate) struct ReadOnlyDisk {
     /// The path from the command line.
     named: PathBuf,
-    /// The open directory, if the path is a directory.
+    /// A handle to the log directory. `None` if `named` could not be opened as a directory.
     log: Option<Arc<Entered>>,
     bytes_read: Arc<AtomicU64>,
     on_read: Option<OnRead>,
@@ -52,7 +52,8 @@ impl ReadOnlyDisk {
         self.bytes_read.load(Ordering::Relaxed)
     }
 
-    /// Resolves `path` to a disk and a path on that disk. Passes both to `read`.
+    /// Calls `read` with the right disk for `path`. A path inside the log uses the open directory
+    /// handle. Any other path uses `OsDisk`.
     fn at<T>(&self, path: &Path, read: impl Fn(&dyn Disk, &Path) -> io::Result<T>) -> io::Result<T> {
         match (&self.log, path.strip_prefix(&self.named)) {
             (Some(log), Ok(below)) => read(log.disk.as_ref(), &log.directory.join(below)),
@@ -216,7 +217,7 @@ impl StoreSource {
         Ok(StoreSource { file, length, stopped: AtomicBool::new(false) })
     }
 
-    /// Makes all further reads fail. A running scan then ends soon.
+    /// Stops a running scan by making all later reads fail.
     pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
     }

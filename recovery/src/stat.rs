@@ -1,8 +1,8 @@
 //! `stat`: a summary of a log.
 //!
-//! This command reads only what is necessary to open the log, so it is fast even for a large log.
-//! Complete segments are not read, because their sizes are in the MANIFEST. Only the frames contain
-//! the exact payload sizes, so `stat` shows an upper bound.
+//! `stat` is fast even for a large log, because it reads only enough to open the log. It takes the
+//! sizes of sealed segments from the MANIFEST. The payload size is an upper bound, because the
+//! exact size would require reading every frame.
 
 use std::io;
 use std::path::Path;
@@ -95,7 +95,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     Ok(Exit::of(damaged))
 }
 
-/// The state of a log with an intact MANIFEST.
+/// Returns the state of the log. Fails if the MANIFEST is damaged or missing.
 fn whole<'a>(findings: &'a Findings, shown: &str) -> Result<(&'a State, &'a Assessment, Manifest), Failure> {
     match (&findings.manifest, &findings.assessment) {
         (Reading::Whole { state, generation, edits, length, .. }, Some(assessment)) => {
@@ -161,7 +161,7 @@ fn sizes(disk: &ReadOnlyDisk, findings: &Findings, segments: &[Segment]) -> Byte
     let headers = records.saturating_mul(HEADER_BYTES);
     let stores = findings.listing.stores.values().copied().fold(0, u64::saturating_add);
     let indexes = findings.listing.indexes.values().copied().fold(0, u64::saturating_add);
-    // If the directory cannot be listed any more, the log was just deleted.
+    // Ignore a listing error. It means that the log was deleted while `stat` was running.
     let entries = disk.list(&findings.directory).unwrap_or_default();
     let manifest = entries.iter().filter(|e| e.name == manifest::FILE_NAME || e.name == manifest::NEXT_NAME);
     let manifest = manifest.map(|entry| entry.length).fold(0, u64::saturating_add);

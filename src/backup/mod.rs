@@ -1,9 +1,9 @@
 //! Backups: copies of a log in another directory. A program can append records during a backup.
 //!
 //! [`target`] runs the steps of a backup in the right order. [`transfer`] adds one segment to the
-//! backup, as a copy or as a hard link. Invariants: a crash leaves the earlier backup, the new
-//! backup, or an "unfinished" marker file. The store files of a backup never change. The log, later
-//! backups, and restored logs never write to these files.
+//! backup, as a copy or as a hard link. Invariants: after a crash, the directory contains the
+//! earlier backup, the new backup, or an "unfinished" marker file. Nothing writes to a backup's
+//! store files, not even a log that shares them through hard links.
 
 mod target;
 mod transfer;
@@ -58,8 +58,8 @@ pub(crate) fn run(
     directory: &Path,
     on_progress: &mut OnProgress<'_>,
 ) -> Result<Backup> {
-    // Take the snapshot before creating the directory, so that an unusable log leaves no directory
-    // behind.
+    // Take the snapshot before creating the directory. If the snapshot fails, no empty directory is
+    // left behind.
     let mut looks = Looks::begin(source, look)?;
     let mut target = Target::open(disk, directory, &looks.snapshot.state)?;
     loop {
@@ -85,13 +85,14 @@ impl<'a, L: Fn() -> Result<Snapshot>> Looks<'a, L> {
         Ok(Looks { source, snapshot: look()?, look, left: MOST_LOOKS })
     }
 
-    /// Takes a new snapshot when the store `id` no longer matches the current one. A store can
-    /// change if the log is truncated or overwrites a failed write.
+    /// Takes a new snapshot, because the store `id` does not match the old snapshot. A truncation
+    /// can change a store. A store also changes when the log overwrites the bytes of a failed
+    /// write.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if the segment's state is the same in both snapshots. The log did not
-    /// change that segment, so the store must be damaged. The same error occurs after `MOST_LOOKS`
-    /// new snapshots.
+    /// Returns [`Error::Damaged`] if both snapshots show the same state for the segment. In that
+    /// case, the log did not change the store, so only damage explains the mismatch. After
+    /// `MOST_LOOKS` new snapshots, the call gives up with the same error.
     pub(crate) fn again(&mut self, id: u64, what: &str) -> Result<()> {
         let before = std::mem::replace(&mut self.snapshot, (self.look)()?);
         self.left = self.left.saturating_sub(1);

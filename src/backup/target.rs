@@ -1,12 +1,12 @@
 //! The directory to which a backup is written.
 //!
-//! The first backup in a directory begins by creating an "unfinished" marker file. It writes the
-//! MANIFEST last.
+//! If the directory has no backup yet, the first step creates an "unfinished" marker file. The
+//! MANIFEST is written after all segments.
 //!
-//! A later backup begins by reserving the new segment ids in the old MANIFEST. Next, the backup
-//! adds the new files. If a program opens the old backup, Stonelog ignores the files with the
-//! reserved ids. When all new files are complete, a new MANIFEST replaces the old MANIFEST. At the
-//! end, the backup removes the files that are not in the new MANIFEST.
+//! If the directory already has a backup, the first step reserves the new segment ids in the old
+//! MANIFEST. Stonelog ignores files with reserved ids, so the old backup stays usable while the new
+//! files are added. When all new files are complete, a new MANIFEST replaces the old one. The last
+//! step removes the files that the new MANIFEST does not list.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -35,8 +35,8 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Opens or creates the directory. Returns an error if the directory cannot contain a backup of
-    /// `log`.
+    /// Opens or creates the directory. Returns an error if the directory is unsuitable, for example
+    /// because it contains another log.
     pub(crate) fn open(disk: &Arc<dyn Disk>, path: &Path, log: &State) -> Result<Target> {
         durable_directory(disk.as_ref(), path)?;
         let Entered { disk, directory } = enter(disk, path)?;
@@ -153,8 +153,8 @@ impl Target {
         Ok(())
     }
 
-    /// Removes the files that are not in the new MANIFEST. After a failure, the next backup removes
-    /// the remaining files.
+    /// Removes the files that the new MANIFEST does not list. If a removal fails, the next backup
+    /// tries again.
     fn tidy(&self, state: &State) {
         let disk = self.place.disk.as_ref();
         let listing = match recovery::list(disk, &self.place.directory) {
@@ -187,8 +187,8 @@ pub(crate) fn parts<'a>(place: &'a Place, state: &'a State) -> impl Iterator<Ite
     })
 }
 
-/// Checks whether a backup of `log` may replace the directory's current MANIFEST, `earlier`.
-/// Returns the reason to refuse, or `None`.
+/// Checks whether a backup of `log` may replace the directory's contents. `earlier` is the
+/// directory's current MANIFEST. Returns the reason to refuse the backup, or `None`.
 fn unfit(earlier: &State, log: &State) -> Option<String> {
     let why = if earlier.uuid != log.uuid {
         "it contains another log"
@@ -209,8 +209,7 @@ fn other_backup(disk: &dyn Disk, directory: &Path, log: &State) -> Result<Option
     let length = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read))
         .and_then(|file| disk::read_up_to(file.as_ref(), &mut uuid, 0))
         .map_err(|error| Error::io("reading", &path, None, error))?;
-    // A crash can leave the marker file incomplete. In that case, the backup has written no other
-    // files yet.
+    // Ignore an incomplete marker file. It means that a backup crashed before it wrote any data.
     let is_other = length == uuid.len() && uuid != [0; 16] && uuid != log.uuid;
     Ok(is_other.then(|| "it contains an unfinished backup of another log".to_string()))
 }

@@ -2,8 +2,8 @@
 //! otherwise.
 //!
 //! Invariants: a store file gets its final name in the backup only after its bytes are durable. The
-//! backup reads and checks a copied file before renaming it. A file of the earlier backup is
-//! replaced only by one that begins with the same bytes.
+//! backup reads and checks a copied file before renaming it. If a new file replaces a file of the
+//! earlier backup, both must begin with the same bytes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::segment::{self, Place, SealedEnd};
 
 /// Files are copied in chunks of this size.
 const PIECE_BYTES: usize = 1 << 20;
-/// `has_store` compares two store files by their headers and by one sample of this size. The sample
-/// ends at their common length.
+/// The size of the sample that `has_store` compares in two stores, in addition to their headers.
+/// The sample ends where the shorter store ends.
 const SAMPLE_BYTES: u64 = 4 << 10;
 
 /// The reason why a backup stopped.
@@ -129,7 +129,7 @@ impl Part<'_> {
         segment::has_index(place, self.id, self.base, self.sealed)
     }
 
-    /// Builds the index of an already saved store, unless the index exists.
+    /// Builds the index if it is missing. The store must already be in the backup.
     pub(crate) fn complete_index(&self) -> Result<Had, Trouble> {
         if self.has_index(self.place) { Ok(Had::Kept) } else { self.build_index(self.store()) }
     }
@@ -139,8 +139,8 @@ impl Part<'_> {
 pub(super) struct Transfer<'a> {
     pub(super) source: &'a Place,
     pub(super) part: Part<'a>,
-    /// Whether the log still appends to this segment. A growing segment must be copied, because a
-    /// hard link would expose later records in the backup.
+    /// Whether the log still appends to this segment. A growing segment must be copied. With a hard
+    /// link, each new record would change the backup's file too.
     pub(super) is_growing: bool,
 }
 
@@ -237,8 +237,8 @@ impl Transfer<'_> {
         part.complete_index()
     }
 
-    /// Makes a hard link. Returns `false` if no hard link is possible. The file must then be
-    /// copied.
+    /// Creates a hard link. If linking is impossible, returns `false`, and the caller must copy the
+    /// file.
     fn link(&self, file: &File<'_>) -> Result<bool> {
         let disk = self.part.place.disk.as_ref();
         match disk::retry_interrupted(|| disk.link(&file.from, &file.temporary)) {
@@ -250,8 +250,8 @@ impl Transfer<'_> {
                 };
             }
         }
-        // Check that the new link points to `file.original`. The link call takes a path, and a
-        // concurrent rename may have put another file at that path.
+        // Check that the new link points to `file.original`. Since that file was opened, a rename
+        // may have put another file at `file.from`.
         let identity = |linked: Arc<dyn DiskFile>| linked.identity();
         let linked =
             disk::retry_interrupted(|| disk.open(&file.temporary, OpenMode::Read).and_then(identity));

@@ -4,8 +4,9 @@
 //! parent thread may hold a lock during the fork. In the child, that lock is never released. So the
 //! child must not use the parent's logs. [`Origin`] detects whether a log belongs to the parent.
 //!
-//! The child also has copies of the parent's locked files. The copies would keep the files locked
-//! after the parent has ended. So a fork handler closes the copies in the child. See [`Unshared`].
+//! The child also inherits the descriptors of the parent's locked files. These descriptors would
+//! keep the files locked after the parent exits. To prevent that, a fork handler closes the files
+//! in the child. See [`Unshared`].
 //!
 //! Invariants: the handler uses only atomics and async-signal-safe system calls. Stonelog registers
 //! a file with the handler before it locks the file.
@@ -30,8 +31,8 @@ pub(crate) struct Origin(u32);
 impl Origin {
     /// This process.
     pub(crate) fn here() -> Origin {
-        // If the handler cannot be installed, Stonelog does not detect a forked child. Ignore the
-        // error here: opening the log directory reports the same error.
+        // Ignoring the error is safe, because opening the log directory reports the same error.
+        // Without the fork handler, Stonelog cannot detect a forked child.
         #[cfg(unix)]
         let _ = unix::install();
         Origin(GENERATION.load(Ordering::Relaxed))
@@ -44,8 +45,8 @@ impl Origin {
     }
 }
 
-/// A value that each process creates for itself. A forked child must not use its parent's value. In
-/// the child, a lock inside that value may stay locked for ever.
+/// A value that each process creates for itself. A forked child must not use its parent's value.
+/// That value may contain a locked mutex, which nobody in the child would ever unlock.
 pub(super) struct PerProcess<T>(ArcSwapOption<(Origin, T)>);
 
 impl<T: Clone> PerProcess<T> {
@@ -53,7 +54,8 @@ impl<T: Clone> PerProcess<T> {
         PerProcess(ArcSwapOption::const_empty())
     }
 
-    /// The value of this process. `make` creates the value if necessary.
+    /// Returns the value that belongs to the current process. If there is none yet, calls `make` to
+    /// create it.
     pub(super) fn get(&self, make: impl Fn() -> T) -> T {
         let is_ours = |value: &Arc<(Origin, T)>| value.0.is_here();
         loop {
@@ -80,8 +82,8 @@ mod unix {
     /// An open file that is closed automatically in a forked child.
     #[derive(Debug)]
     pub(in crate::disk) struct Unshared<T> {
-        // `_entry` must be dropped before `file`. After the file is closed, another file may get
-        // the same file descriptor.
+        // `_entry` must be dropped before `file`. Otherwise, another file could reuse the
+        // descriptor while it is still registered.
         _entry: Entry,
         file: T,
     }
@@ -94,7 +96,8 @@ mod unix {
     }
 
     impl<T: AsRawFd> Unshared<T> {
-        /// Opens a file. `open` must not lock the file yet.
+        /// Opens a file with the closure `open`, and registers the file with the fork handler. The
+        /// closure must not lock the file.
         pub(in crate::disk) fn open(open: impl Fn() -> io::Result<T>) -> io::Result<Unshared<T>> {
             install()?;
             loop {
@@ -102,8 +105,9 @@ mod unix {
                 let is_quiet = ENDED.load(Ordering::SeqCst) == begun;
                 let file = open()?;
                 let unshared = Unshared { _entry: Entry::new(file.as_raw_fd())?, file };
-                // If a fork began or ended during `open`, the child may have an unregistered copy
-                // of the file. So open the file again.
+                // A concurrent fork may have copied the descriptor before it was registered. The
+                // child would keep that copy open. So if a fork overlapped with `open`, close the
+                // file and try again.
                 if is_quiet && BEGUN.load(Ordering::SeqCst) == begun {
                     return Ok(unshared);
                 }
@@ -113,7 +117,7 @@ mod unix {
         }
     }
 
-    /// `BEGUN` counts started forks. `ENDED` counts finished forks.
+    /// `BEGUN` is the number of forks that have started. `ENDED` is the number that have finished.
     static BEGUN: AtomicU32 = AtomicU32::new(0);
     static ENDED: AtomicU32 = AtomicU32::new(0);
 
@@ -147,8 +151,8 @@ mod unix {
 
     impl Drop for Entry {
         fn drop(&mut self) {
-            // In a child, the fork handler has already cleared the bit. Another file may use the
-            // bit now.
+            // Do not clear the bit in a forked child. The fork handler has already cleared it, and
+            // it may belong to another file now.
             if self.origin.is_here() {
                 self.word.fetch_and(!self.bit, Ordering::SeqCst);
             }

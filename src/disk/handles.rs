@@ -4,9 +4,9 @@
 //! files. [`Closing`] wraps a disk. The files of a `Closing` disk share a [`Pool`]. If too many
 //! files are open, the pool closes the files that were not used recently.
 //!
-//! Invariants: a file with unsynced changes stays open, because a sync through a new handle could
-//! hide lost data. A file also stays open between `hold` and `release`. When the pool reopens a
-//! file, it checks that the file's identity has not changed.
+//! Invariants: a file with unsynced changes stays open, because syncing a reopened file could miss
+//! earlier write errors. A file also stays open between `hold` and `release`. When the pool reopens
+//! a file, it checks that the file's identity has not changed.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,7 +18,7 @@ use super::{
     Background, DirectoryEntry, Disk, DiskFile, FileIdentity, LockAttempt, Map, OpenMode, is_out_of_handles,
 };
 
-/// The open files of all disks that share this pool.
+/// Limits the number of open files. Several disks can share one pool.
 #[derive(Debug)]
 pub struct Pool {
     limit: AtomicUsize,
@@ -71,8 +71,8 @@ impl Pool {
             looked_at.push(file);
         }
         drop(open);
-        // Closing a deleted file frees its space, which is slow. So the files are closed after the
-        // lock is released.
+        // The files close when `closed` is dropped, outside the lock. Closing a deleted file is
+        // slow, because the filesystem must free its space.
         !closed.is_empty()
     }
 
@@ -197,8 +197,8 @@ struct ClosingFile {
     handle: RwLock<Option<Arc<dyn DiskFile>>>,
     used: AtomicBool,
     holds: AtomicU32,
-    /// `changes` counts all changes that require a sync. `synced` counts the changes that are
-    /// already synced.
+    /// `changes` is the number of modifications that require a sync. `synced` tells how many of
+    /// them are already synced.
     changes: AtomicU64,
     synced: AtomicU64,
 }
@@ -253,7 +253,8 @@ impl ClosingFile {
     fn change<T>(&self, operation: impl FnOnce(&dyn DiskFile) -> io::Result<T>) -> io::Result<T> {
         self.with(|file| {
             let outcome = operation(file);
-            // A concurrent sync may miss the change. So count the change only after it is complete.
+            // Count the change only after it is complete. Otherwise, a concurrent sync could mark
+            // an unfinished change as synced.
             self.changes.fetch_add(1, Ordering::Release);
             outcome
         })
@@ -309,9 +310,8 @@ impl DiskFile for ClosingFile {
                     Ok(())
                 }
                 Err(error) => {
-                    // After a failed sync, the file must stay open, because a sync through a new
-                    // handle could return success. Increment `changes`, so that the file counts as
-                    // unsynced and stays open.
+                    // Increment `changes`, so that the file counts as unsynced and stays open. If
+                    // the file were reopened, the next sync could wrongly report success.
                     self.changes.fetch_add(1, Ordering::Release);
                     Err(error)
                 }
@@ -363,8 +363,8 @@ mod tests {
     use crate::disk::{Hold, OsDisk, write_all_at};
 
     /// A test directory, and a disk that closes every idle file. To find out whether a file is
-    /// closed, the tests rename the file for a short time. If the file is closed, it cannot be
-    /// opened again under its old name.
+    /// closed, a test renames the file and tries to use it. An open file still works. A closed file
+    /// returns an error, because the disk tries to reopen the old name.
     struct Place {
         directory: tempfile::TempDir,
         disk: Closing,

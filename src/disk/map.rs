@@ -3,13 +3,13 @@
 //! Invariants: bytes below the published end never change. The file never becomes shorter than the
 //! published end. The published end never decreases. A map outlives its slices.
 //!
-//! The log still writes to the bytes beyond the published end. So this module never creates a slice
-//! over the whole file. In Rust, a slice over bytes that change is undefined behaviour, even if
+//! This module never creates a slice over the whole file, because the log still writes beyond the
+//! published end. In Rust, changing the bytes behind a `&[u8]` is undefined behaviour, even if
 //! nobody reads them.
 //!
-//! Another process can break these invariants. If another process shortens a mapped file, reading
-//! the missing pages raises `SIGBUS`. A failing disk also causes `SIGBUS`. So a process uses maps
-//! only after it has locked the log.
+//! A process uses maps only after it has locked the log, because another process could break the
+//! invariants. For example, if another process shortens a mapped file, reading the missing pages
+//! raises `SIGBUS`. A failing disk can cause `SIGBUS` too.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,17 +37,16 @@ impl Map {
 
     /// Allows reading the bytes below `end`. `end` may exceed the map's length.
     ///
-    /// The caller guarantees that these bytes are in the file and never change while the map
-    /// exists. If the guarantee is broken, the slices of [`Map::bytes`] cause undefined behaviour.
-    /// The compiler cannot check this guarantee.
+    /// The caller must guarantee that the file contains all bytes below `end`. These bytes must
+    /// never change while the map exists. Otherwise, [`Map::bytes`] causes undefined behaviour. The
+    /// compiler cannot check these rules.
     #[inline]
     pub(crate) fn publish(&self, end: u64) {
-        // `Release` ensures that a thread that sees the new end also sees the written bytes.
+        // With `Release`, a thread that sees the new end also sees the bytes below it.
         self.published.fetch_max(end, Ordering::Release);
     }
 
-    /// The published end, as a position in the file. The map may be shorter than this position. See
-    /// [`Map::len`].
+    /// The published end, as a position in the file. It can be greater than [`Map::len`].
     #[inline]
     #[must_use]
     pub fn published(&self) -> u64 {

@@ -1,8 +1,8 @@
 //! Limits the number of memory maps in the process.
 //!
-//! Linux allows a process about 65,000 maps, and the memory allocator needs some of them. Above
-//! this module's limit, the open logs ([`Owner`]) close files that they do not need. At twice the
-//! limit, this module creates no new maps.
+//! Linux allows about 65,000 maps per process, and the memory allocator needs some of them. When
+//! the count reaches `LIMIT`, this module asks each log ([`Owner`]) to close its idle files. If the
+//! count reaches `2 * LIMIT`, this module creates no new maps.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,7 +27,7 @@ pub(crate) trait Owner: Send + Sync {
     fn close_unread(&self);
 }
 
-/// A guard that adds 1 to the map count until it is dropped.
+/// A guard that increments the number of maps when created, and decrements it when dropped.
 #[derive(Debug)]
 pub(super) struct Counted(());
 
@@ -76,7 +76,8 @@ pub(crate) fn map(file: &dyn DiskFile, length: u64) -> io::Result<Option<Map>> {
     }
     match retry_interrupted(|| file.map(length)) {
         Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
-            // Keep only half of the maps, because the rest of the program needs address space too.
+            // The operating system refused the map. Close half of the existing maps, to free
+            // address space for the rest of the program.
             let half = count() / 2;
             LIMIT.fetch_min(half.max(1), Ordering::Relaxed);
             give_back(half);
@@ -95,8 +96,9 @@ fn give_back(wanted: usize) {
         // Another thread has locked `OWNERS`. A later call tries again.
         Err(TryLockError::WouldBlock) => return,
     };
-    // The loop visits each log twice. The first round closes the files that are marked as unread,
-    // and marks the rest. So the second round closes nearly all files.
+    // Visit each log twice. `close_unread` keeps only the files that were read since its previous
+    // call. So the first visit closes the idle files, and the second visit closes nearly all
+    // others.
     for owner in owners.iter().chain(&owners) {
         if count() <= wanted {
             return;

@@ -77,8 +77,8 @@ pub struct Identity {
 pub enum Background {
     /// Stonelog's own threads.
     Threads,
-    /// The callers' threads. [`Disk::random`] decides when they do background work. So a test can
-    /// repeat a simulated run exactly.
+    /// The calling threads do the background work. [`Disk::random`] decides when, so a simulated
+    /// run with the same seed repeats exactly.
     Inline,
 }
 
@@ -104,8 +104,8 @@ pub trait DiskLock: Send + Sync + fmt::Debug {}
 pub trait Disk: Send + Sync + fmt::Debug {
     /// Opens an existing log directory. Returns a new disk, which can access only this directory.
     ///
-    /// The new disk finds files through the open directory. So the log still finds its files if the
-    /// directory is renamed, or if the program changes its current directory.
+    /// The new disk resolves paths relative to the directory's handle. So the log still finds its
+    /// files after the directory is renamed, or after a `chdir`.
     ///
     /// Inside the directory, the new disk follows no symbolic link and opens only regular files.
     /// The new disk rejects paths outside of the directory.
@@ -124,9 +124,9 @@ pub trait Disk: Send + Sync + fmt::Debug {
         None
     }
 
-    /// Returns the same disk, but new files get the owner and the mode of the file at `path`. A
-    /// mode that the program set explicitly has priority. Returns `None` if files have no owner on
-    /// this disk.
+    /// Returns a view of this disk that uses the file at `path` as a template. New files get the
+    /// template's owner and mode. If the program has set a mode explicitly, they get that mode
+    /// instead. Returns `None` if this disk does not support file owners.
     fn like(&self, path: &Path) -> io::Result<Option<Arc<dyn Disk>>> {
         let _ = path;
         Ok(None)
@@ -144,10 +144,10 @@ pub trait Disk: Send + Sync + fmt::Debug {
 
     /// Checks whether earlier syncs really wrote their data.
     ///
-    /// On ext4, a successful sync can lose its data if another sync fails at the same time (see
-    /// docs/GUARANTEES.md, A1). If `confirm_sync` fails, the caller treats the earlier sync as
-    /// failed. A disk that cannot check its syncs returns `Ok`. [`sync_file`] and [`sync_dir`] call
-    /// this method after every sync.
+    /// On ext4, a sync can report success although its data is lost. The cause is another sync that
+    /// fails at the same time (see docs/GUARANTEES.md, A1). [`sync_file`] and [`sync_dir`] call
+    /// this method after every sync, and treat an error as a failed sync. A disk that cannot check
+    /// its syncs returns `Ok`.
     fn confirm_sync(&self) -> io::Result<()>;
 
     /// Renames a file. An existing file with the new name is replaced.
@@ -175,9 +175,9 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Whether a file or directory of this name exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
 
-    /// Returns the identity of a directory. If the directory is replaced, the new directory has
-    /// another identity. Returns `None` if the disk cannot identify directories. The log then syncs
-    /// more directories than necessary.
+    /// Returns the identity of a directory. A new directory at the same path has a different
+    /// identity. The log uses identities to avoid unnecessary directory syncs. Returns `None` if
+    /// the disk cannot identify directories.
     fn identity(&self, directory: &Path) -> io::Result<Option<Identity>> {
         let _ = directory;
         Ok(None)
@@ -231,9 +231,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         self.read_at(buffer, position)
     }
 
-    /// Returns the first position at or after `position` that may contain data. All skipped bytes
-    /// are zeros. Returns the file's length if no data follows. Readers use this method to skip the
-    /// holes of a file. An implementation may always return `position`.
+    /// Skips a hole in the file, like `SEEK_DATA`. Searches from `position`, and returns where the
+    /// next data may begin. All skipped bytes are zeros. Returns the file's length if no data
+    /// follows. An implementation is allowed to skip nothing and return `position`.
     fn next_data(&self, position: u64) -> io::Result<u64> {
         Ok(position)
     }
@@ -247,7 +247,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         self.write_at(bytes, position)
     }
 
-    /// Makes the file's bytes and length durable, but not its name.
+    /// Makes the file's bytes and length durable. To make its name durable, sync the directory.
     fn sync(&self) -> io::Result<()>;
 
     /// Shortens the file to `length`, or extends the file with zeros. Does not reserve space.
@@ -281,8 +281,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         let _ = path;
     }
 
-    /// Keeps the file open until [`release`](Self::release). Fails if the file is closed and cannot
-    /// be opened now. Call [`release`](Self::release) once for each call of this method.
+    /// Keeps the file open until [`release`](Self::release). Reopens a closed file, and returns an
+    /// error if reopening fails. Each successful `hold` needs one `release`.
     fn hold(&self) -> io::Result<()> {
         Ok(())
     }
@@ -305,7 +305,7 @@ pub struct FileIdentity {
 pub(crate) struct Hold(Arc<dyn DiskFile>);
 
 impl Hold {
-    /// Opens the file if it is closed.
+    /// Holds `file` open. Reopens it if necessary.
     pub(crate) fn on(file: &Arc<dyn DiskFile>) -> io::Result<Hold> {
         retry_interrupted(|| file.hold())?;
         Ok(Hold(file.clone()))
@@ -413,8 +413,9 @@ pub fn sync_file(disk: &dyn Disk, file: &dyn DiskFile) -> io::Result<()> {
     confirm(disk)
 }
 
-/// Returns an error if somebody deleted or replaced an open file. Without this check, the log would
-/// acknowledge records in a deleted file. These records are lost when the process ends.
+/// Returns an error if somebody deleted or replaced the open file. Without this check, the log
+/// could write records to a deleted file and acknowledge them. The records would be lost when the
+/// process ends.
 ///
 /// # Errors
 /// `NotFound`.
@@ -422,8 +423,8 @@ pub(crate) fn check_named(disk: &dyn Disk, file: &dyn DiskFile, path: &Path) -> 
     if !file.is_deleted().unwrap_or(false) {
         return Ok(());
     }
-    // Some FUSE filesystems do not know a file's link count. So open the file by its name, and
-    // compare the two identities.
+    // `is_deleted` can be wrong, because some FUSE filesystems do not know a file's link count. To
+    // be sure, open `path` and check whether it is still the same file.
     let named = retry_interrupted(|| disk.open(path, OpenMode::Read)).and_then(|named| named.identity());
     if named.is_ok_and(|named| file.identity().is_ok_and(|identity| identity == named)) {
         return Ok(());
@@ -456,8 +457,8 @@ pub(crate) fn remove_if_present(disk: &dyn Disk, path: &Path) -> io::Result<()> 
     }
 }
 
-/// Retries `operation` after each `EINTR`. An interrupted sync can be repeated, because it has not
-/// lost any data.
+/// Retries `operation` after each `EINTR`. Retrying is safe even for a sync, because an
+/// interruption loses no data.
 ///
 /// # Errors
 /// All errors of `operation`, except `EINTR`.

@@ -28,7 +28,8 @@ pub(super) fn map_bytes(map: &MmapRaw, range: Range<usize>) -> Option<&[u8]> {
 /// runs just before the fork. After the fork, the C library calls `in_parent` in the parent
 /// process, and `in_child` in the child process.
 ///
-/// The parent may have several threads, so `in_child` may only use atomics and [`make_harmless`].
+/// `in_child` may use only atomics and [`make_harmless`]. After a multithreaded process forks, the
+/// child may run only async-signal-safe code.
 #[cfg(unix)]
 pub(super) fn on_fork(
     before: extern "C" fn(),
@@ -42,12 +43,12 @@ pub(super) fn on_fork(
     }
 }
 
-/// Closes a file, but keeps its descriptor `number` in use. After this call, the descriptor refers
-/// to the root directory. Nothing can be read, written, or locked through it. If the descriptor
-/// were freed, another file could reuse it. The old owner would then close the wrong file.
+/// Closes the file behind the descriptor `number`, and points the descriptor at `/` instead. The
+/// descriptor can no longer be used to read, write, or lock. A plain `close` would let another file
+/// reuse the number. Dropping the original `File` would then close that other file.
 ///
-/// Call this function only in a forked child. The function is async-signal-safe. The old owner must
-/// not use the descriptor again.
+/// Call this function only in a forked child, and do not use the descriptor afterwards. The
+/// function is async-signal-safe.
 #[cfg(unix)]
 pub(super) fn make_harmless(number: usize) {
     let Ok(handle) = libc::c_int::try_from(number) else { return };
@@ -55,9 +56,9 @@ pub(super) fn make_harmless(number: usize) {
     const FLAGS: libc::c_int = libc::O_PATH | libc::O_CLOEXEC;
     #[cfg(not(target_os = "linux"))]
     const FLAGS: libc::c_int = libc::O_RDONLY | libc::O_CLOEXEC;
-    // SAFETY: these calls take numbers and a constant string, and change no memory of this program.
-    // The descriptor belongs to a log that was opened before the fork. In the child, this log
-    // rejects every call (`Origin`), so no code uses the descriptor.
+    // SAFETY: these calls take only integers and a constant string, and do not write to the
+    // program's memory. The descriptor belongs to a log that the parent opened. The child never
+    // uses the descriptor, because the `Origin` check rejects every call on that log.
     unsafe {
         let mut harmless = libc::open(c"/".as_ptr(), FLAGS);
         if harmless < 0 {

@@ -1,5 +1,5 @@
-//! A simulated disk, for crash tests of your own code. The disk can fail or crash at every step,
-//! and a seed decides what happens.
+//! A simulated disk, for crash tests of your own code. The disk can fail or crash at any I/O call.
+//! A seed determines all random choices.
 //!
 //! This file simulates the machine: steps, crashes, handles, locks, faults, the clock, and random
 //! numbers. `medium` simulates the names and bytes of files. `loss` decides which changes survive a
@@ -7,8 +7,8 @@
 //!
 //! Invariants:
 //!
-//! - The same seed and the same calls give the same results. With several threads, the calls must
-//!   have the same order.
+//! - The same seed and the same calls give the same results. A multithreaded test is repeatable
+//!   only if its calls always arrive in the same order.
 //! - After a crash, no call changes the disk until the next boot. When a process ends, its handles
 //!   and locks become invalid.
 //! - Every I/O call of [`Disk`] and [`DiskFile`] is exactly one step.
@@ -80,10 +80,10 @@ const TICK_MILLIS: u64 = 10;
 /// Relative paths start at the root, so `a/./b`, `/a/b`, and `a/c/../b` are the same path. The root
 /// directory always exists. Only files can be renamed and removed.
 ///
-/// Each change is *pending* at first: reads see the change, but a power loss can remove it.
-/// [`DiskFile::sync`] makes a file's bytes and length durable, and [`Disk::sync_dir`] makes a
-/// directory's names durable. A rename across directories becomes durable when the target directory
-/// is synced.
+/// A change is *pending* until it is synced. A pending change is visible to readers, but a power
+/// loss can undo it. [`DiskFile::sync`] makes a file's bytes and length durable, and
+/// [`Disk::sync_dir`] makes a directory's names durable. A rename across directories becomes
+/// durable when the target directory is synced.
 ///
 /// The disk has at most 4 GiB. [`SimDisk::set_capacity`] can lower this limit.
 #[derive(Clone)]
@@ -95,8 +95,8 @@ pub struct SimDisk {
 struct State {
     medium: Medium,
     faults: Faults,
-    /// The random numbers for the disk's own decisions. The code under test uses the separate
-    /// generator `random`, which faults do not affect.
+    /// The random generator for the disk's own decisions. The code under test has a separate
+    /// generator, `random`, so that injected faults do not change its numbers.
     chance: Chance,
     random: Chance,
     millis: u64,
@@ -217,11 +217,11 @@ impl SimDisk {
         self.state().medium.pending()
     }
 
-    /// Plans a crash at the n-th mutating call from now, counted from 1. See
-    /// [`Operation::is_mutation`]. The crashing call and all later calls fail with "simulated
-    /// crash". To start the machine again, call [`process_crash`](Self::process_crash) or
-    /// [`power_loss`](Self::power_loss). Either function, or `crash_at_mutation(0)`, cancels a
-    /// planned crash.
+    /// Plans a crash at the `nth` mutating call from now (see [`Operation::is_mutation`]). 1 means
+    /// the next mutating call, and 0 cancels a planned crash. The crashing call and all later calls
+    /// fail with "simulated crash". To restart the machine, call
+    /// [`process_crash`](Self::process_crash) or [`power_loss`](Self::power_loss). A restart
+    /// cancels any planned crash.
     pub fn crash_at_mutation(&self, nth: u64) {
         self.state().crash_in = (nth > 0).then_some(nth);
     }
@@ -232,7 +232,7 @@ impl SimDisk {
         self.state().crash_mid_write = partly;
     }
 
-    /// Whether the planned crash has happened, and the machine is still stopped.
+    /// Whether the machine is down because of a planned crash.
     #[must_use]
     pub fn has_crashed(&self) -> bool {
         self.state().crashed
@@ -250,10 +250,10 @@ impl SimDisk {
         self.state().mutations
     }
 
-    /// A hash of everything that reads can see: names, lengths, and bytes. The hash does not
-    /// include used space and pending changes. After a power loss, two disks with equal digests
-    /// behave the same. There is one exception: with [`UnwrittenBytes::Stale`], the next power loss
-    /// can show different bytes.
+    /// A hash of the disk's visible content: names, lengths, and bytes. The hash does not show how
+    /// much space is used, or which changes are still pending. If two disks have equal digests
+    /// right after a power loss, they behave the same from then on. The exception is
+    /// [`UnwrittenBytes::Stale`]: another power loss can leave different stale bytes on each disk.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.state().medium.digest(false)
@@ -279,7 +279,7 @@ impl SimDisk {
         self.state().faults.inject(fault);
     }
 
-    /// Removes [`Fault::ShortWrites`] and all faults that have not happened yet.
+    /// Removes all pending faults, and turns off [`Fault::ShortWrites`].
     pub fn clear_faults(&self) {
         let mut state = self.state();
         state.faults.clear();
@@ -289,10 +289,10 @@ impl SimDisk {
     /// Sets the disk's capacity in bytes. Files use space in whole pages of 4096 bytes. With
     /// `None`, the limit is 4 GiB.
     ///
-    /// Written and reserved pages use space. Extending a file with `set_length` uses no space. If
-    /// only a part of a write fits, the write is short. If no byte fits, the write fails with
-    /// `StorageFull`. A call of `reserve` reserves all requested bytes, or changes nothing. Names
-    /// use no space.
+    /// Only written or reserved pages count toward the capacity. File names and holes from
+    /// `set_length` take no space. A write that only partly fits becomes a short write. If no byte
+    /// fits, the write fails with `StorageFull`. `reserve` either reserves all requested bytes or
+    /// changes nothing.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().medium.capacity = bytes;
     }
@@ -320,13 +320,12 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Ignore mutex poisoning. Only complete calls change the state, so it stays consistent
-        // after a panic.
+        // Ignore mutex poisoning: a panic never leaves the state half updated.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs one call as a step. Rejects the call if its handle was opened before the last crash.
-    /// Otherwise counts the call, applies faults, and records the call.
+    /// Runs one I/O call: counts it, applies faults, and adds it to the trace. Rejects handles that
+    /// were opened before the last crash.
     fn step<T>(
         &self,
         boot: Option<u32>,
@@ -392,7 +391,7 @@ impl<T> Done<T> {
 }
 
 impl State {
-    /// Ends the old process, and starts a new one.
+    /// Simulates a process restart.
     fn boot(&mut self) {
         self.medium.close_all();
         self.locks.clear();
@@ -460,8 +459,8 @@ impl State {
         match fate {
             Fate::Proceed | Fate::False => self.medium.write(file, bytes, position),
             Fate::Short => {
-                // Accept at least one byte. A real disk returns an error if it cannot accept even
-                // one byte.
+                // Write at least one byte. A real disk would return an error instead of writing
+                // zero bytes.
                 let count = 1 + self.chance.below_length(bytes.len().saturating_sub(1));
                 self.medium.write(file, bytes.get(..count).unwrap_or(bytes), position)
             }
@@ -502,7 +501,7 @@ impl State {
         // Count the lock as an open handle, so that the file stays open.
         self.medium.opened(file)?;
         self.medium.set_length(file, 0)?;
-        // The process id in the file is optional, so a full disk must not prevent the lock.
+        // Ignore a full disk here: the lock works even without the process id in the file.
         match self.medium.write(file, self.process_id().to_string().as_bytes(), 0) {
             Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(error),
             _ => Ok((file, None)),
@@ -573,8 +572,8 @@ impl Disk for SimDisk {
     fn exists(&self, path: &Path) -> io::Result<bool> {
         self.step(None, &Call::on(Operation::Exists, path), |state, fate| {
             fate.plain()?;
-            // If a part of the path is missing or is a file, the path does not exist. Return
-            // `false` in this case.
+            // Treat a lookup error as "does not exist". For example, the lookup of `a/b` fails if
+            // `a` is missing or is a file.
             let exists = state.medium.find(path).is_ok_and(|entry| entry.is_some());
             Ok(Done::counting(exists, u64::from(exists)))
         })

@@ -22,19 +22,18 @@ pub(crate) enum Accepted<G> {
     Yes {
         offsets: Range<u64>,
         group: G,
-        /// Whether the buffers contain enough encoded bytes for one write.
+        /// Whether enough bytes are buffered to start a write to the file.
         has_piece: bool,
     },
     NotBefore(Obstacle),
 }
 
-/// The reason why a batch cannot be accepted yet. To remove this obstacle, a thread must wait for
-/// the disk.
+/// The reason why a batch cannot be accepted yet. Every obstacle requires waiting for disk I/O.
 pub(crate) enum Obstacle {
     /// The log is being truncated or closed.
     Paused,
-    /// The batch does not fit until the buffers are written to the file. The value is the batch
-    /// size in bytes.
+    /// The buffers have no room for the batch, and must be flushed to the file. The value is the
+    /// batch size in bytes.
     Unwritten(u64),
     NoSpaceReserved(Space),
     /// The log needs spare segments. The value is the required count.
@@ -68,8 +67,8 @@ impl Core {
     /// Waits until the log has room for a batch. Then gives each record its offset, and encodes the
     /// records.
     ///
-    /// The callback `take` receives the commit's `Group`. Clone the group only if you will wait for
-    /// it, because cloning is as slow as locking the tail.
+    /// The callback `take` receives the `Group` of the batch's commit. Clone the group only if you
+    /// will wait for the commit. The clone costs as much as locking `tail`.
     pub(crate) fn accept<G>(
         &self,
         batch: &[Hashed<'_>],
@@ -142,7 +141,8 @@ impl Core {
             Obstacle::Paused => self.manifest().map(drop),
             Obstacle::Unwritten(bytes) => self.relieve(bytes),
             Obstacle::NoSpaceReserved(space) => match space.store.reserve(space.end, space.most) {
-                // Commit now, so that a recovery copies fewer records and needs less space.
+                // The disk has no room for the records that a crash recovery would copy. Commit now
+                // to reduce the number of those records.
                 Err(error) if error.is_no_space() && space.or_commit => self.commit_now(),
                 reserved => self.or_remove_files(reserved),
             },
@@ -150,8 +150,9 @@ impl Core {
         }
     }
 
-    /// Frees space if `outcome` is `NoSpace`. Deletes the files of dropped segments, or expired
-    /// records if no files are queued. `Ok` after a deletion means that the caller must retry.
+    /// Tries to free disk space if `outcome` is `NoSpace`. Deletes the segment files that are
+    /// queued for removal. If there are none, removes expired records. Returns `Ok` if anything was
+    /// deleted, and the caller must then retry its operation.
     fn or_remove_files(&self, outcome: Result<()>) -> Result<()> {
         match outcome {
             Err(error)
@@ -208,8 +209,8 @@ impl Core {
         if offsets.contains(&offset) { error } else { Error::OutOfRange { offset, offsets } }
     }
 
-    /// Writes encoded records to the file. Readers need this write if `readers_see_appended` is
-    /// set.
+    /// Flushes buffered records to the file. With `readers_see_appended`, a reader can ask for a
+    /// record that is still buffered.
     pub(crate) fn write_for_readers(&self) -> Result<()> {
         match self.options.durability {
             Durability::Always => self.commit_now(),

@@ -1,4 +1,4 @@
-//! Changes named values. The same change can also truncate the log.
+//! Applies a `Change`, which updates named values and can truncate the log.
 //!
 //! Concurrent callers share one write to the manifest, and one sync. The first caller becomes the
 //! leader, and writes the changes of all callers. Invariant: the log writes a value only after all
@@ -18,7 +18,7 @@ use crate::mutant::{self, Mutant};
 use crate::sync::{MutexGuard, TryLockError};
 
 impl Core {
-    /// Makes a change. A lazy change returns at once. All others wait until they are durable.
+    /// Applies `change` and waits until it is durable. For a lazy change, returns without waiting.
     pub(crate) fn change(&self, change: &Change) -> Result<()> {
         match change.truncation {
             Some(truncation) => self.truncate(truncation, change),
@@ -34,7 +34,8 @@ impl Core {
         self.values.push(change, || self.check_open())
     }
 
-    /// Returns an error if the log accepts no changes.
+    /// Returns an error if the log does not accept changes, for example because it is closed or
+    /// poisoned.
     fn check_open(&self) -> Result<()> {
         lock(&self.tail).check_gate()?;
         self.check_poison()
@@ -68,7 +69,7 @@ impl Core {
         });
         drop(manifest);
         writing.finish(&outcome);
-        // Wake the followers, because some may wait for removed records.
+        // Wake the followers: they may be waiting for records that the truncation removed.
         self.wake_followers();
         outcome
     }
@@ -79,8 +80,8 @@ impl Core {
         if self.values.is_idle() { self.sync_records() } else { self.wait_for_values(&self.values.group()) }
     }
 
-    /// Returns a `Group` and the `Work` that completes it. The group succeeds when all earlier
-    /// records and values are durable.
+    /// Starts a sync. Returns the `Group` to wait on, and the `Work` that must run. The group
+    /// reports success when all earlier records and values are durable.
     pub(crate) fn start_sync(&self) -> Result<(Arc<Group>, Work)> {
         self.values.take_lost().map_or(Ok(()), Err)?;
         if !self.values.is_idle() {
@@ -108,8 +109,8 @@ impl Core {
         Ok((tail.next_offset() != self.durable_end()).then(|| tail.group().clone()))
     }
 
-    /// Waits until the values of `group` are durable or their write has failed. If no other thread
-    /// writes the values, this thread writes them.
+    /// Waits until the values of `group` are durable, or the write fails. If there is no leader,
+    /// the calling thread writes the values itself.
     pub(crate) fn wait_for_values(&self, group: &Arc<Group>) -> Result<()> {
         self.wait_or_lead(group, Some(&self.values.arrivals), || self.try_to_lead_values())
     }
@@ -124,7 +125,7 @@ impl Core {
         true
     }
 
-    /// Writes queued values. Async tasks need this function, because they cannot become the leader.
+    /// Writes queued values on behalf of async callers, which cannot act as the leader.
     pub(crate) fn store_waiting_values(&self) {
         self.store_values(lock(&self.values.stage));
     }
@@ -147,11 +148,11 @@ impl Core {
         let stored = records
             .and_then(|()| if edits.is_empty() { Ok(()) } else { self.edit(&mut *self.changing()?, edits) });
         self.values.arrivals.finish(&arrivals);
-        // Waiting threads get the result from their group.
+        // Report the result to the waiting threads through their `Group`.
         writing.finish(&stored);
     }
 
-    /// Waits until no other thread writes values.
+    /// Takes the exclusive lock for writing values. Blocks while another thread holds it.
     pub(crate) fn write_values(&self) -> Writing<'_> {
         Writing {
             core: self,
@@ -162,8 +163,8 @@ impl Core {
     }
 }
 
-/// A guard that gives one thread the exclusive right to write values. If this thread panics, the
-/// log is poisoned, because the manifest's content is unknown.
+/// The lock guard for writing values. A panic could leave the manifest in an unknown state, so the
+/// guard poisons the log on panic.
 pub(crate) struct Writing<'a> {
     core: &'a Core,
     stage: Option<MutexGuard<'a, ()>>,

@@ -1,8 +1,9 @@
 //! Delays a commit briefly, so that more threads can join it.
 //!
-//! A finished commit wakes its waiting threads. Usually, these threads append new records at once.
-//! Without a delay, about half of the threads would miss the next commit. So the early threads wait
-//! briefly for the late ones. The last expected thread appends its record and leads the commit.
+//! When a commit finishes, its threads wake up and usually append again at once. If the fastest
+//! thread started the next commit immediately, about half of the threads would miss it. To avoid
+//! that, the early threads wait briefly for the late ones. The last thread to arrive leads the
+//! commit.
 //!
 //! Invariants: this module decides only when a commit starts, not which records the commit
 //! contains. The maximum delay is twice the duration of the last commit, capped at 1 ms.
@@ -28,8 +29,8 @@ use crate::sync::time::Instant;
 const LONGEST: Duration = Duration::from_millis(1);
 /// The maximum backoff (`Plan::penalty`), in commits.
 const MOST_SKIPPED: u32 = 64;
-/// A commit waits for at most this many threads. Waking more threads takes about as long as a sync.
-/// So it is faster to sync while the other threads wake up.
+/// A commit waits for at most this many threads. Waking a larger group takes about as long as a
+/// sync. It is faster to start the sync and let the remaining threads wake up in parallel.
 const ENOUGH: u64 = 32;
 
 /// Decides when the next commit starts.
@@ -37,11 +38,11 @@ const ENOUGH: u64 = 32;
 struct Plan {
     /// The arrival count at the start of the last commit.
     taken: u64,
-    /// The next commit starts when the total number of arrived threads reaches this value. 0 means
-    /// that the commit starts at once.
+    /// The next commit starts when the arrival count reaches this value. 0 means no delay.
     expected: u64,
-    /// The backoff: how many commits start without a delay after a failed wait. A wait fails if too
-    /// few threads arrive. A failed wait doubles the backoff, and a successful wait halves it.
+    /// The length of the backoff, in commits. If too few threads arrive during a delay, the next
+    /// `penalty` commits skip the delay. Each wasted delay doubles `penalty`, and each useful delay
+    /// halves it.
     penalty: u32,
     /// The number of commits that remain in the current backoff.
     skipped: u32,
@@ -68,8 +69,8 @@ impl Plan {
     }
 }
 
-/// Counts the threads that wait for commits. The counters affect only timing. So they use the
-/// standard library's atomics and mutex even under shuttle.
+/// Counts the threads that wait for commits. The counters affect only timing, so shuttle does not
+/// need to model them. They always use `std` atomics and a `std` mutex.
 #[derive(Debug)]
 pub(crate) struct Arrivals {
     count: AtomicU64,
@@ -111,15 +112,15 @@ impl Arrivals {
         self.count.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Returns how long a thread must wait for others before it leads a commit. Returns `None` if
-    /// the thread can lead now. `again` means that the thread has already waited once for other
-    /// threads.
+    /// Returns how long the caller should delay the commit, or `None` to start it now. `again` is
+    /// `true` if the caller has already waited once.
     pub(crate) fn early(&self, again: bool) -> Option<Duration> {
         if self.count.load(Ordering::SeqCst) >= self.expected.load(Ordering::SeqCst) {
             return None;
         }
         if EXPLORED {
-            // Under shuttle, the clock does not move.
+            // The clock does not advance under shuttle, so the deadline would never pass. Wait only
+            // once instead.
             return (!again).then_some(Duration::ZERO);
         }
         let left = self.deadline.load(Ordering::SeqCst).saturating_sub(self.now());
@@ -131,8 +132,8 @@ impl Arrivals {
         Taken { arrived: self.count.load(Ordering::SeqCst), nanos: self.now() }
     }
 
-    /// Plans the next commit. The leader must call `finish` between the sync and waking the
-    /// waiters.
+    /// Plans the next commit. The leader must call `finish` after the sync, but before it wakes the
+    /// waiting threads.
     pub(crate) fn finish(&self, taken: &Taken) {
         let now = self.now();
         let longest = u64::try_from(LONGEST.as_nanos()).unwrap_or(u64::MAX);

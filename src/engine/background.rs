@@ -1,9 +1,9 @@
 //! The background work of one log.
 //!
-//! There are four tasks. `commit` commits records if no thread waits for them. `values` writes
-//! named values. `keep` seals, prepares, and removes segments. `write` writes encoded records in
-//! parallel with appends. The shared [`threads`](crate::engine::threads) run these tasks. A
-//! simulated disk has no background threads, so callers do the work at random times.
+//! Four tasks run on the shared [`threads`](crate::engine::threads). The `commit` task commits
+//! records when no caller is waiting, and the `values` task writes named values. The `keep` task
+//! prepares, seals, and removes segments. The `write` task flushes buffered records while appends
+//! continue. A simulated disk has no background threads, so callers run the tasks at random times.
 //!
 //! Invariant: a task may run at any time, even after the log was closed. In a closed log, a task
 //! has nothing to do.
@@ -50,7 +50,7 @@ fn with_pool(mut core: Core) -> Result<Arc<Core>> {
         let task = |work: fn(&Core)| {
             let (core, users) = (this.clone(), users.clone());
             Task::new(pool.clone(), move || {
-                // `_using` is dropped last, after the last reference to the core.
+                // Keep `_using` alive until this thread has dropped its reference to `Core`.
                 let Some(_using) = users.enter() else { return };
                 core.upgrade().iter().for_each(|core| work(core));
             })
@@ -75,16 +75,16 @@ pub(crate) fn run(core: &Arc<Core>, job: impl FnOnce() -> Result<()> + Send + 's
     let users = core.tasks.users.clone();
     jobs(core).run_beside(move || {
         let _using = users.enter();
-        // Move `running` into a local variable, so that it releases the core before `_using` is
-        // dropped.
+        // `running` holds a reference to `Core`, and must be dropped before `_using`. Rebinding it
+        // here ensures that order.
         let running = running;
         running.settle(&job());
     });
     group
 }
 
-/// Returns the task whose thread pool runs jobs. A read-only log gets the thread pool lazily, at
-/// its first job.
+/// Returns the `Task` used to send jobs to the thread pool. A read-only log has no pool until its
+/// first job.
 fn jobs(core: &Core) -> &Task {
     core.tasks.jobs.get_or_init(|| {
         let has_threads = core.manifest.is_some() || core.background == Background::Inline;
@@ -122,7 +122,8 @@ fn commit(core: &Core) {
 }
 
 fn keep(core: &Core) {
-    // Only log the error here. An append reports a full disk when it needs the spare segment.
+    // Do not propagate the error. If the disk is full, a later append will fail when it needs a new
+    // segment.
     if let Err(error) = core.keep(None) {
         tracing::debug!(%error, "the next segment could not be prepared yet");
     }
@@ -135,7 +136,7 @@ fn keep(core: &Core) {
 }
 
 fn write(core: &Core) {
-    // After an error, the log is poisoned, and the next append returns the error.
+    // Ignore the error: it poisons the log, so the next append will report it.
     let _ = core.write_ahead();
 }
 

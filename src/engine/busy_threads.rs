@@ -1,8 +1,8 @@
 //! Lists the background threads that are using a log.
 //!
-//! These threads keep the log's files open. When the last handle of a log is dropped, Stonelog
-//! waits until these threads have finished. So no open file prevents unmounting the filesystem.
-//! Invariant: a thread never waits for itself.
+//! A background thread keeps the log's files open, which prevents unmounting the filesystem. For
+//! that reason, dropping the last log handle blocks until the background threads finish. Invariant:
+//! if a background thread drops the last handle, it waits only for the other threads.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,12 +10,13 @@ use std::time::Duration;
 use crate::sync::EXPLORED;
 use crate::sync::thread::{self, ThreadId};
 
-/// The maximum time to wait for the background threads. A background thread may run a caller's
-/// waker. The waker may block until the log is dropped. The timeout breaks this deadlock.
+/// The maximum time that `drop` waits for the background threads. A background thread may run an
+/// application's waker, and that waker may be waiting for `drop` to return. Without a timeout, the
+/// two would deadlock.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// See the module's documentation. `state` uses the standard library's lock, even under shuttle.
-/// Threads hold this lock only briefly.
+/// The background threads that are using a log. `state` is locked only briefly, and is a `std`
+/// mutex even under shuttle.
 #[derive(Default)]
 pub(crate) struct Users {
     state: Mutex<State>,
@@ -47,7 +48,8 @@ impl Users {
         Some(Use(self.clone()))
     }
 
-    /// Accepts no new background threads, and waits until the current ones have finished.
+    /// Stops further background threads from using the log, and waits for the current ones to
+    /// finish.
     pub(crate) fn end(&self) {
         let me = thread::current().id();
         let mut state = self.lock();

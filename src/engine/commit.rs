@@ -1,14 +1,15 @@
 //! Group commit: writes encoded records, syncs them, and wakes the threads that wait.
 //!
-//! One waiting thread becomes the leader. The leader holds one lock while it writes the records,
-//! syncs the stores, and publishes the durable end. So all callers see the same result of a sync.
+//! One waiting thread becomes the leader. It writes the records, syncs the stores, and updates
+//! `durable_end`. It holds `sync_stage` throughout, so commits never overlap. Two overlapping syncs
+//! could give different results for the same records.
 //!
 //! Invariants: a record counts as durable only after every changed store was synced successfully.
 //! Each sync must have begun after the record was written. After a failed sync, no more records are
 //! acknowledged.
 //!
-//! The leader is a waiting thread. A background leader would cost two more context switches per
-//! record. If no caller waits, a background thread writes the records. See
+//! A waiting caller leads the commit, because a background thread would add two context switches
+//! per record. A background thread writes the records when no caller is waiting. See
 //! docs/decisions/0015-a-scribe-writes-ahead.md.
 //!
 //! A thread that takes several locks must take them in this order: `manifest`, `sync_stage`,
@@ -48,14 +49,14 @@ impl Core {
         self.check_poison()
     }
 
-    /// Waits until a commit sets the result of `group`. If no other thread leads a commit, this
-    /// thread leads one.
+    /// Waits for the commit of `group`. If there is no leader, the calling thread runs the commit
+    /// itself.
     pub(crate) fn wait(&self, group: &Arc<Group>) -> Result<()> {
         self.wait_or_lead(group, Some(&self.arrivals), || self.try_lead())
     }
 
-    /// Waits until the result of `group` is set. This thread waits briefly for the other threads in
-    /// `arrivals`. Then it tries to become the leader with `try_lead`.
+    /// Waits until `group` has a result. Gives other threads a short time to join the group, and
+    /// then calls `try_lead` to become the leader.
     #[inline]
     pub(crate) fn wait_or_lead(
         &self,
@@ -84,8 +85,9 @@ impl Core {
             }
             match early {
                 Some(time) => group.nap(time),
-                // Retry `try_lead`, because the previous leader may have finished before the
-                // `register` call. A leader that finishes later sees this thread and wakes it.
+                // Try again before parking, to avoid a lost wakeup. If the leader finished just
+                // before our `register` call, it will not wake us. If it finishes after that call,
+                // it will.
                 None if try_lead() => {}
                 None => thread::park(),
             }
@@ -99,7 +101,7 @@ impl Core {
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             Err(TryLockError::WouldBlock) => return false,
         };
-        // Waiting threads get the result from their group.
+        // Ignore the result here: each waiting thread reads it from its `Group`.
         let _ = self.lead(sync);
         true
     }
@@ -136,8 +138,8 @@ impl Core {
             let end = self.write_out(&mut stage, taken, wakes)?;
             stage.zero_ahead();
             stage.syncing_bytes = std::mem::take(&mut stage.unsynced_bytes);
-            // Leave the groups in `stage` until the result of the sync is known. After a panic,
-            // `poison` must find the groups in `stage` to give them the error.
+            // Leave the groups in `stage` until the sync ends. If this thread panics, `poison`
+            // looks there for the groups to notify.
             (std::mem::take(&mut stage.dirty), stage.written_groups.len(), end, arrivals)
         };
         let unsynced = match dirty.len() {
@@ -236,9 +238,9 @@ impl Core {
         Ok(taken.end)
     }
 
-    /// Handles a failed write. If no affected append has returned yet, this function tries a
-    /// rollback. The rollback zeroes the records and frees their offsets. If a rollback is
-    /// impossible, this function poisons the log.
+    /// Tries to roll back a failed write: zeroes its records and frees their offsets. A rollback is
+    /// possible only while all affected `append` calls are still waiting. Poisons the log if it
+    /// cannot roll back.
     fn write_failed(
         &self,
         stage: &mut WriteStage,
@@ -247,16 +249,17 @@ impl Core {
         error: Error,
         wakes: &mut Wakes,
     ) -> Error {
-        // A rollback requires `Durability::Always`, so that no affected append has returned. The
-        // write must touch only the active segment. No earlier write may still wait for a sync.
+        // A rollback has three conditions. The mode must be `Durability::Always`, where `append`
+        // returns only after the sync. The write must touch only the active segment. All earlier
+        // writes must be synced.
         let cuts_group_only = |tail: &Tail| {
             self.options.durability == Durability::Always
                 && alone
                 && stage.dirty.is_empty()
                 && tail.is_active(&chunk.store)
         };
-        // The tail is unlocked while `cut` writes the zeros. So check `cuts_group_only` before and
-        // after `cut`.
+        // Check `cuts_group_only` both before and after `cut`. `cut` runs without the `tail` lock,
+        // so the active segment can change in between.
         let disk = self.place.disk.as_ref();
         let is_cut = cuts_group_only(&lock(&self.tail))
             && chunk.store.cut(disk, chunk.position, chunk.bytes.len()).is_ok();
@@ -270,18 +273,19 @@ impl Core {
         let mut groups = std::mem::take(&mut stage.written_groups);
         groups.push(tail.rewind(chunk));
         self.next_offset.store(tail.next_offset(), Ordering::Release);
-        // Remember the truncation, because readers may already have seen these records.
+        // Report the rollback as a truncation, because readers may already have seen the removed
+        // records.
         self.truncations.note(tail.next_offset());
         drop(tail);
-        // Queued values may depend on these records, so the queued values fail too.
+        // Discard the queued values too, because they may depend on the removed records.
         groups.extend(self.values.give_up(&error));
         wakes.settle(groups, &Err(error.clone()));
         error
     }
 
-    /// Writes a mark after the last record, without a sync. The mark proves that the records before
-    /// it are durable. A recovery and followers in other processes use this proof. The next frame
-    /// overwrites the mark.
+    /// Writes a mark after the last record, without a sync. A mark is an empty frame that means
+    /// "all earlier records are durable". Crash recovery reads it, and so do followers in other
+    /// processes. The next frame overwrites the mark.
     fn leave_mark(&self, stage: &WriteStage, end: u64) {
         let Some((store, position, ordinal)) = &stage.mark_place else { return };
         if !stage.dirty.is_empty() || self.durable_end() != end {
@@ -312,9 +316,9 @@ impl Core {
         self.write_bounded(|tail| tail.is_full(bytes))
     }
 
-    /// Starts a write after the buffers have reached `WRITE_EVERY_BYTES`. Usually, a background
-    /// task writes the records. If the frames are `large`, this thread writes them itself, unless
-    /// another thread is already writing.
+    /// Starts a write once the buffers hold `WRITE_EVERY_BYTES`. A background task writes small
+    /// frames. The calling thread writes `large` frames itself, unless a write is already in
+    /// progress.
     pub(crate) fn write_piece(&self, large: bool) -> Result<()> {
         if !large {
             self.tasks.write.demand();
@@ -363,7 +367,8 @@ impl Core {
         Ok(behind)
     }
 
-    /// Whether some records are not durable, or callers wait for the next commit.
+    /// Whether a commit is needed: either some records are not durable yet, or a caller is waiting
+    /// for a commit.
     pub(crate) fn has_uncommitted(&self) -> bool {
         {
             let tail = lock(&self.tail);
@@ -374,7 +379,8 @@ impl Core {
         !lock(&self.write_stage).dirty.is_empty()
     }
 
-    /// Requests a background commit, because submitted records may have no waiting thread.
+    /// Requests a background commit after `submit`. `submit` does not wait, so there may be no
+    /// thread to lead the commit.
     pub(crate) fn demand_commit_of_submitted(&self) {
         if self.options.durability == Durability::Always {
             self.tasks.commit.demand();
@@ -397,13 +403,13 @@ impl Core {
         }
     }
 
-    /// Writes all encoded records without a sync, and then runs `change`. Meanwhile, no other
-    /// thread can encode, write, or sync records. `change` must call [`Core::sync_written`] to sync
-    /// the records that it does not remove. If `change` succeeds, all waiting callers get the
-    /// result `Ok`, even if their records were removed.
+    /// Writes all buffered records without a sync, and then runs `change`. During this call, no
+    /// other thread can encode, write, or sync records. `change` may remove records, and must sync
+    /// the remaining ones with [`Core::sync_written`]. If `change` succeeds, every waiting caller
+    /// gets `Ok`. That includes callers whose records were removed.
     ///
-    /// The caller must hold the manifest's lock. Appends wait until the caller releases this lock.
-    /// An error that leaves the files in an unknown state poisons the log.
+    /// The caller must hold the manifest lock, because paused appends wait on that lock. If an
+    /// error leaves the files in an unknown state, this function poisons the log.
     pub(crate) fn while_written<T>(
         &self,
         change: impl FnOnce(&mut WriteStage) -> Result<T, Failure>,
@@ -459,11 +465,11 @@ impl Core {
 /// records without a sync.
 struct Leader<'a> {
     core: &'a Core,
-    /// `None` for a thread that only writes.
+    /// The `sync_stage` lock. It is `None` if the thread writes without syncing.
     sync: Option<MutexGuard<'a, ()>>,
-    /// Whether the thread finished, with or without an error. If `done` is `false` when the guard
-    /// is dropped, the thread has panicked. `thread::panicking` is not enough, because a destructor
-    /// can commit during an unrelated panic.
+    /// Becomes `true` when the work returns, with or without an error. If it is still `false` on
+    /// drop, the work panicked. `thread::panicking` would give false alarms, because a destructor
+    /// can run a commit during an unrelated panic.
     done: bool,
 }
 

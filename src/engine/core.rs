@@ -32,8 +32,8 @@ use crate::segment::Place;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::{ArcSwap, Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// The counters for `Log::stats`. The counters do not influence the engine. So they use the
-/// standard library's atomics even under shuttle.
+/// The counters for `Log::stats`. They do not affect the engine, so shuttle does not need to model
+/// them. They always use `std` atomics.
 #[derive(Default)]
 pub(crate) struct Counters {
     pub(crate) written_bytes: std::sync::atomic::AtomicU64,
@@ -45,9 +45,9 @@ pub(crate) struct Counters {
 /// The background tasks of a log. The module `background` describes each task.
 #[derive(Default)]
 pub(crate) struct Tasks {
-    /// Commits records if no thread waits for them.
+    /// Commits records when no caller is waiting to lead the commit.
     pub(crate) commit: Arc<Task>,
-    /// Writes named values if no thread waits for them.
+    /// Writes named values when no caller is waiting to lead the write.
     pub(crate) values: Arc<Task>,
     /// Seals segments, prepares new ones, and removes files.
     pub(crate) keep: Arc<Task>,
@@ -77,8 +77,8 @@ pub(crate) struct Core {
     pub(crate) removal: Removal,
     pub(crate) truncations: Truncations,
     pub(crate) followers: Followers,
-    /// The last known file state of a read-only log. `None` if no other process can write to the
-    /// log.
+    /// In a read-only log, tracks the files while another process writes to them. It is `None` if
+    /// no other process can write to the log.
     pub(crate) live: Option<Live>,
     pub(crate) next_offset: AtomicU64,
     pub(crate) durable_end: AtomicU64,
@@ -90,7 +90,8 @@ pub(crate) struct Core {
     pub(crate) may_expire: AtomicBool,
     /// The records below this offset had expired at the last check.
     pub(crate) expired_end: AtomicU64,
-    /// The `Group` of the latest background job that makes room for submitted records.
+    /// When `submit` finds no room, a background job makes room. This `Group` receives the result
+    /// of the latest job.
     pub(crate) room: Mutex<Option<Arc<Group>>>,
     poison: OnceLock<Arc<Error>>,
     pub(crate) tasks: Tasks,
@@ -100,11 +101,11 @@ pub(crate) struct Core {
     pub(crate) values: Values,
 }
 
-/// The reference through which `Log`, readers, and tickets use the core.
+/// A shared reference to `Core`, held by `Log`, readers, and tickets.
 ///
-/// A forked child has copies of these references, but must not use them. A thread of the parent may
-/// hold a lock of the log during the fork. In the child, this lock is never released. So callers
-/// must call [`CoreRef::check`] before they use the core. The child never frees the core.
+/// A forked child inherits these references, but must not use them. Any lock that was held during
+/// the fork stays locked forever in the child. Always call [`CoreRef::check`] before using `Core`:
+/// it returns an error in the child. The child never frees `Core`.
 #[derive(Debug, Clone)]
 pub(crate) struct CoreRef {
     core: Arc<Core>,
@@ -157,8 +158,8 @@ impl fmt::Debug for Core {
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Ignore mutex poisoning. A panic under this lock also poisons the log, and callers check the
-    // log's state.
+    // Ignore mutex poisoning. The log sets its own poison flag after a panic, and callers check
+    // that flag.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -220,11 +221,13 @@ impl Core {
         }
     }
 
-    /// Returns an error if no more records can become durable in this log.
+    /// Returns an error if the log is poisoned or fully closed. In both cases, no more records will
+    /// become durable.
     pub(crate) fn check_over(&self) -> Result<()> {
         self.check_poison()?;
         let tail = lock(&self.tail);
-        // While a log is being closed, its last records still become durable.
+        // Closing the log commits the remaining records. Report `Closed` only after they are
+        // durable.
         let is_whole = self.manifest.is_none() || tail.next_offset() == self.durable_end();
         if tail.gate == Gate::Closed && is_whole {
             return Err(Error::Closed);
@@ -247,8 +250,8 @@ impl Core {
         self.durable_end.load(Ordering::Acquire)
     }
 
-    /// Whether the record is certainly in the page cache. Returns `true` if this process wrote the
-    /// record recently. Reading a cached record through a memory map does not wait for the disk.
+    /// Whether the record can be read without disk I/O. Returns `true` only for memory-mapped
+    /// records that this process wrote recently. Those records are still in the page cache.
     pub(crate) fn has_in_memory(&self, offset: u64) -> bool {
         offset >= self.opened_end
             && self.view.load().segment_of(offset).is_some_and(|segment| segment.is_mapped_and_unsealed())
@@ -263,8 +266,8 @@ impl Core {
         }
     }
 
-    /// Poisons the log, and remembers the first fatal error. All waiting and later appends fail.
-    /// The caller must hold the lock `write_stage`.
+    /// Poisons the log, and remembers the first fatal error. All pending appends fail, and so do
+    /// all future ones. The caller must hold the `write_stage` lock.
     pub(crate) fn poison(&self, stage: &mut WriteStage, error: Error, wakes: &mut Wakes) -> Error {
         tracing::error!(directory = %self.place.directory.display(), %error, "the log is poisoned");
         let cause = if mutant::on(Mutant::PoisonForgotten) {
@@ -325,11 +328,12 @@ impl Core {
         Wakes::new(&self.holders)
     }
 
-    /// Waits until no thread changes the log's files. The log must already be closed. After this
-    /// function returns, another process may open the log.
+    /// Waits for all ongoing changes to the log's files to finish. The log must already be closed.
+    /// After this function returns, another process may open the log.
     ///
-    /// This function waits only for the locks, not for the background tasks. Waiting for a task
-    /// could deadlock: the task may run a caller's waker that waits for this function.
+    /// This function waits only for the locks, because waiting for the background tasks could
+    /// deadlock. A task may run an application's waker, and that waker may be waiting for this
+    /// function to return.
     pub(crate) fn end_work(&self) {
         drop(self.lock_manifest());
         drop(lock(&self.sync_stage));
@@ -347,7 +351,7 @@ impl Core {
     pub(crate) fn report_segments(&self) {
         if metrics::ON {
             let view = self.view.load();
-            // The sizes come from the manifest, so the sum can overflow.
+            // Use a saturating sum, because a damaged manifest could contain huge sizes.
             let bytes = view.segments.iter().fold(0, |sum: u64, segment| sum.saturating_add(segment.bytes()));
             let ends = (self.next_offset.load(Ordering::Relaxed), self.durable_end());
             self.metrics.changed(view.front, ends, view.segments.len(), bytes);

@@ -1,7 +1,8 @@
 //! The followers that wait for new durable records.
 //!
-//! Invariant: no follower misses a record. A follower first registers, and then checks the durable
-//! end again. A commit first publishes the new durable end, and then checks the list of followers.
+//! Invariant: no follower misses a wakeup. A follower registers itself, and then checks
+//! `durable_end` again. A commit updates `durable_end`, and then checks for registered followers.
+//! With this order, at least one side sees the other's change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,15 +16,15 @@ const NOBODY: u64 = u64::MAX;
 
 /// The waiting followers of one open log.
 pub(crate) struct Followers {
-    /// The lowest offset that a follower waits for. This field lets a commit skip locking `list`
-    /// when no follower waits.
+    /// The lowest offset that any follower is waiting for. A commit reads it to avoid locking
+    /// `list` when there is nobody to wake.
     lowest: AtomicU64,
     list: Mutex<List>,
     /// The last background read for async followers.
     pub(crate) fetch: Mutex<Option<Fetch>>,
 }
 
-/// Records that a background thread reads, so that followers find them in memory.
+/// A prefetch: a background thread loads records into memory for the followers.
 #[derive(Debug, Clone)]
 pub(crate) struct Fetch {
     pub(crate) start: u64,
@@ -55,9 +56,9 @@ impl Followers {
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a follower that waits for the record at `offset`. After this call, the follower must
-    /// check for the record again. The call removes `before`, the follower's old key, from the
-    /// list.
+    /// Registers a follower to wait for the record at `offset`. Removes its previous registration,
+    /// `before`. The follower must check for the record again after this call, or it could miss a
+    /// wakeup.
     pub(crate) fn wait(&self, offset: u64, before: Option<Place>, waiter: Waiter) -> Place {
         let mut list = self.list();
         if let Some(before) = before {

@@ -2,11 +2,12 @@
 //!
 //! Invariant: the result is set only once. Every registered waiter gets the result.
 //!
-//! Waking a thread takes some microseconds. So the leader wakes all tasks, but at most 32 threads.
-//! Each woken thread helps to wake the remaining threads ([`Waiting`]).
+//! Waking a thread takes a few microseconds, so the leader wakes at most 32 threads. Those threads
+//! wake the rest (see [`Waiting`]). The leader wakes all async tasks itself.
 //!
-//! After a failed write, other records can reuse the offsets. So a waiting thread must check its
-//! group's result, not `durable_end`.
+//! A waiting thread must check its group's result, not `durable_end`. If its write fails, other
+//! records can reuse its offsets. `durable_end` would then pass those offsets, although the
+//! thread's records were lost.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -49,7 +50,7 @@ struct GroupState {
     waiters: Vec<Waiter>,
 }
 
-/// The number of threads that each woken thread wakes.
+/// The fan-out of wakeups: each thread wakes at most this many others.
 const WAKES_EACH: usize = if EXPLORED { 2 } else { 32 };
 
 /// The result of one commit.
@@ -57,7 +58,8 @@ const WAKES_EACH: usize = if EXPLORED { 2 } else { 32 };
 pub(crate) struct Group {
     /// [`OPEN`], [`DURABLE`], or [`FAILED`]. Reading this value needs no lock.
     settled: AtomicU32,
-    /// Whether the result is set, but some waiting threads are not woken yet.
+    /// Whether some threads still need a wakeup. It becomes `true` only after the group has a
+    /// result.
     chained: AtomicBool,
     /// Whether a thread waits with a timeout. See [`Group::nap`].
     has_timer: AtomicBool,
@@ -74,8 +76,8 @@ impl std::fmt::Debug for Group {
     }
 }
 
-/// A guard that a thread holds while it waits for a group. Dropping the guard wakes the next
-/// threads.
+/// A thread holds this guard while it waits for a group. On drop, the guard passes the wakeup on to
+/// more threads of the group.
 pub(crate) struct Waiting<'a>(pub(crate) &'a Group);
 
 impl Drop for Waiting<'_> {
@@ -117,15 +119,16 @@ impl Group {
         let waiters = std::mem::take(&mut state.waiters);
         let (tasks, threads) = waiters.into_iter().partition(|waiter| matches!(waiter, Waiter::Task(_)));
         state.waiters = threads;
-        // Wake threads before tasks, because a task runs a caller's waker, which may be slow.
+        // Wake threads before async tasks. A task's waker is application code, and may be slow.
         let mut first = self.next_threads(&mut state);
         first.extend::<Vec<_>>(tasks);
-        // Set `settled` last, because this release store publishes all earlier changes.
+        // Set `settled` last, with `Release` ordering. A thread that sees the new value also sees
+        // all the changes above.
         self.settled.store(settled, Ordering::Release);
         first
     }
 
-    /// Returns the next threads that must be woken after the result was set.
+    /// Removes and returns the next threads to wake. The group must already have a result.
     fn next_threads(&self, state: &mut GroupState) -> Vec<Waiter> {
         let kept = state.waiters.len().saturating_sub(WAKES_EACH);
         let next = state.waiters.split_off(kept);
@@ -133,9 +136,8 @@ impl Group {
         next
     }
 
-    /// Registers a waiter. If the group is already settled, this function returns the result
-    /// instead. `again` means that the waiter may be registered already. A registered waiter is not
-    /// added twice.
+    /// Registers a waiter, or returns the result if the group already has one. Set `again` on
+    /// repeated calls, to avoid registering the same waiter twice.
     pub(crate) fn register(&self, waiter: Waiter, again: bool) -> Option<Result<()>> {
         let mut state = self.state();
         if state.outcome.is_none() {
@@ -151,8 +153,8 @@ impl Group {
         state.outcome.clone()
     }
 
-    /// Parks this registered thread. At least one thread of the group wakes up after `time`, and
-    /// can lead the commit. The other threads set no timer, because timers are expensive.
+    /// Parks the calling thread, which must already be registered. Timers are expensive, so only
+    /// one thread per group sets one. That thread wakes up after `time` and can lead the commit.
     pub(crate) fn nap(&self, time: Duration) {
         if self.has_timer.swap(true, Ordering::SeqCst) {
             return thread::park();

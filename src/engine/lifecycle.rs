@@ -1,8 +1,8 @@
 //! Prepares and seals segments, and closes the log.
 //!
-//! Invariants: the log adds a new file to the manifest only after the file and its name are
-//! durable. The log deletes a file only after a durable edit has removed it from the manifest. A
-//! manifest operation that fails after a partial change poisons the log.
+//! Invariants: a new file and its name must be durable before the manifest lists the file. A file
+//! is deleted only after its removal from the manifest is durable. If a manifest operation fails
+//! halfway, the log is poisoned.
 
 use std::sync::Arc;
 
@@ -54,28 +54,29 @@ impl Core {
     /// Appends edits to the manifest. Poisons the log if the outcome of the write is unknown.
     pub(crate) fn edit(&self, manifest: &mut ManifestFile, edits: Vec<Edit>) -> Result<()> {
         let appended = self.append_edits(manifest, edits);
-        // Even a rejected change may have used the manifest's reserved space, so always check that
-        // space.
+        // Restore the manifest's reserved space even after an error, because a failed edit may have
+        // used it up.
         self.keep_ballast(manifest);
         lock(&self.tail).has_ballast = manifest.has_ballast();
         appended.map_err(|failure| self.failed(failure))?;
         Ok(())
     }
 
-    /// Restores missing *ballast*: the space reserved for the next manifest. Deletes the files of
-    /// dropped segments to make room. Without ballast, reopening the log could fail on a full disk.
+    /// Restores the *ballast* if it is missing. The ballast is disk space reserved for the next
+    /// manifest. Without it, reopening the log could fail on a full disk. To make room, this
+    /// function deletes the files of dropped segments.
     pub(crate) fn keep_ballast(&self, manifest: &mut ManifestFile) {
         if !manifest.has_ballast() && self.removal.remove_all(&self.place) {
             manifest.restock();
         }
     }
 
-    /// Prepares the next segments, so that no append has to wait for a new segment. Seals full
-    /// segments, creates new ones, and reserves space. All edits are written in one batch. `needed`
-    /// is the number of spare segments that a waiting append needs.
+    /// Prepares segments in advance, so that appends do not have to wait for them. Seals full
+    /// segments, creates spare ones, and reserves space. Writes all manifest edits in one batch. If
+    /// an append is blocked, `needed` says how many spare segments it requires.
     ///
     /// # Errors
-    /// [`Error::NoSpace`] if fewer segments than `needed` could be prepared.
+    /// Returns [`Error::NoSpace`] if the disk has no room for the required spare segments.
     pub(crate) fn keep(&self, needed: Option<usize>) -> Result<()> {
         let mut manifest = self.changing()?;
         if needed.is_some_and(|needed| lock(&self.tail).has_spares(needed)) {
@@ -117,9 +118,9 @@ impl Core {
         }
     }
 
-    /// Creates stores for new segments and makes their names durable. The caller must append the
-    /// edits. Returns the created stores. If the disk filled up, the result also contains the
-    /// `NoSpace` error.
+    /// Creates stores for new segments and makes their names durable. Adds one edit per store to
+    /// `edits`, which the caller must write to the manifest. If the disk fills up, returns the
+    /// stores created so far and the `NoSpace` error.
     fn prepare(
         &self,
         manifest: &ManifestFile,
@@ -203,8 +204,8 @@ impl Core {
         Ok(())
     }
 
-    /// Writes the index of each full segment whose records are durable. Also adds a Seal edit for
-    /// each of these segments. `urgent` means that an append waits for a new segment.
+    /// Prepares to seal the segments that are full and durable. For each one, writes its index and
+    /// adds an `Edit::Seal` to `edits`. `urgent` means that an append is waiting for a new segment.
     fn plan_seals(&self, urgent: bool, edits: &mut Vec<Edit>) -> Result<Vec<(Rolled, Seal)>> {
         let rolled: Vec<Rolled> = lock(&self.tail).rolled.iter().cloned().collect();
         if urgent
@@ -224,7 +225,8 @@ impl Core {
         Ok(sealed)
     }
 
-    /// Switches readers to the index files. The Seal edits must already be durable.
+    /// Makes readers use each sealed segment's index file instead of its in-memory index. The
+    /// `Seal` edits must already be durable.
     fn finish_seals(&self, sealed: Vec<(Rolled, Seal)>) {
         if !sealed.is_empty() {
             self.report_consumers();

@@ -36,14 +36,14 @@ pub(crate) struct Values {
 #[derive(Default)]
 struct Queue {
     waiting: Changed,
-    /// The callers whose changes are in `waiting`.
+    /// Delivers the result of writing the changes in `self.waiting` to their callers.
     group: Arc<Group>,
     writing: Option<(Changed, Arc<Group>)>,
     /// Whether the queue contains a lazy change. No caller waits for a lazy change.
     lazy: bool,
-    /// The error that made the log discard lazy values. The next sync returns this error.
+    /// If an error discards lazy changes, it is saved here. The next sync returns it.
     lost: Option<Error>,
-    /// The total size that all names and values will have after the queued changes.
+    /// The total size of all names and values, with the queued changes applied.
     total: usize,
 }
 
@@ -94,9 +94,9 @@ impl Values {
         *lock(&self.durable) = shared(values);
     }
 
-    /// Queues a change if the current values match `change.expected`. Otherwise, returns an error.
-    /// `open` checks whether the log accepts changes. The returned group gets its result when the
-    /// change is durable or has failed.
+    /// Queues a change. Fails if the current values differ from `change.expected`. The callback
+    /// `open` checks whether the log accepts changes. Wait on the returned `Group` to learn whether
+    /// the change became durable.
     pub(crate) fn push(&self, change: &Change, open: impl FnOnce() -> Result<()>) -> Result<Arc<Group>> {
         for (key, value) in &change.values {
             check_meta_size(key, value.as_deref())?;
@@ -132,12 +132,13 @@ impl Values {
         queue.waiting.is_empty() && queue.writing.is_none()
     }
 
-    /// Returns and clears the error that made the log discard lazy values.
+    /// A failed write can lose named values that were set lazily. This function returns the error
+    /// of that write, and clears it.
     pub(crate) fn take_lost(&self) -> Option<Error> {
         lock(&self.queue).lost.take()
     }
 
-    /// Returns the group that gets the result of the next batch.
+    /// Returns the `Group` of callers that wait for the next batch of changes.
     pub(crate) fn group(&self) -> Arc<Group> {
         lock(&self.queue).group.clone()
     }
@@ -156,8 +157,8 @@ impl Values {
         edits
     }
 
-    /// Publishes the batch after a successful write, or discards it after a failed write. Returns
-    /// the groups that must get the result.
+    /// Makes the changes visible if the write succeeded. Otherwise, discards them. Returns the
+    /// groups of waiting callers to notify.
     pub(crate) fn finish(&self, outcome: &Result<()>) -> Vec<Arc<Group>> {
         let mut queue = lock(&self.queue);
         if let Err(error) = outcome {
@@ -175,7 +176,7 @@ impl Values {
         vec![group]
     }
 
-    /// Deletes all queued changes. Returns the groups that must get the error.
+    /// Discards all queued changes. Returns the groups of waiting callers to notify.
     pub(crate) fn give_up(&self, error: &Error) -> Vec<Arc<Group>> {
         lock(&self.queue).give_up(&lock(&self.durable), error)
     }

@@ -68,8 +68,8 @@ pub(crate) fn open(options: &Options, directory: &Path) -> Result<Opened> {
     Ok(Opened { core, recovery, lock: Some(held) })
 }
 
-/// Opens `directory`. Returns new options whose disk can access only `directory`. Also returns the
-/// directory's path on that disk.
+/// Opens `directory` and creates a `Disk` that is restricted to it. Returns a copy of `options`
+/// with the new `Disk`, and the directory path to use with that `Disk`.
 fn enter(options: &Options, directory: &Path) -> Result<(Options, PathBuf)> {
     let entered = log_directory::enter(&options.disk_to_use(), directory)?;
     Ok((Options { disk: entered.disk, ..options.clone() }, entered.directory))
@@ -88,8 +88,8 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path) -> Result<Open
     for _ in 0..MOST_ATTEMPTS {
         match try_read_only(options, directory) {
             Err(error) if is_missing(&error, directory) => return Err(no_log()),
-            // Another process may have deleted the file after this process read the MANIFEST, so
-            // try again. If no process writes to the log, the missing file is reported as damage.
+            // Retry, because the writer may have deleted the file after this process read the
+            // MANIFEST. A file that is really lost is reported as damage.
             Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
                 thread::yield_now();
             }
@@ -108,7 +108,7 @@ fn try_read_only(options: &Options, directory: &Path) -> Result<Opened> {
     }
     let findings = findings?;
     let (Reading::Whole { state, .. }, Some(assessment)) = (&findings.manifest, &findings.assessment) else {
-        // If the log is damaged, `plan` returns an error. Otherwise, the directory contains no log.
+        // The log is either damaged or missing. If it is damaged, `plan` returns the error.
         recovery::plan(&findings, options.on_damage)?;
         return Err(Error::io("opening", directory, None, std::io::ErrorKind::NotFound.into()));
     };
@@ -236,8 +236,8 @@ fn recover(
     Ok((core, plan.recovery))
 }
 
-/// Starts a new epoch if the log is a backup. The epoch begins where the backup can diverge from
-/// the original.
+/// Starts a new epoch if the log is a backup. From the epoch's first offset on, the backup and the
+/// original log may contain different records.
 fn begin_epoch_of_copy(options: &Options, plan: &mut Plan) {
     if let Some(end) = plan.state.copied.take()
         && !mutant::on(Mutant::BackupEpochKept)

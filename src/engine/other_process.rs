@@ -1,13 +1,13 @@
 //! Reads the files of a log while another process writes to these files.
 //!
-//! Invariant: the MANIFEST decides which segments belong to the log. There is one special case: the
-//! MANIFEST does not contain the first offset of a prepared segment. A prepared segment is valid
-//! only if it begins at the end offset of its predecessor.
+//! Invariant: the MANIFEST decides which segments belong to the log. But the MANIFEST does not know
+//! the first offset of a spare segment, so this module reads it from the store. The segment is
+//! accepted only if it begins exactly where the previous segment ends.
 //!
-//! Each commit leaves a mark after the last record, unless another commit follows at once. So one
-//! read at the position of the next frame detects new records. A crash can leave records that are
-//! not proven durable. The writer's recovery copies these records into a new store, and replaces
-//! the MANIFEST.
+//! After a commit, the writer adds a frame: either a mark or a record of the next commit. So this
+//! module detects commits by reading at the position of the next frame. After a crash, the files
+//! may not prove that the last records are durable. The writer's recovery copies these records into
+//! a new store, and replaces the MANIFEST.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(crate) struct Live {
     pub(crate) files: Mutex<Option<Files>>,
     /// Whether a thread polls the files. See `watch`.
     pub(crate) is_watched: AtomicBool,
-    /// The error for followers after repeated refresh failures.
+    /// Followers get this error after several refreshes have failed.
     pub(crate) trouble: Mutex<Option<Error>>,
 }
 
@@ -48,7 +48,8 @@ impl Files {
         manifest::is_unchanged(place.disk.as_ref(), &place.directory, self.generation, self.length)
     }
 
-    /// Reads the MANIFEST. Does not read frames that `before` already contains.
+    /// Reads the MANIFEST. Reuses the unsealed segments in `before`, so that their frames are not
+    /// read twice.
     pub(crate) fn read(place: &Place, before: Option<Files>) -> Result<Files> {
         let failed = |source| Error::io("following", &place.directory, None, source);
         let (state, generation, length) = match manifest::read(place.disk.as_ref(), &place.directory)? {
@@ -117,7 +118,7 @@ impl Files {
         let born = state.unsealed().filter_map(|(_, segment)| Some(segment.born?.durable_end));
         let proven = self.growing.iter().map(|growing| growing.durable_end).chain(born);
         let proven = proven.fold(state.sealed_end(), u64::max).min(read);
-        // After a repair, the last records of the log can be marked as lost.
+        // A repair may have marked the last records as lost. Move the durable end past them.
         state.lost.end_of(proven).unwrap_or(proven).max(state.front)
     }
 
@@ -135,7 +136,7 @@ impl Files {
     pub(crate) fn segments(&self, place: &Arc<Place>, before: &[Arc<Segment>]) -> Vec<Arc<Segment>> {
         let state = &self.state;
         let sealed = state.sealed().map(|(id, segment, seal)| (id, segment.base, seal));
-        // In a closed log, treat the Close edit like a Seal for the first unsealed segment.
+        // A closed log has no `Seal` for its active segment, so build one from the `Close` edit.
         let last = state.closed.filter(|close| close.length > 0).and_then(|close| {
             let (id, segment) = state.unsealed().next()?;
             let Close { next_offset, length } = close;

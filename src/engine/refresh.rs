@@ -1,8 +1,8 @@
 //! Updates a read-only log after another process has changed its files.
 //!
-//! [`other_process`](crate::engine::other_process) reads the files. Invariants: readers see only
-//! records that the files prove to be durable. After a truncation, a reader gets an error before it
-//! can see new records at reused offsets.
+//! [`other_process`](crate::engine::other_process) reads the files. Invariants: a record is visible
+//! only after the files prove that it is durable. After a truncation, new records can reuse old
+//! offsets. An existing reader gets an error before it can see those new records.
 
 use std::sync::Arc;
 
@@ -42,8 +42,8 @@ impl Core {
         }
     }
 
-    /// Refreshes a read-only log, but only if an earlier refresh has set `live.files`. Without a
-    /// refresh, a file that the writer has deleted would look like damage.
+    /// Refreshes a read-only log, so that readers do not mistake a deleted file for damage. Does
+    /// nothing until an earlier refresh has set `live.files`.
     pub(crate) fn refresh_known(&self) {
         if self.live.as_ref().is_some_and(|live| lock(&live.files).is_some()) {
             // Ignore this error, because the reader already has a more precise error.

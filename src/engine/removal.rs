@@ -1,9 +1,9 @@
 //! Files that wait to be deleted or closed.
 //!
-//! The filesystem needs about ten milliseconds to free 64 MiB. So a background task deletes the
-//! files, and no caller waits. Invariants: a file is queued only after a durable edit has removed
-//! it from the manifest. After a crash, the next open deletes the remaining files. The log deletes
-//! all queued files before it reports a full disk.
+//! A background task deletes the files, because freeing 64 MiB would block a caller for about ten
+//! milliseconds. Invariants: a file is queued only after its removal from the MANIFEST is durable.
+//! Files left by a crash are deleted when the log is reopened. The log deletes all queued files
+//! before it reports a full disk.
 
 use std::sync::Arc;
 
@@ -37,8 +37,8 @@ impl Removal {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).unlinked.extend(files);
     }
 
-    /// Deletes and closes all queued files. Returns `true` if the queue had files, or if this call
-    /// waited for another thread's deletion.
+    /// Deletes and closes all queued files. Returns `true` if space may have been freed during the
+    /// call, even by another thread.
     pub(crate) fn remove_all(&self, place: &Place) -> bool {
         let (waited, _removing) = match self.removing.try_lock() {
             Ok(removing) => (false, removing),
@@ -63,8 +63,8 @@ impl Removal {
         !waiting.ids.is_empty() || !waiting.unlinked.is_empty()
     }
 
-    /// Waits until no other thread deletes files. Then closes the unlinked files to free their
-    /// space. The next open of the log deletes the remaining files.
+    /// Waits for any running deletion, and closes the unlinked files to free their space. The other
+    /// queued files stay on disk until the log is reopened.
     pub(crate) fn end(&self) {
         let _removing = self.removing.lock().unwrap_or_else(PoisonError::into_inner);
         let waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));

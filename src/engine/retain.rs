@@ -1,8 +1,8 @@
 //! Deletes records that exceed the limits of the log's [`Retention`](crate::retention::Retention).
 //!
-//! Invariants: expired records are deleted by truncating the front of the log. So after a crash,
-//! either all expired records are deleted or none. `Consumer::hold` protects a record until the
-//! record exceeds `Retention::held`.
+//! Invariants: one front truncation deletes all expired records, so the deletion is atomic even in
+//! a crash. `Consumer::hold` protects expired records, but only up to the limits in
+//! `Retention::held`.
 
 use std::ops::Range;
 
@@ -45,7 +45,7 @@ impl Core {
         Ok(front..end)
     }
 
-    /// Returns the offset of the first record that does not exceed the limits.
+    /// Returns the offset of the oldest record that is still within `limits`.
     fn first_to_keep(&self, limits: &Limits) -> Result<u64> {
         let end = self.durable_end();
         let by_records = limits.records.map_or(0, |most| end.saturating_sub(most));
@@ -60,8 +60,8 @@ impl Core {
         Ok(by_records.max(by_age).max(by_bytes).min(end))
     }
 
-    /// Returns the first offset to keep, so that the log fits into `most` bytes. Counts whole
-    /// segments.
+    /// Returns where the log must start in order to fit into `most` bytes. Only whole segments can
+    /// be removed.
     fn first_within(&self, most: u64) -> u64 {
         let view = self.view.load();
         let mut bytes: u64 = view.segments.iter().map(|segment| segment.bytes()).sum();
@@ -76,8 +76,8 @@ impl Core {
         first
     }
 
-    /// Returns the first offset to keep: `expired`, or a lower offset if a consumer holds records.
-    /// A hold does not protect records that exceed `Retention::held`.
+    /// Returns the first offset to keep. The result is normally `expired`. Consumers can keep older
+    /// records with `Consumer::hold`, up to the limits in `Retention::held`.
     fn held_back(&self, expired: u64) -> Result<u64> {
         let Some((position, consumer)) = self.holds().into_iter().min() else { return Ok(expired) };
         if position >= expired || mutant::on(Mutant::RetainPastHold) {

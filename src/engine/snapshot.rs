@@ -76,10 +76,9 @@ impl Core {
         Ok(Snapshot::new(state, tails, end, end))
     }
 
-    /// Takes a snapshot while another process may write the log. The files may not prove yet that
-    /// the last records are durable. The snapshot includes them anyway, because the writer may have
-    /// acknowledged them, or a named value may depend on them. Like a recovery, the snapshot omits
-    /// an incomplete last batch.
+    /// Takes a snapshot while another process may write the log. Includes the newest records even
+    /// without proof that they are durable. The writer may already have acknowledged them, or a
+    /// named value may depend on them. An incomplete last batch is left out, as in a recovery.
     fn snapshot_beside_writer(&self, live: &Live) -> Result<Snapshot> {
         self.refresh()?;
         let files = live.files.lock().unwrap_or_else(PoisonError::into_inner);

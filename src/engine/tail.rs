@@ -3,9 +3,9 @@
 //! When the active segment is full, this module activates the next segment. The switch is called
 //! *rolling*. This module does no I/O. So locking the tail never waits for the disk.
 //!
-//! Invariants: offsets have no gaps. All records of a batch are in the same segment. A record gets
-//! an offset only if space for the record is reserved. A recovery must also have enough space to
-//! copy the record.
+//! Invariants: offsets have no gaps. All records of a batch are in the same segment. Disk space is
+//! reserved before a record gets its offset. The reserved space also covers a copy of the record,
+//! because a recovery may need to make one.
 
 mod buffers;
 mod chunk;
@@ -34,22 +34,22 @@ use chunk::FrameAt;
 
 /// When this many encoded bytes are buffered, the log writes them without waiting for a commit.
 const WRITE_EVERY_BYTES: u64 = if EXPLORED { 128 } else { 1 << 20 };
-/// The limit for buffered bytes. The tail accepts a larger batch only if the buffers are empty. The
-/// buffers of a write in progress do not count. So memory use can reach twice the limit.
+/// The maximum number of buffered bytes. A single batch may exceed this limit if the buffers are
+/// empty. Bytes that are being written do not count, so memory use can reach twice the limit.
 pub(crate) const MOST_PENDING_BYTES: u64 = if EXPLORED { 256 } else { 3 << 19 };
-/// If this many full segments wait to be sealed, the log starts no new segment. So a log has at
-/// most eight unsealed segments, including the active one and the spares.
+/// The maximum number of full segments that wait to be sealed. At this limit, the log starts no new
+/// segment. A log has at most eight unsealed segments: four full, one active and three spare.
 pub(crate) const MOST_ROLLED: usize = 4;
 /// The number of spare segments for a log that will soon need a new segment.
 const MOST_SPARES: usize = 3;
-/// The number of spare segments for a log that will not need a new segment soon. Without a spare
-/// segment, the log accepts no records.
+/// The number of spare segments until the log starts to grow. The log needs at least one spare to
+/// accept records.
 const FIRST_SPARES: usize = 1;
 /// The bytes to preallocate in each spare segment of a growing log.
 const SPARE_RESERVE: u64 = 16 << 20;
 
-/// The space that is kept free for a mark after the last record of a store. With this mark, even a
-/// full store can prove that its last record is durable.
+/// The number of bytes to keep free for a mark frame, even in a full store. The mark proves that
+/// the store's last record is durable.
 #[inline]
 fn room_for_mark() -> u64 {
     if mutant::on(Mutant::MarkWithoutRoom) { 0 } else { frame::HEADER_BYTES }
@@ -97,7 +97,8 @@ pub(crate) enum Gate {
 /// Encoded records that must be written.
 pub(crate) struct Taken {
     pub(crate) chunks: Vec<Chunk>,
-    /// The group of these records, or `None` if more records can join the group.
+    /// The callers that wait for these records to become durable. `None` for a write without a
+    /// commit.
     pub(crate) group: Option<Arc<Group>>,
     /// Guards that keep the stores open until all chunks are written.
     pub(crate) holds: Vec<Hold>,
@@ -127,8 +128,8 @@ pub(crate) struct Space {
     pub(crate) store: Arc<Store>,
     pub(crate) end: u64,
     pub(crate) most: u64,
-    /// Whether a commit can help if no space can be reserved. After a commit, a recovery has to
-    /// copy fewer records, and needs less space.
+    /// Whether to try a commit if the space cannot be reserved. A commit reduces the space needed,
+    /// because it leaves fewer records for a recovery to copy.
     pub(crate) or_commit: bool,
 }
 
@@ -147,14 +148,14 @@ pub(crate) struct Tail {
     /// Whether `holds` contains the active store.
     is_held: bool,
     pending_bytes: u64,
-    /// The number of bytes that were encoded since the last commit took its records. After a crash,
-    /// a recovery may have to copy these bytes.
+    /// The number of bytes encoded since the last commit started. After a crash, a recovery may
+    /// have to copy these bytes.
     exposed_bytes: u64,
     last_group_bytes: u64,
     group: Arc<Group>,
     recycled: Buffers,
     pub(crate) gate: Gate,
-    /// Whether the log is being truncated or closed. During the pause, appends wait for the
+    /// `true` while the log is being truncated or closed. Meanwhile, appends block on the
     /// manifest's lock.
     pub(crate) paused: bool,
     grows: bool,
@@ -215,7 +216,7 @@ impl Tail {
         self.pending_bytes >= WRITE_EVERY_BYTES
     }
 
-    /// Whether a batch of `bytes` does not fit into the buffers.
+    /// Whether the buffers are too full to take `bytes` more bytes.
     pub(crate) fn is_full(&self, bytes: u64) -> bool {
         self.pending_bytes > 0 && self.pending_bytes + bytes > MOST_PENDING_BYTES
     }
@@ -247,8 +248,8 @@ impl Tail {
         )
     }
 
-    /// Whether the log has `needed` spare segments, room in `rolled`, and reserved space for the
-    /// next manifest.
+    /// Whether the log has at least `needed` spare segments. Also checks that `rolled` is below its
+    /// limit, and that space is reserved for the next MANIFEST.
     pub(crate) fn has_spares(&self, needed: usize) -> bool {
         self.spares.len() >= needed && self.rolled.len() < MOST_ROLLED && self.has_ballast
     }
@@ -309,8 +310,8 @@ impl Tail {
             }
         }
         self.grows |= self.active.is_some();
-        // Check for offset overflow only when a segment starts, because a segment has fewer than
-        // `u32::MAX` records.
+        // One overflow check per segment is enough. The check leaves room for `u32::MAX` more
+        // offsets, and a segment has fewer records than that.
         if self.next_offset > LARGEST_END - u64::from(u32::MAX) {
             return Err(Error::InvalidOption {
                 option: "offset",
@@ -340,8 +341,8 @@ impl Tail {
         Ok(Room::Ready)
     }
 
-    /// Returns the space to preallocate if the last spare segment is too small for a recovery. On a
-    /// full disk, a recovery deletes that segment to make room for copied records.
+    /// On a full disk, a recovery deletes the last spare segment to make room for copying records.
+    /// If that segment is too small, this function returns the space to preallocate in it.
     #[inline]
     fn lacks_for_recovery(&self, bytes: u64) -> Option<Space> {
         let spare = self.spares.back()?;
@@ -487,7 +488,7 @@ impl Tail {
         std::mem::take(&mut self.group)
     }
 
-    /// After a failed write, removes the records of the chunk `failed` and all later records.
+    /// Rolls back a failed write. Removes all records from the start of the given chunk onwards.
     pub(crate) fn rewind(&mut self, failed: &Chunk) -> Arc<Group> {
         let first_frame = failed.position.max(FIRST_FRAME);
         if let Some(active) = &mut self.active {
@@ -519,8 +520,9 @@ impl Tail {
         group
     }
 
-    /// Moves the active segment to `rolled` if it has records and the next offset is `end`. The
-    /// next record then starts a new segment. Returns whether the segment was moved.
+    /// Ends the active segment early, so that the next record starts a new segment. The segment
+    /// must contain records and end at offset `end`. Otherwise, this function does nothing and
+    /// returns `false`.
     pub(crate) fn retire(&mut self, end: u64) -> bool {
         if self.next_offset != end || !self.chunks.is_empty() {
             return false;
@@ -537,8 +539,8 @@ impl Tail {
     /// spare segment if `active` is `None`.
     pub(crate) fn restart(&mut self, epoch: Epoch, next_offset: u64, active: Option<Active>) {
         if active.is_some() {
-            // The spare segments have lower ids than the new active segment, so they cannot follow
-            // it.
+            // Segment ids must increase along the log. Drop the spares, because their ids are lower
+            // than the new active segment's id.
             self.spares.clear();
         }
         self.active = active;

@@ -4,8 +4,8 @@
 //! *supervisor* sleeps until the next deadline. The supervisor starts workers, and replaces workers
 //! that are stuck in a disk call.
 //!
-//! Invariants: a task never runs twice at the same time. If a task is requested while it runs, it
-//! runs once more. The supervisor runs a task only if it cannot start a worker.
+//! Invariants: a task runs on only one thread at a time. If a running task is requested again, it
+//! runs once more afterwards. The supervisor runs a task itself only when no worker can be started.
 //!
 //! See docs/decisions/0022-shared-threads.md.
 #![allow(
@@ -75,7 +75,8 @@ impl Task {
         }
     }
 
-    /// Runs the task after `delay`, unless it already has a deadline.
+    /// Schedules the task to run after `delay`. If the task already has a deadline, that deadline
+    /// stays.
     #[inline]
     pub(crate) fn demand_within(self: &Arc<Self>, delay: Duration) {
         if self.state.load(Ordering::Acquire) & TIMED == 0
@@ -164,9 +165,9 @@ impl Pool {
     }
 }
 
-/// Returns the thread pool of this process, which is created lazily. A forked child creates its own
-/// pool, because it does not have its parent's threads. This function never waits for a lock,
-/// because in a forked child a lock may stay locked for ever.
+/// Returns the thread pool of this process, and creates it on first use. A forked child gets a new
+/// pool, because threads do not survive a fork. This function never waits for a lock, because a
+/// forked child could deadlock on an inherited lock.
 #[cfg(not(shuttle))]
 pub(crate) fn of_process() -> io::Result<Arc<Pool>> {
     struct Current {
@@ -190,8 +191,8 @@ pub(crate) fn of_process() -> io::Result<Arc<Pool>> {
     }
 }
 
-/// Under shuttle, each log has its own thread pool. A shared pool would influence the next run of a
-/// test.
+/// In shuttle tests, each log has its own thread pool. A shared pool would carry state from one
+/// test run to the next.
 #[cfg(shuttle)]
 pub(crate) fn of_process() -> io::Result<Arc<Pool>> {
     Pool::start()
@@ -236,8 +237,7 @@ impl State {
     /// Returns the supervisor's thread if it would sleep past `deadline`. The caller must wake that
     /// thread.
     fn supervisor_by(&self, deadline: Instant) -> Option<Thread> {
-        // Under shuttle, always wake the supervisor, because a thread does not wake up after a
-        // time-out.
+        // In shuttle tests, always wake the supervisor, because timeouts never fire there.
         let is_late = EXPLORED || self.next_look.is_none_or(|look| look > deadline);
         self.supervisor.clone().filter(|_| is_late)
     }
@@ -247,8 +247,9 @@ impl State {
         self.queue.len().saturating_sub(self.called)
     }
 
-    /// Marks a worker as stuck after it has spent `PATIENCE` on one task. Does nothing unless
-    /// queued tasks need a worker. The mark lasts until the slow task ends.
+    /// If tasks are waiting for a worker, marks slow workers as stuck so that new workers can
+    /// replace them. A worker is slow if its current task has run for at least `PATIENCE`. The
+    /// worker counts as stuck until that task ends.
     fn replace_stuck(&mut self, now: Instant) {
         while self.unserved() > 0
             && self.workers >= MOST_WORKERS
@@ -271,8 +272,8 @@ impl State {
         hired
     }
 
-    /// Returns when the supervisor must wake up: at the next deadline, or earlier if tasks are
-    /// queued.
+    /// Returns the supervisor's next wake-up time. It is normally the next deadline, but can be
+    /// earlier if tasks are queued.
     fn look_again(&self, now: Instant) -> Option<Instant> {
         let deadline = self.deadlines.first_key_value().map(|((deadline, _), _)| *deadline);
         let soon = if self.unserved() > 0 { now.checked_add(PATIENCE) } else { None };

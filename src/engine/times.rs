@@ -23,7 +23,8 @@ impl Core {
     /// Returns the timestamp for the current write.
     pub(crate) fn time_of_write(&self, stage: &mut WriteStage) -> u64 {
         let now = self.options.disk.now_nanos();
-        // Only the first write after opening the log must look up the last timestamp.
+        // The last timestamp is cached. It is read from the files only for the first write after
+        // the log is opened.
         let last = stage.last_nanos.unwrap_or_else(|| self.last_time());
         if now.saturating_add(SMALL_STEP_NANOS) < last && !std::mem::replace(&mut stage.is_behind, true) {
             let seconds = (last - now) / 1_000_000_000;
@@ -71,8 +72,8 @@ impl Core {
         Ok(time.or(segment.last_written().map(|(last, _)| last)))
     }
 
-    /// Returns the offset of the first visible record that was written at `nanos` or later. If all
-    /// records are older, the result is the end of the visible records.
+    /// Returns the offset of the first visible record whose timestamp is at least `nanos`. If all
+    /// records are older, returns the offset after the last visible record.
     pub(crate) fn offset_at(&self, nanos: u64) -> Result<u64> {
         self.while_viewing(|view| {
             let end = self.visible_end().min(self.written_end.load(Ordering::Acquire)).max(view.front);
@@ -84,8 +85,7 @@ impl Core {
                 if segment.last_written().is_some_and(|(_, until)| until <= nanos) {
                     continue;
                 }
-                // A full segment that is not sealed yet ends at the first offset of the next
-                // segment.
+                // An unsealed segment ends where the next segment begins.
                 let segment_end = segment.sealed.map_or(next_base, |sealed| sealed.next_offset.min(end));
                 let count = u32::try_from(segment_end.saturating_sub(segment.base)).unwrap_or(u32::MAX);
                 let found = segment.first_written_at(nanos, count, self.options.verify_reads)?;

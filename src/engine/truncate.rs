@@ -5,8 +5,9 @@
 //! durable. Removed records are hidden from readers before they are deleted. `truncate_back` starts
 //! a new epoch.
 //!
-//! `truncate_back` usually shortens and seals one segment, without creating a file. After several
-//! truncations, `truncate_back` copies the small segments at the end of the log into one new store.
+//! `truncate_back` usually creates no file: it shortens one segment and seals it. Repeated
+//! truncations can leave many small segments at the end of the log. In that case, `truncate_back`
+//! merges them into one new store.
 
 use std::sync::Arc;
 
@@ -28,15 +29,16 @@ use crate::segment::store::{self, Base, FIRST_FRAME, FIRST_RESERVE, Head, Origin
 use crate::segment::{SealedEnd, Segment};
 use crate::sync::atomic::Ordering;
 
-/// The minimum number of small trailing segments that `truncate_back` joins into one store.
+/// `truncate_back` merges the small segments at the end of the log when there are at least this
+/// many.
 const MANY_SMALL: usize = 4;
-/// The maximum total size of the small segments that `truncate_back` joins. The total is also
-/// capped at `segment_bytes / 4`.
+/// The maximum number of bytes that `truncate_back` merges into one store. The limit is
+/// `segment_bytes / 4` if that is smaller.
 const MOST_JOINED_BYTES: u64 = 8 << 20;
 
 /// The last segments of the log after `truncate_back`.
 struct Kept {
-    /// The segments that must be sealed or joined, in order.
+    /// The segments to seal or merge, in order.
     segments: Vec<Rolled>,
     /// The number of small segments at the end of `segments`.
     small: usize,
@@ -157,7 +159,7 @@ impl Core {
         Ok(())
     }
 
-    /// Lets a background task delete the `dropped` segments and prepare missing spare segments. The
+    /// Asks the background task to delete the `dropped` segments and to refill the spares. The
     /// manifest edits must already be durable.
     fn let_go(&self, manifest: &mut Guard<'_>, dropped: &[u64]) {
         self.removal.add(dropped);
@@ -168,8 +170,8 @@ impl Core {
         self.tasks.keep.demand();
     }
 
-    /// Hides the removed records from readers. First lowers the end offsets, and then remembers the
-    /// truncation. So a reader that sees the truncation also sees the new end offsets.
+    /// Hides the removed records from readers. A reader that notices the truncation must see the
+    /// new end offsets. So this function lowers the offsets before it calls `truncations.note`.
     fn readers_leave(&self, end: u64) {
         for lowered in [&self.written_end, &self.next_offset] {
             lowered.fetch_min(end, Ordering::AcqRel);
@@ -209,8 +211,8 @@ impl Core {
         let joined = segments.split_off(segments.len() - small);
         let is_joined = |store: &Store| joined.iter().any(|kept| kept.segment.id == store.id());
         self.sync_kept(stage, |store| !is_cut(store.id()) && !is_joined(store))?;
-        // Rewriting a full manifest needs as many syncs as joining segments. If the manifest is
-        // full, leave the join to the next truncation.
+        // A full manifest must be rewritten, which costs as many syncs as merging the segments. To
+        // avoid paying for both in one call, leave the merge to the next truncation.
         let has_room = manifest.has_room_for(&edits, dropped.len() + segments.len() + small);
         let joins = small >= MANY_SMALL && has_room;
         let copy = if joins { self.join(manifest, &view, &joined, epoch) } else { None };
@@ -243,8 +245,8 @@ impl Core {
 
         let _room = manifest.make_room(&edits)?;
         self.readers_leave(end);
-        // Readers already see the truncated log. After an error, the truncation may not be on disk.
-        // So the log must be opened again.
+        // If this write fails, the log must be reopened. Readers already see the truncation, but it
+        // may not be on disk.
         if !mutant::on(Mutant::BackWithoutEdit) {
             let appended = self.append_edits(manifest, edits);
             appended.map_err(|failure| Failure::Unknown(failure.into_error()))?;
@@ -276,7 +278,7 @@ impl Core {
         if mutant::on(Mutant::KeptUnsynced) { Ok(()) } else { self.sync_written(stage, kept) }
     }
 
-    /// Finds the remaining segments that must be sealed or joined.
+    /// Finds the segments to seal or merge after a truncation to `end`.
     fn kept(&self, view: &View, end: u64) -> Result<Kept> {
         let most = MOST_JOINED_BYTES.min(self.options.segment_bytes / 4);
         let mut kept = Kept { segments: Vec::new(), small: 0 };
@@ -330,7 +332,7 @@ impl Core {
             Ok(copy) => Some(copy),
             Err(error) => {
                 tracing::debug!(%error, "small segments could not be merged");
-                // The manifest does not contain this file, so delete the file.
+                // Delete the unfinished copy. The manifest does not list it yet.
                 let _ = remove_if_present(self.place.disk.as_ref(), &self.place.path(&names::store(id)));
                 None
             }

@@ -1,8 +1,8 @@
 //! The write stage: records that are written but not synced yet.
 //!
-//! To write records, a thread must hold the lock of this stage. Invariant: every group of waiting
-//! callers stays in this stage until the result of the sync is known. So `Core::poison` can pass
-//! its error to all waiting callers.
+//! A thread must lock this stage to write records. Invariant: waiting callers stay registered here
+//! until their sync has succeeded or failed. Otherwise, `Core::poison` could not find them to
+//! report its error.
 
 use std::sync::Arc;
 
@@ -29,19 +29,18 @@ pub(crate) struct WriteStage {
     pub(crate) last_nanos: Option<u64>,
     /// Whether the log has already warned that the clock went back.
     pub(crate) is_behind: bool,
-    /// Whether a write is in progress. If a thread takes the lock and finds `true`, the previous
-    /// thread panicked during a write. The file then lacks some records of that write.
+    /// `true` during a write. The flag stays set if the writing thread panics. It warns the next
+    /// lock holder that records are missing from the file.
     pub(crate) writing: bool,
 }
 
 impl WriteStage {
-    /// Fills the space for the next records with zeros. These zeros make later syncs faster. See
-    /// [`Store::zero_ahead`]. Does nothing if the last group is large or the store is small,
-    /// because zeros would not help.
+    /// Writes zeros after the last record, to make later syncs faster. See [`Store::zero_ahead`].
+    /// Large commits and small stores do not benefit, so this function skips them.
     pub(crate) fn zero_ahead(&self) {
         const LARGEST_GROUP: u64 = 128 << 10;
         const SMALLEST_STORE: u64 = 32 << 10;
-        // A larger value does not speed up syncs, and delays the commit that writes the zeros.
+        // Writing more zeros would only delay the current commit. Later syncs would be no faster.
         const AHEAD: u64 = 256 << 10;
         let Some((store, end, _)) = &self.mark_place else { return };
         if (1..=LARGEST_GROUP).contains(&self.unsynced_bytes)

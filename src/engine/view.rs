@@ -1,8 +1,8 @@
 //! The segments that readers can see.
 //!
-//! Readers use an immutable snapshot ([`View`]). [`Truncations`] remembers the truncations that
-//! removed records from the end of the log. Invariants: segments are in the order of their offsets.
-//! If `truncate_back` removes records before a reader's position, the reader always gets an error.
+//! Readers use an immutable snapshot ([`View`]). They check [`Truncations`] to learn whether the
+//! end of the log was cut off. Invariants: segments are sorted by offset. A reader always gets an
+//! error if `truncate_back` cuts the log below the reader's position.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl View {
         }
     }
 
-    /// Returns the offset of the first unread record for a saved position.
+    /// Returns the offset at which a consumer continues reading, given its saved `position`.
     pub(crate) fn unseen_from(&self, place: &Place, position: Option<Position>) -> u64 {
         if mutant::on(Mutant::ReplacedCommitted) {
             return position.map_or(self.front, |position| position.offset().max(self.front));
@@ -113,8 +113,8 @@ impl View {
 }
 
 impl View {
-    /// Returns a copy of this view in which unused segments are closed. A segment is unused if
-    /// nobody has read it since the last call. Returns `None` if no segment is unused.
+    /// Returns a copy of this view with all idle segments closed. A segment is idle if nobody has
+    /// read it since the last call. Returns `None` if there is nothing to close.
     pub(crate) fn with_unread_closed(&self) -> Option<View> {
         let mut view = self.clone();
         let mut any = false;
@@ -166,7 +166,8 @@ impl Truncations {
         self.epoch.store(epoch, Ordering::Release);
     }
 
-    /// Returns the lowest truncation offset after sequence number `epoch`.
+    /// Returns the lowest offset to which the log was truncated. Only truncations with a sequence
+    /// number above `epoch` count.
     pub(crate) fn lowest_since(&self, epoch: u64) -> Option<u64> {
         let ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
         ends.iter().find(|(at, _)| *at > epoch).map(|(_, end)| *end)

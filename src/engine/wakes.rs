@@ -1,7 +1,7 @@
 //! Wakes the threads and tasks that wait for a result.
 //!
-//! The waker of a task runs a caller's code. This code may call methods of the log, or drop the
-//! last handle of the log. Invariant: a thread runs a waker only while it holds no lock of the log.
+//! A waker runs application code, which may call the log or drop its last handle. Invariant: a
+//! thread releases all of the log's locks before it runs a waker.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -77,8 +77,9 @@ impl DerefMut for ManifestGuard<'_> {
     }
 }
 
-/// The threads that hold the lock `manifest` or `values.stage`. A holder may commit, but must not
-/// run wakers. So `Holders` defers the wakers until the holder has released the lock.
+/// Tracks which threads hold the `manifest` lock or the `values.stage` lock. These threads may
+/// commit, and a commit wakes tasks. But wakers must not run under a lock, so `Holders` defers them
+/// until the thread unlocks.
 #[derive(Default)]
 pub(crate) struct Holders(std::sync::Mutex<State>);
 
@@ -105,8 +106,8 @@ impl Holders {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Defers `waiter` if this thread holds `manifest` or `values.stage`. Otherwise returns
-    /// `waiter`.
+    /// Postpones the wake-up if this thread holds the `manifest` lock or the `values.stage` lock.
+    /// Otherwise, returns `waiter` for the caller to wake now.
     fn put_off(&self, waiter: Waiter) -> Option<Waiter> {
         let (mut state, me) = (self.lock(), thread::current().id());
         if !state.threads.contains(&me) {

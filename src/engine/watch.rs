@@ -1,10 +1,10 @@
 //! Polls the files for new records from another process, on behalf of waiting followers.
 //!
-//! Each read-only log with followers has one polling thread. Invariant: while a follower waits, a
-//! thread checks the files.
+//! A read-only log has one polling thread for all its followers. Invariant: the thread runs as long
+//! as any follower waits.
 //!
-//! The log does not use the file notifications of the operating system, because they do not work on
-//! all filesystems. A check takes only a few microseconds.
+//! The log polls because OS file notifications do not work on every filesystem. One poll takes only
+//! a few microseconds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use crate::error::{Error, Result};
 use crate::sync::atomic::Ordering;
 use crate::sync::thread;
 
-/// The pause after a check that found a change. After each check without a change, the pause
-/// doubles.
+/// The shortest polling interval. The interval doubles each time a poll finds nothing new. A change
+/// resets the interval to this value.
 const SHORTEST: Duration = Duration::from_micros(100);
-/// The longest pause between two checks. With this pause, followers see a new record after 2 ms on
+/// The longest polling interval. At this interval, followers see a new record after 2 ms on
 /// average.
 const LONGEST: Duration = Duration::from_millis(4);
-/// The thread ends after this many consecutive checks without a waiting follower.
+/// The polling thread exits if this many polls in a row find no waiting follower.
 const LOOKS_ALONE: u32 = 250;
 /// If this many checks in a row fail, the followers get the error. A single failure is ignored,
 /// because a concurrent file change can cause it.
@@ -71,16 +71,16 @@ impl Core {
         }
     }
 
-    /// Returns whether the thread must check again. The thread ends if no follower waits, or if no
-    /// more records can become durable.
+    /// Returns whether to keep polling. Polling stops after `LOOKS_ALONE` polls without a waiting
+    /// follower. It stops at once when the log can get no more durable records.
     fn goes_on(&self, live: &Live, alone: &mut u32) -> bool {
         *alone = if self.followers.is_empty() { *alone + 1 } else { 0 };
         if *alone < LOOKS_ALONE && self.check_over().is_ok() {
             return true;
         }
         live.is_watched.store(false, Ordering::SeqCst);
-        // Check the list again, because a new follower may have registered just now. That follower
-        // found `is_watched` set, so it relies on this thread.
+        // Check for followers again, because one may have registered just before `is_watched` was
+        // cleared. That follower did not start a polling thread, so this thread must keep running.
         !self.followers.is_empty()
             && self.check_over().is_ok()
             && !live.is_watched.swap(true, Ordering::SeqCst)

@@ -1,8 +1,8 @@
 //! Encodes records as frames, and decodes frames.
 //!
-//! Invariants: a frame starts and ends at a position that is a multiple of 8. Kind 0 is invalid, so
-//! zeros are never a frame. Each checksum includes a seed that depends on the segment. So a frame
-//! from another segment or another log never has a valid checksum.
+//! Invariants: frames are aligned to 8 bytes at both ends. Frame kind 0 is invalid, so zeroed space
+//! never looks like a frame. Each segment mixes its own seed into its checksums. A frame from
+//! another segment or log therefore always fails the checksum.
 //!
 //! The checksum covers the payload first, and then the header. So a thread can compute the checksum
 //! of the payload before it takes the lock for appending. If the header changes later, only 16
@@ -26,8 +26,8 @@ pub const ALIGNMENT: u64 = 8;
 pub const MAX_PAYLOAD_BYTES: u32 = (1 << 28) - 1;
 /// The length in bytes of the timestamp at the end of a payload.
 pub const TIME_BYTES: u32 = 8;
-/// A frame contains a timestamp if its record's ordinal is a multiple of this constant. A search by
-/// time uses these timestamps. Exception: a record near the maximum size has no room for a
+/// Every 256th record of a store has a timestamp, starting with ordinal 0. The log uses these
+/// timestamps to find records by time. Exception: a record near the maximum size has no room for a
 /// timestamp.
 pub const TIMED_EVERY: u32 = 256;
 
@@ -127,16 +127,16 @@ impl Seed {
         self.0
     }
 
-    /// Computes the seed from a frame's checksum. The function returns a seed even for random
-    /// bytes, so the result for one frame proves nothing. But if two neighbouring frames give the
-    /// same seed, both are real frames.
+    /// Recovers the seed from a frame's checksum. A single result proves nothing, because even
+    /// random bytes give some seed. But if two neighbouring frames give the same seed, both frames
+    /// are real.
     pub fn of_frame(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum) -> Seed {
         let mut hasher = crc32fast::Hasher::new_with_initial(payload.0);
         hasher.update(bytes.last_chunk::<12>().unwrap_or(&[0; 12]));
         Seed(last_word(hasher.finalize(), word_at(bytes, 0)))
     }
 
-    /// Recovers the seed from `checksum`, which is the CRC of `body` followed by the seed.
+    /// Solves `checksum = crc32(body + seed)` for the seed, where `+` means concatenation.
     pub(crate) fn of_checksum(body: &[u8], checksum: u32) -> Seed {
         Seed(last_word(crc32fast::hash(body), checksum))
     }
@@ -157,9 +157,9 @@ impl Seed {
     }
 
     fn number(self, uuid: &[u8; 16], domain: &[u8]) -> Option<u64> {
-        // Undo the checksum steps for the known bytes: `domain`, and the upper half of the segment
-        // id or generation. The upper half is zero. So only the 4 bytes of the lower half are
-        // unknown.
+        // The seed is the CRC of `uuid`, a 64-bit number, and `domain`. Assume that the number's
+        // upper 4 bytes are zero. Run the CRC backwards over `domain` and those zeros, and solve
+        // for the lower 4 bytes.
         let mut register = !self.0;
         for byte in domain.iter().rev() {
             register = unshifted(register, 8) ^ u32::from(*byte);
@@ -169,7 +169,7 @@ impl Seed {
     }
 }
 
-/// Undoes the effect of `bits` zero bits on a CRC-32. Every CRC step is reversible.
+/// Runs a CRC-32 backwards over input bits that are all zero. `bits` is the number of bits to undo.
 fn unshifted(mut register: u32, bits: u32) -> u32 {
     const POLYNOMIAL: u32 = 0xEDB8_8320;
     for _ in 0..bits {

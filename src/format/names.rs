@@ -1,14 +1,14 @@
 //! The names of files in a log directory.
 //!
-//! Invariant: a file has exactly one valid name. Stonelog never changes a file whose name it does
-//! not recognise.
+//! Invariant: a file has exactly one valid name. Stonelog changes a file only if it recognises the
+//! name.
 
 use std::path::Path;
 
 /// The highest valid segment id.
 pub const MAX_ID: u64 = 1 << 62;
-/// The highest valid offset. A log's first offset is at most 2^62. A log has fewer than 2^61
-/// records. So an offset plus a record count cannot overflow.
+/// The highest valid offset, 2^62 + 2^61. A log starts at offset 2^62 or lower, and has fewer than
+/// 2^61 records. With these limits, adding a record count to an offset cannot overflow a `u64`.
 pub const LARGEST_END: u64 = 3 << 61;
 /// The name of the lock file. A program locks this file before it changes the log.
 pub const LOCK: &str = "LOCK";
@@ -16,7 +16,8 @@ pub const LOCK: &str = "LOCK";
 pub const QUARANTINE: &str = "quarantine";
 /// A repair moves replaced files into this directory.
 pub const REPAIR: &str = "repair";
-/// The name of the file that marks an unfinished first backup. The file contains the log's uuid.
+/// The name of a marker file that contains the log's uuid. A new backup directory has this file
+/// until the backup is complete.
 pub const UNFINISHED_BACKUP: &str = "BACKUP.unfinished";
 /// An index file has this suffix until it is complete.
 const INDEX_TEMPORARY_SUFFIX: &str = ".index.next";
@@ -92,11 +93,11 @@ pub fn shell(path: &Path) -> String {
     }
 }
 
-/// `log-repair` can insert a line break before each of these strings. So a printed path must not
-/// contain them.
+/// `log-repair` may wrap its output lines at these strings. If a path contains one of them, `shell`
+/// escapes the path to keep it on one line.
 const CUTS: [&str; 2] = ["run: ", " --"];
 
-/// Whether a terminal would hide the character, or would change the order of the text around it.
+/// Whether the character is invisible in a terminal, or changes the text direction.
 pub fn is_hidden(character: char) -> bool {
     let turns =
         matches!(character, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');

@@ -5,15 +5,14 @@
 //! The scanner only reports frames and gaps. `recovery::verdict` decides whether a gap is damage.
 //! Invariant: the scanner's time and memory are bounded, even for a malicious file.
 //!
-//! To distinguish a crash from damage, the scanner must search for frames after a gap. A crash
-//! alone can damage only records that were never acknowledged. A later frame may state that the
-//! records in the gap were durable. In that case, acknowledged records are damaged, so the cause is
-//! not a crash.
+//! The frames after a gap help to distinguish a crash from damage. A crash can destroy only
+//! unacknowledged records. Suppose that record 5 is missing, but a later frame says that record 5
+//! was already durable. A crash cannot explain that gap, so the file is damaged.
 //!
-//! The scanner usually checks a payload by hashing it. But an attacker can write a header at every
-//! eighth byte. If every header claims the rest of the file as its payload, the scanner hashes the
-//! same bytes repeatedly. So the scanner counts the bytes that it hashed without finding a valid
-//! frame. When this count exceeds the file size, the scanner switches to prefix checksums.
+//! The scanner usually checks a payload by hashing it. But a malicious file can contain many fake
+//! frames that overlap. Hashing each of them would take quadratic time. To prevent this attack, the
+//! scanner counts the bytes that it hashes for invalid frames. When the count reaches the file
+//! size, the scanner switches to prefix checksums (see the `prefix` module).
 
 pub(crate) mod prefix;
 pub(crate) mod window;
@@ -48,7 +47,8 @@ pub trait Source {
     /// unreadable, and continues.
     fn read(&self, position: u64, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// Like [`read`](Self::read), but for bytes that are probably zeros, and are read only once.
+    /// Like [`read`](Self::read), with two hints: the bytes are probably zeros, and the caller
+    /// needs them only once.
     ///
     /// # Errors
     /// The same errors as [`read`](Self::read).
@@ -101,7 +101,7 @@ pub struct Frame {
     pub position: u64,
     /// The header of the frame.
     pub header: Header,
-    /// The first defect in the gap before this frame, if there is a gap. Otherwise `None`.
+    /// The defect at the start of the gap before this frame. `None` if there is no gap.
     pub gap: Option<Defect>,
 }
 
@@ -116,7 +116,7 @@ pub struct Run {
     pub whole_ordinal: u32,
     /// The position after the last complete batch.
     pub whole_position: u64,
-    /// The defect after the last frame, or `None` if the scan ended at this frame.
+    /// Why the run ends. `None` if the run reaches `Extent::ordinal_end`.
     pub broken: Option<Defect>,
 }
 
@@ -127,14 +127,14 @@ impl Run {
     }
 }
 
-/// A frame can prove that all records below an offset were durable. The watermark is the highest
-/// offset that any frame in the file proves.
+/// A frame's header can say: "all records below offset N were already durable". The watermark is
+/// the highest N in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermark {
     /// The watermark's offset minus the file's first offset. Negative if the watermark lies in an
     /// earlier file.
     pub relative: i64,
-    /// The position of the frame that contains the proof.
+    /// The position of the frame that the watermark comes from.
     pub position: u64,
 }
 
@@ -147,12 +147,13 @@ pub struct Outcome {
     pub watermark: Option<Watermark>,
     /// Where and why the first `Run` ends. `None` if that run reaches `Extent::ordinal_end`.
     pub broken: Option<Broken>,
-    /// The range of non-zero bytes after the last complete batch of the first `Run`.
+    /// The range of leftover non-zero bytes. Leftover bytes are those after the last complete batch
+    /// in the first `Run`.
     pub tail: Option<Range<u64>>,
     /// Ranges that the disk could not read.
     pub unreadable: Vec<Range<u64>>,
-    /// The number of bytes that the scanner hashed. For files of up to 64 MiB, this count is at
-    /// most a small multiple of the scanned size.
+    /// The number of bytes that the scanner hashed. For files up to 64 MiB, the count grows at most
+    /// linearly with the scanned size.
     pub hashed_bytes: u64,
 }
 
@@ -228,9 +229,8 @@ pub fn frame_at(
     Ok(header)
 }
 
-/// Reads frames from `position` until a frame is missing or invalid. The first frame must contain
-/// the record `ordinal`. Use this function for a file that is still growing. Returns the highest
-/// watermark in the frames that it read.
+/// Scans a file that is still growing. Starts at `extent.start`, and expects the record `ordinal`
+/// there. Stops at the first missing or invalid frame. Returns the highest watermark found.
 pub(crate) fn follow(
     source: &(impl Source + ?Sized),
     extent: &Extent,
@@ -300,7 +300,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
             if first {
                 outcome.broken = gap.map(|defect| Broken { position: next_position, defect });
                 outcome.tail = self.nonzero(rest_from);
-                // An unreadable byte may be readable later, so do not assume that it is zero.
+                // The window shows unreadable bytes as zeros, but a later read may find data there.
+                // Skip the trailing zeros only if all bytes were readable.
                 if self.window.unreadable.is_empty() {
                     self.zeros_from = outcome.tail.as_ref().map_or(next_position, |tail| tail.end);
                 }
@@ -364,8 +365,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         run
     }
 
-    /// The fast path for the usual case: the frame of record `ordinal` is intact, and the whole
-    /// frame is in memory. Otherwise returns `None`, and the caller uses the slow path.
+    /// The fast path for checking the frame of record `ordinal`. It handles only intact frames that
+    /// are completely in memory. If the result is `None`, the caller uses the slow path.
     #[inline]
     fn next_in_memory(&mut self, position: u64, ordinal: u32) -> Option<Header> {
         let (bytes, header, payload) = self.window.held_frame(position)?;
@@ -407,8 +408,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
     /// Finds the next intact frame after the position `gap`. The frame of record `ordinal` should
     /// be at `gap`, but is missing or damaged.
     fn search(&mut self, gap: u64, ordinal: u32) -> Option<(u64, Header)> {
-        // First try the position at which the broken frame should end. Accept a frame there only if
-        // it has the next ordinal. This check ensures that the search skips no intact frame.
+        // Try a shortcut: use the length in the broken frame's header to jump to the next frame. A
+        // damaged length could jump over intact frames, so accept only the record `ordinal + 1`.
         if let Some(next) = ordinal.checked_add(1)
             && let Ok(broken) = self.window.header(gap)
         {
@@ -423,8 +424,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
             }
         }
         let mut position = gap.checked_add(frame::ALIGNMENT)?;
-        // A header can end with zeros, so it can extend beyond `zeros_from`. Check every position
-        // below `zeros_from`.
+        // Compare only the start of the header with `zeros_from`. A valid header can end with
+        // zeros, so its end may lie beyond `zeros_from`.
         while position < self.zeros_from && position.checked_add(HEADER_BYTES)? <= self.extent.end {
             let bytes = self.window.bytes_from(position)?;
             // Skip zeros. A frame never begins with 8 zero bytes, because the kind 0 is invalid.
@@ -448,8 +449,9 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         None
     }
 
-    /// Whether a frame with this header is possible at `position`. The frame follows a gap that
-    /// begins at position `gap`. The first missing record is `ordinal`.
+    /// Whether `header` is plausible for the first frame after a gap. For example, the gap must be
+    /// large enough for all missing records. The gap covers the bytes `gap..position`, and the
+    /// first missing record is `ordinal`.
     fn can_stand(&self, position: u64, header: &Header, gap: u64, ordinal: u32) -> bool {
         let most_lost = position.saturating_sub(gap) / HEADER_BYTES;
         header.ordinal.checked_sub(ordinal).is_some_and(|lost| u64::from(lost) <= most_lost)
@@ -469,7 +471,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         window.verify(position, header, self.extent.seed).inspect_err(|_| self.charge(header))
     }
 
-    /// Counts bytes that were hashed without finding a valid frame.
+    /// Subtracts the size of an invalid frame from `credit`. Switches to prefix checksums when
+    /// `credit` reaches 0.
     #[cold]
     fn charge(&mut self, header: &Header) {
         self.credit = self.credit.saturating_sub(header.frame_bytes());

@@ -20,8 +20,8 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::TooLarge`], [`Error::Poisoned`], [`Error::Closed`], [`Error::ReadOnly`],
-    /// [`Error::Io`]. After [`Error::NoSpace`], nothing was appended. When there is space again,
-    /// repeat the call.
+    /// [`Error::Io`]. [`Error::NoSpace`] means that nothing was appended. You can free some disk
+    /// space and retry.
     pub fn append(&self, record: impl AsRef<[u8]>) -> Result<u64> {
         let record = record.as_ref();
         let bytes = tail::batch_bytes(std::iter::once(record), self.core()?.options.max_record_bytes)?;
@@ -58,9 +58,9 @@ impl Log {
         self.core()?.append(&hashed, bytes, Some(expected))
     }
 
-    /// Appends one record without waiting for the disk, in any durability mode. The returned
-    /// [`Submit`] waits until the log has room for the record. Usually, the log has room at once.
-    /// The `Submit` then returns a [`Ticket`], which shows when the record is durable.
+    /// Appends one record without waiting for the disk, in any durability mode. Wait for the
+    /// returned [`Submit`] to get a [`Ticket`]. The `Submit` completes when the log has room for
+    /// the record, usually at once. The `Ticket` completes when the record is durable.
     ///
     /// To keep the records in order, wait for each [`Submit`] before you submit the next record.
     ///
@@ -77,7 +77,7 @@ impl Log {
     /// ```
     ///
     /// # Errors
-    /// Waiting for the `Submit` can return all errors of [`Log::append`].
+    /// The `Submit` can fail with the same errors as [`Log::append`].
     pub fn submit(&self, record: impl AsRef<[u8]>) -> Submit {
         self.submit_batch([record])
     }
@@ -135,9 +135,9 @@ impl Log {
         submit::now(&self.handle.core, &hashed, bytes)
     }
 
-    /// Computes the checksums of the records. `as_ref` runs the caller's code, which could panic or
-    /// return different bytes in a second call. So this function calls `as_ref` only once for each
-    /// record, and holds no lock during the call.
+    /// Computes the checksums of the records. Calls `as_ref` only once per record, because a second
+    /// call could return different bytes. Holds no lock, because `as_ref` is user code and could
+    /// panic.
     fn hash<'a, R: AsRef<[u8]>>(&self, records: &'a [R]) -> Result<(Vec<Hashed<'a>>, u64)> {
         let hashed = |record: &'a R| {
             let payload = record.as_ref();

@@ -1,8 +1,8 @@
 //! Reads the consumers of a log. Each consumer has one or two named values in the MANIFEST.
 //!
-//! `consumer/NAME` contains the consumer's position. `hold/NAME` exists while the log must keep the
-//! consumer's uncommitted records. The values are separate, so that two workers can change them at
-//! the same time.
+//! The key `consumer/NAME` contains the consumer's position. If the key `hold/NAME` exists, the log
+//! must keep the consumer's uncommitted records. With separate keys, one worker can change the
+//! position while another worker changes the hold.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,8 @@ pub struct ConsumerInfo {
     pub name: String,
     /// The position of the consumer's next record. `None` before the first commit.
     pub position: Option<Position>,
-    /// Whether `truncate_front` must keep the records that the consumer has not committed. If the
-    /// consumer has no position, `truncate_front` must keep all records.
+    /// If `true`, `truncate_front` must keep all records from the consumer's position onwards.
+    /// Before the consumer's first commit, this rule protects the whole log.
     pub holds: bool,
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: decoding never panics. Invalid bytes give an error. Decoding never needs more memory
 //! than the input.
 //!
-//! Stonelog uses no library for this encoding, because docs/FORMAT.md describes every byte.
+//! The encoding is hand-written, so that every byte matches the specification in docs/FORMAT.md.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,16 +12,17 @@ use crate::error::Error;
 use crate::format::names::{LARGEST_END, MAX_ID};
 use crate::manifest::history::Epoch;
 
-/// The maximum length of the key of an [`Edit::Meta`], in bytes.
+/// The maximum key length in an [`Edit::Meta`], in bytes.
 pub const MAX_META_KEY_BYTES: usize = 255;
 /// The maximum size of all named values together, including their keys, in bytes.
 pub const MAX_META_BYTES: usize = 4 << 20;
-/// The maximum length of the value of an [`Edit::Meta`], in bytes.
+/// The maximum value length in an [`Edit::Meta`], in bytes.
 pub const MAX_META_VALUE_BYTES: usize = 64 << 10;
 
-/// The records that were already durable when the segment's Create edit was written. Either
-/// Stonelog copied these records into the segment, or they already existed when the log was last
-/// closed.
+/// Describes the durable records that a segment already has when its `Create` edit is written. A
+/// segment can have records that early in two cases. In the first case, the segment is a copy of
+/// another segment. In the second case, Stonelog reopens a closed log and lists the active segment
+/// in a new manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Born {
     /// The offset after the last durable record.
@@ -92,8 +93,8 @@ pub enum Edit {
     Drop {
         /// The id of the segment.
         id: u64,
-        /// Whether the segment's store is moved to `quarantine/`. Quarantine is required if
-        /// recovery removed some of the store's bytes from the log.
+        /// Whether to move the store to `quarantine/` instead of deleting it. Must be `true` if
+        /// recovery discarded any data from this store.
         quarantine: bool,
     },
     /// Removes the records below this offset.

@@ -4,8 +4,8 @@
 //! before it is used. Each change is synced. After a crash, the MANIFEST contains either all edits
 //! of a batch or none.
 //!
-//! Opening a log for writing always creates a new MANIFEST, because the old one may not be durable
-//! yet.
+//! Each time a writer opens the log, it creates a new MANIFEST. The previous writer may have
+//! crashed before the old MANIFEST was durable.
 //!
 //! The file `MANIFEST.next` reserves disk space for the next MANIFEST. This space is called the
 //! *ballast*. With the ballast, the next MANIFEST can be written even if the disk is full.
@@ -35,7 +35,8 @@ pub(crate) const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// A new manifest has at least this many free bytes for later edits.
 const ROOM_BYTES: u64 = 32 << 10;
-/// The MANIFEST of a log with many edits grows to this length, so that it is rewritten less often.
+/// When a MANIFEST fills up, its replacement is padded to at most this length. The extra space
+/// makes rewrites less frequent.
 const BUSY_BYTES: u64 = 256 << 10;
 
 /// The bytes after the last complete batch of edits.
@@ -98,8 +99,8 @@ pub(crate) fn read_from(disk: &dyn Disk, directory: &Path, name: &str) -> Result
     interpret(directory, &bytes)
 }
 
-/// Whether the MANIFEST still has the given `generation`, and no edits after position `length`.
-/// This check needs only two small reads.
+/// Whether the MANIFEST is unchanged since the caller read it. Pass the `generation` and `length`
+/// from that earlier `Reading`. This check needs only two small reads.
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.
@@ -128,8 +129,8 @@ pub struct Remains {
 /// Reads all intact edits of the MANIFEST in `directory`.
 ///
 /// # Errors
-/// Returns an error if the file cannot be opened, or if its length cannot be read. If the file is
-/// missing, the result contains no edits.
+/// Returns an error if opening the file or getting its length fails. A missing file gives an empty
+/// result instead of an error.
 pub fn remains(disk: &dyn Disk, directory: &Path) -> Result<Remains> {
     remains_of(disk, directory, FILE_NAME)
 }
@@ -233,8 +234,8 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     let outcome = scan::scan(bytes, &extent, |frame| frames.push(frame));
     let (whole, length) =
         outcome.chain().map_or((0, SECTOR_BYTES), |run| (run.whole_ordinal, run.whole_position));
-    // A manifest gets its final name only after its first edits are durable. So at least one edit
-    // was durable.
+    // Expect at least one intact edit, even without a watermark. The writer syncs the first edits
+    // before it renames the file to MANIFEST.
     let proven = outcome.watermark.map_or(1, |mark| mark.relative.max(1));
     if i64::from(whole) < proven {
         let proof = outcome.watermark.map(|mark| {
@@ -314,7 +315,7 @@ pub(crate) struct Encoded {
 }
 
 impl Encoded {
-    /// Returns the content of a file that is `reserved` bytes long.
+    /// Returns the header and the edits. The header states `reserved` as the file length.
     pub(crate) fn bytes(&self, uuid: &[u8; 16], generation: u64, reserved: u64) -> Vec<u8> {
         let head = Head { version: FORMAT_VERSION, uuid: *uuid, generation, length: reserved };
         let mut bytes = head.encode();
@@ -351,24 +352,25 @@ pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result
     if position > MAX_FILE_BYTES {
         return Err(Error::TooLarge { what: "manifest", bytes: position, limit: MAX_FILE_BYTES });
     }
-    // Leave as much space for new edits as the encoded state takes, or more. So rewrites of the
-    // MANIFEST are rare.
+    // Reserve at least twice the encoded size. The free space takes new edits, so the MANIFEST
+    // rarely needs a rewrite.
     let reserved = (position + position.max(ROOM_BYTES)).min(MAX_FILE_BYTES);
     Ok(Encoded { batch, position, reserved, edits: u32::try_from(edits.len()).unwrap_or(u32::MAX) })
 }
 
-/// The reason why a change of the manifest failed, and whether the manifest may have changed.
+/// An error from changing the manifest. The variant tells whether the file may have changed.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The manifest did not change.
     Refused(Error),
-    /// The change may or may not be durable. So all later calls must fail with `Error::Poisoned`.
+    /// The change may or may not be durable. Because the state on disk is unknown, all later calls
+    /// must fail with `Error::Poisoned`.
     Unknown(Error),
 }
 
 impl Failure {
-    /// Wraps an error that happened before the manifest changed. A failed sync still poisons the
-    /// log, because other files may have lost data.
+    /// Wraps an error that happened before the manifest changed. The result is normally `Refused`.
+    /// A failed sync gives `Unknown` and poisons the log, because other files may have lost data.
     pub(crate) fn before_any_change(error: Error) -> Failure {
         if error.is_failed_sync() { Failure::Unknown(error) } else { Failure::Refused(error) }
     }
@@ -411,8 +413,8 @@ impl ManifestFile {
         ManifestFile::create_padded(disk, directory, state, generation, 0)
     }
 
-    /// Like [`ManifestFile::create`], but fills the file with zeros up to the length `padded`.
-    /// Overwriting zeros is faster than the first write to preallocated space.
+    /// Like [`ManifestFile::create`], but fills the file with zeros up to the length `padded`. The
+    /// zeros speed up later edits, because the first write to a preallocated block is slow.
     fn create_padded(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -502,8 +504,8 @@ impl ManifestFile {
         &self.state
     }
 
-    /// Whether the file has enough space for `edits`. `others` is the number of further edits that
-    /// must fit too.
+    /// Whether `edits` fit into the file, with space left for more edits. `others` is the number of
+    /// extra edits.
     pub(crate) fn has_room_for(&self, edits: &[Edit], others: usize) -> bool {
         const LARGEST_OTHER: u64 = 64;
         const AND_A_FEW: u64 = 16;
@@ -518,9 +520,9 @@ impl ManifestFile {
         let bytes = encode_batch(&edits, self.ordinal, self.seed);
         let count = u32::try_from(edits.len()).unwrap_or(u32::MAX);
         let has_room = self.position + bytes.len() as u64 <= self.reserved;
-        // Usually, `append` checks the edits on a copy of the state before it writes them. Copying
-        // is too slow for named values, which change often. Meta edits need no check, because they
-        // are always valid in an open log.
+        // Named values change often, so `Meta` edits have a fast path. The normal path validates
+        // the edits on a clone of the state, and cloning is slow. `Meta` edits can skip that step,
+        // because they are always valid in an open log.
         let values_only = edits.iter().all(|edit| matches!(edit, Edit::Meta { .. }));
         if has_room && values_only && self.state.closed.is_none() {
             self.write(&bytes, count)?;
@@ -570,7 +572,7 @@ impl ManifestFile {
     /// Replaces this manifest with a new one that contains `state`.
     fn checkpoint(&mut self, state: State) -> Result<(), Failure> {
         let generation = self.generation.saturating_add(1);
-        // A log that filled one MANIFEST will probably fill the next one too. So give it more room.
+        // This MANIFEST filled up, so expect many more edits. Give the next MANIFEST more room.
         let padded = self.ballast.min(BUSY_BYTES);
         let fresh =
             ManifestFile::create_padded(self.disk.clone(), &self.directory, state, generation, padded);
@@ -597,8 +599,8 @@ impl ManifestFile {
         Hold::on(&self.file).map_err(|error| Failure::Refused(Error::io("opening", &self.path, None, error)))
     }
 
-    /// Tries to preallocate `MANIFEST.next` for the next manifest. With that space, the log can be
-    /// opened and truncated on a full disk.
+    /// Tries to preallocate `MANIFEST.next` for the next manifest. With that space, opening and
+    /// truncating the log work even on a full disk.
     pub(crate) fn restock(&mut self) {
         let next = self.directory.join(NEXT_NAME);
         // Reserve twice the length of this manifest. If the disk lacks the space, reserve

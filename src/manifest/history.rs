@@ -1,8 +1,9 @@
-//! The epochs of a log, which show whether a saved position is still valid.
+//! The history of a log's epochs. The log uses the history to check whether a saved position is
+//! still valid.
 //!
-//! After the log's tail is truncated, new records reuse the removed offsets. So the truncation
-//! starts a new epoch. Invariant: an invalid position never becomes valid again, even if the log
-//! has forgotten old epochs.
+//! After `truncate_back`, new records reuse the removed offsets. To distinguish the new records
+//! from the old ones, each tail truncation starts a new *epoch*. Invariant: an invalid position
+//! stays invalid, even after the history drops old epochs.
 
 use crate::position::{Misfit, Position};
 
@@ -38,8 +39,8 @@ impl History {
         self.later.last().copied().unwrap_or(self.first)
     }
 
-    /// Starts an epoch. A full history drops the oldest epoch in `later`. The log's first epoch is
-    /// always kept.
+    /// Starts an epoch. If the history is full, drops the second-oldest epoch. The log's first
+    /// epoch is always kept.
     pub fn push(&mut self, epoch: Epoch) {
         self.later.push(epoch);
         if self.later.len() > MOST_EPOCHS {
@@ -61,8 +62,9 @@ impl History {
         self.holds_to(id).is_some() || self.later.len() >= MOST_EPOCHS
     }
 
-    /// Returns the offset below which the records of epoch `id` are still valid. Returns `u64::MAX`
-    /// for the current epoch, and `None` for an unknown epoch.
+    /// Returns the lowest offset at which the log's tail was truncated after epoch `id`. The
+    /// epoch's records below that offset are still valid. Returns `u64::MAX` for the current epoch,
+    /// and `None` for an unknown epoch.
     pub fn holds_to(&self, id: u64) -> Option<u64> {
         let after = match self.later.iter().rposition(|epoch| epoch.id == id) {
             Some(place) => self.later.get(place + 1..)?,
@@ -88,9 +90,10 @@ impl History {
         }
     }
 
-    /// Returns the first unread offset for a reader's saved `position`. If a tail truncation
-    /// removed that position, the result is the truncation point. For a missing or otherwise
-    /// invalid position, the result is `front`. The result is never below `front`.
+    /// Returns the offset at which a reader should continue, normally the offset in its saved
+    /// `position`. If a tail truncation removed that position, returns the truncation point. If the
+    /// position is `None` or unknown to this log, returns `front`. The result is always at least
+    /// `front`.
     pub fn unseen_from(&self, uuid: &[u8; 16], position: Option<Position>, front: u64) -> u64 {
         match position.map(|position| self.check(uuid, position, front).map(|()| position.offset)) {
             Some(Ok(offset)) => offset.max(front),

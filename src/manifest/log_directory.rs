@@ -12,9 +12,9 @@ use crate::format::names;
 use crate::manifest;
 use crate::mutant::{self, Mutant};
 
-/// Opens a log directory. New files in this directory get the same owner and the same mode as the
-/// MANIFEST. If there is no MANIFEST, the owner and the mode come from a store file. So a service
-/// can still open its log after `root` has created files in the directory.
+/// Opens a log directory. New files inherit their owner and mode from the MANIFEST. If the MANIFEST
+/// is missing, they inherit from a store file. Without this rule, a tool running as `root` could
+/// create files that the log's owner cannot open.
 pub(crate) fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Entered> {
     let mut entered = disk::enter(disk, directory)
         .map_err(|error| Error::io("opening directory", directory, None, error))?;
@@ -50,8 +50,8 @@ pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()>
     }
     for ancestor in above {
         match disk::sync_dir(disk, ancestor) {
-            // Skip an ancestor that another user created and this process may not read. A sync
-            // needs read permission.
+            // Syncing a directory needs read permission. An ancestor may belong to another user, so
+            // skip it if access is denied.
             Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
             synced => synced.map_err(|error| Error::failed_sync(ancestor, error))?,
         }
@@ -89,8 +89,8 @@ fn create(disk: &dyn Disk, directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A cache of the directories whose ancestors this process has synced. With the cache, creating
-/// many logs in one directory syncs the ancestors only once.
+/// Remembers a directory after this process has synced its ancestors. If the process creates many
+/// logs in one directory, it syncs the ancestors only once.
 static REACHED: Reached = Reached(Mutex::new(BTreeSet::new()));
 
 struct Reached(Mutex<BTreeSet<Identity>>);

@@ -2,8 +2,8 @@
 //! Each edit is one change.
 //!
 //! [`edit`] encodes one edit, [`state`] applies edits, and [`file`] reads and writes the MANIFEST.
-//! Invariant: a change takes effect when its edit is durable. Stonelog deletes a segment's files
-//! only after the edit that removes the segment is durable.
+//! Invariant: a change takes effect when its edit is durable. For example, Stonelog deletes a
+//! segment's files only after the `Drop` edit is durable.
 
 pub(crate) mod consumers;
 pub mod edit;

@@ -1,9 +1,9 @@
 //! The state of a log after all edits of a manifest.
 //!
-//! [`State::apply`] applies one edit. [`State::edits`] returns the edits for a new manifest with
-//! the same state. Invariants: segments with higher ids have higher offsets. All sealed segments
-//! come before the unsealed segments. An edit that contradicts the state is rejected, because it
-//! proves damage.
+//! [`State::apply`] applies one edit, and [`State::edits`] converts the state back into edits.
+//! `apply` rejects an edit that contradicts the state. A contradiction means that the manifest is
+//! damaged. Invariants: segments with higher ids have higher offsets. All sealed segments come
+//! before the unsealed segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -125,8 +125,8 @@ pub struct State {
     pub meta: BTreeMap<String, Vec<u8>>,
     /// The log's epochs.
     pub history: History,
-    /// For a copy of a log: the records below this offset were durable in the original. `None` if
-    /// the log is not a copy, or if the copy was already opened for writing.
+    /// `Some(end)` marks this log as a copy. The records below `end` were durable in the original.
+    /// Opening the copy for writing resets this field to `None`.
     pub copied: Option<u64>,
     /// The Close edit, if it is the last edit.
     pub closed: Option<Close>,
@@ -193,8 +193,8 @@ impl State {
             Edit::Create { id, base, born } => self.create(id, base, born)?,
             Edit::Seal { id, seal } => self.seal(id, seal)?,
             Edit::Drop { id, quarantine } => {
-                // Recovery repeats a Drop edit until the store has moved to `quarantine/`. So the
-                // segment may already be removed.
+                // The segment may already be gone from `segments`. Each new manifest repeats the
+                // `Drop` edit until recovery has moved the store to `quarantine/`.
                 match self.segments.remove(&id) {
                     Some(gone) => self.forget_ranges(&gone),
                     None if quarantine && id <= self.last_id => {}
@@ -205,7 +205,7 @@ impl State {
                 }
             }
             Edit::TruncateFront { offset } => {
-                // If a log has no records, its first segment can begin at any offset.
+                // `front` may move backwards only in an empty log, which can restart at any offset.
                 let holds_records = |segment: &SegmentState| segment.seal.is_some() || segment.born.is_some();
                 if offset < self.front && self.segments.values().any(holds_records) {
                     return Err("a TruncateFront that goes back");
@@ -232,8 +232,9 @@ impl State {
         Ok(())
     }
 
-    /// Removes all records at or after the start of the epoch. Some unsealed segments may remain in
-    /// the state. These segments are empty, or contain only copies of earlier records.
+    /// Starts an epoch, which discards the records from `epoch.start` onwards. Unsealed segments
+    /// can stay in the state. Each of them is either empty or a copy of records below
+    /// `epoch.start`.
     pub(crate) fn begin_epoch(&mut self, epoch: Epoch) {
         self.history.push(epoch);
         self.copied = None;
@@ -271,7 +272,8 @@ impl State {
         }
         let base = base.or(before.map(|before| before.next_offset));
         if let (Some(base), None) = (base, born) {
-            // New records will get these offsets, so the offsets are not damaged or lost any more.
+            // New records will reuse these offsets, so remove the offsets from `damaged` and
+            // `lost`.
             self.damaged.remove(base..u64::MAX);
             self.lost.remove(base..u64::MAX);
         }
@@ -281,7 +283,8 @@ impl State {
     }
 
     fn seal(&mut self, id: u64, seal: Seal) -> Result<(), &'static str> {
-        // Sealed segments always precede unsealed ones, so checking the predecessor is enough.
+        // All earlier segments must be sealed. Segments are sealed in order, so it is enough to
+        // check the previous one.
         if self.segments.range(..id).next_back().is_some_and(|(_, before)| before.seal.is_none()) {
             return Err("a Seal before its predecessor's");
         }

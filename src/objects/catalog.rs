@@ -1,4 +1,5 @@
-//! The object that describes a backup: the list of its stores, and the log's MANIFEST.
+//! A catalog is the object that describes one backup. It contains a list of the backup's stores,
+//! and the log's MANIFEST.
 //!
 //! All functions in this module are pure. Invariant: the list contains exactly one store for each
 //! sealed segment of the MANIFEST. Each store's length matches the MANIFEST.

@@ -1,9 +1,9 @@
 //! Backups of a log in object storage, such as S3.
 //!
 //! [`catalog`] defines the *catalog*: the object that describes a backup. [`save`] uploads a
-//! backup, and [`restore`] downloads it. Invariants: no object is ever changed, and the catalog is
-//! written last. So an interrupted upload does not change any earlier backup. If two processes make
-//! a backup at the same time, one of them gets an error.
+//! backup, and [`restore`] downloads it. Invariant: objects are immutable, so an interrupted upload
+//! cannot harm an earlier backup. The catalog is always written last, so it describes only a
+//! complete backup. If two processes make a backup at the same time, one of them gets an error.
 
 mod catalog;
 mod restore;
@@ -90,10 +90,10 @@ impl ObjectBackups {
     /// second call does not repeat finished uploads.
     ///
     /// # Errors
-    /// [`Error::BackupRefused`] if the prefix belongs to another log, or if another process made a
-    /// backup with this prefix at the same time. [`Error::Io`] contains the path of the object.
-    /// [`Error::Damaged`] contains the path of the damaged file. Other errors are
-    /// [`Error::Poisoned`] and [`Error::Closed`].
+    /// Returns [`Error::BackupRefused`] if the prefix belongs to another log. Returns the same
+    /// error if another process saves a backup under this prefix at the same time. [`Error::Io`]
+    /// contains the path of the object. [`Error::Damaged`] contains the path of the damaged file.
+    /// Other errors are [`Error::Poisoned`] and [`Error::Closed`].
     pub fn save(&self, log: &Log) -> Result<Backup> {
         self.save_with(log, |_, _| {})
     }
@@ -107,17 +107,18 @@ impl ObjectBackups {
         wait(save::save(self, log, &mut on_progress))
     }
 
-    /// Restores the newest backup into a new directory. If `end` is set, the method restores only
-    /// the records below `end`. It uses the newest backup that contains those records.
+    /// Restores a backup into a new directory. If `end` is `None`, restores the newest backup. With
+    /// `Some(100)`, for example, restores only the records below offset 100, from the newest backup
+    /// that contains them.
     ///
     /// This method checks every object and every record. After an error, call the method again to
     /// continue.
     ///
     /// # Errors
-    /// [`Error::NoLog`] if there is no backup. [`Error::OutOfRange`] if no backup contains the
-    /// records up to `end`. [`Error::Damaged`] contains the path of the damaged object.
-    /// [`Error::BackupRefused`] if the directory is not empty. Other errors are [`Error::NoSpace`]
-    /// and [`Error::Io`].
+    /// Returns [`Error::NoLog`] if there is no backup. Returns [`Error::OutOfRange`] if no backup
+    /// contains the records up to `end`. Returns [`Error::BackupRefused`] if the directory is not
+    /// empty. [`Error::Damaged`] contains the path of the damaged object. Other errors are
+    /// [`Error::NoSpace`] and [`Error::Io`].
     pub fn restore(&self, directory: impl AsRef<FilePath>, end: Option<u64>) -> Result<Backup> {
         self.restore_with(directory, end, |_, _| {})
     }
@@ -136,12 +137,12 @@ impl ObjectBackups {
         wait(restore::restore(self, directory.as_ref(), end, &mut on_progress))
     }
 
-    /// Returns the catalog's object path for the backup id `number`.
+    /// Returns the path of the catalog for backup `number`.
     fn catalog_path(&self, number: u64) -> Path {
         self.prefix.clone().join("backups").join(catalog::name(number))
     }
 
-    /// Returns the path of the object that contains this store.
+    /// Returns the object path for the store `name`.
     fn store_path(&self, name: &str) -> Path {
         self.prefix.clone().join("stores").join(name)
     }
@@ -167,7 +168,7 @@ impl ObjectBackups {
         Catalog::decode(&file_path(&path), &bytes)
     }
 
-    /// Reads a whole object. Returns an error if the object is too large for a catalog.
+    /// Reads a whole object. Fails if the object exceeds the maximum catalog size.
     async fn small_object(&self, path: &Path) -> Result<Vec<u8>> {
         let got = self.store.get(path).await.map_err(|error| failed("reading", path, error))?;
         if got.meta.size > MOST_BYTES {

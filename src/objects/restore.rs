@@ -1,8 +1,8 @@
 //! Downloads a backup into a new log directory.
 //!
-//! A restore writes files in the same order as a local backup: the "unfinished" marker file, the
-//! stores, and the MANIFEST. So if a restore is interrupted, the directory never looks like a
-//! complete log. The next restore reuses the completed stores.
+//! Like a local backup, a restore writes the "unfinished" marker file first, then the stores, and
+//! the MANIFEST last. An interrupted restore therefore never looks like a complete log. The next
+//! restore reuses the stores that are already downloaded.
 
 use std::path::Path as FilePath;
 
@@ -61,8 +61,8 @@ pub(super) async fn restore(
     Ok(backup)
 }
 
-/// Returns the newest backup. If `end` is set, only backups that contain the records up to `end`
-/// qualify.
+/// Returns the newest backup. If `end` is set, returns the newest backup that contains the records
+/// up to `end`.
 async fn choose(backups: &ObjectBackups, end: Option<u64>) -> Result<Catalog> {
     let mut newest = None;
     for number in backups.numbers().await?.into_iter().rev() {

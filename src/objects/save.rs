@@ -53,7 +53,8 @@ pub(super) async fn save(
     }
 }
 
-/// Checks whether a backup of `log` may follow `earlier`. Returns the reason to refuse, or `None`.
+/// Checks that `earlier` is a backup of this log, and not of a diverged copy. If the check fails,
+/// returns the reason.
 fn unfit(earlier: &Catalog, log: &Snapshot) -> Option<&'static str> {
     if earlier.state.uuid != log.state.uuid {
         Some("there are backups of another log. Choose a new prefix")
@@ -110,8 +111,8 @@ impl Upload<'_> {
         Ok((stores, backup))
     }
 
-    /// Looks up this store in the newest backup. Returns `None` if the store is missing there or
-    /// may have changed since that backup.
+    /// Returns the newest backup's entry for the store `part`, if the store is known to be
+    /// unchanged.
     fn known(&self, part: &Part<'_>, snapshot: &Snapshot) -> Option<StoreObject> {
         let earlier = self.earlier?;
         let same_to = snapshot.state.history.holds_to(earlier.state.history.current().id)?;
@@ -190,8 +191,8 @@ impl Upload<'_> {
         let mode = if mutant::on(Mutant::ObjectReplaced) { PutMode::Overwrite } else { PutMode::Create };
         match backups.store.put_opts(&path, payload, mode.into()).await {
             Ok(_) => Ok(()),
-            // The client retries a request if the response is lost. So this process may have
-            // created the existing object itself.
+            // The existing object may be our own upload: the client repeats a request when the
+            // response is lost.
             Err(object_store::Error::AlreadyExists { .. })
                 if backups.small_object(&path).await.is_ok_and(|there| there == bytes) =>
             {

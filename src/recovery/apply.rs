@@ -1,8 +1,8 @@
 //! Applies a recovery plan.
 //!
-//! Recovery copies and syncs records, and then writes the new MANIFEST. The last step moves and
-//! removes files. Invariant: the files in the old MANIFEST do not change until the new MANIFEST is
-//! durable. Recovery never removes a file that the new MANIFEST lists. So a crash leaves either the
+//! Recovery copies and syncs records, then writes the new MANIFEST, and finally moves or removes
+//! files. Invariant: the files listed in the old MANIFEST stay unchanged until the new MANIFEST is
+//! durable. Recovery never removes a file listed in the new MANIFEST. So a crash leaves either the
 //! complete old log or the complete new log.
 
 use std::path::Path;
@@ -27,8 +27,8 @@ pub(crate) const QUARANTINE_FILES: usize = 64;
 /// The maximum total size of the stores in `quarantine/`. Above this limit, recovery removes the
 /// oldest stores, but never the newest one.
 pub(crate) const QUARANTINE_BYTES: u64 = 1 << 30;
-/// The maximum number of deleted store files that stay open. The limit is high enough for a typical
-/// recovery, and below the usual limit on open files.
+/// Recovery keeps at most this many deleted files open (see `Applied::unlinked`). The value is
+/// enough for a typical recovery, and is below the usual file descriptor limit.
 const MOST_UNLINKED: usize = 16;
 
 /// A complete and durable copy of records.
@@ -85,8 +85,9 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     let mut unlinked = Vec::new();
     for name in &plan.remove {
         let path = directory.join(name);
-        // If no space is reserved for the next manifest, close the deleted files at once. Closing
-        // them frees their space for the next recovery.
+        // An open file still uses disk space after it is deleted. Keep the file open only if space
+        // for the next manifest is already reserved. Otherwise, the next recovery may need the
+        // file's space.
         if manifest.has_ballast() && unlinked.len() < MOST_UNLINKED && names::id_of_store(name).is_some() {
             // Delete the file even if it cannot be opened.
             unlinked.extend(disk.open(&path, OpenMode::Read).ok());
@@ -104,8 +105,8 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     Ok(Applied { manifest, copied, unlinked })
 }
 
-/// Removes the unused space at the end of a store, and syncs the store. Without the sync, a power
-/// cut could restore the old length permanently.
+/// Truncates the unused space at the end of a store, and syncs the store. Without the sync, a power
+/// cut could undo the truncation, and the space would stay wasted.
 fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<()> {
     let path = directory.join(names::store(shortened.id));
     let cut = disk::retry_interrupted(|| {
@@ -122,8 +123,8 @@ fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<(
     }
 }
 
-/// Frees space on a full disk, before the plan is applied. Removes empty spare segments. Removes
-/// the frames from the unfinished copies of an interrupted recovery. Keeps the base sector of each
+/// Frees space on a full disk, before the plan is applied. Removes empty spare segments. If an
+/// earlier recovery left unfinished copies, removes their frames. Keeps the base sector of each
 /// copy, because this sector proves which records were durable.
 ///
 /// # Errors
@@ -148,8 +149,8 @@ pub(crate) fn make_room(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan,
     disk::sync_dir(disk.as_ref(), directory).map_err(|error| Error::failed_sync(directory, error))
 }
 
-/// Copies records from the stores in `directory` into a new store in `target`. Makes the store and
-/// its name durable.
+/// Copies records from the stores in `directory` into a new store in `target`. Syncs the new store
+/// and the `target` directory.
 pub(crate) fn copy_records(
     disk: &dyn Disk,
     directory: &Path,
@@ -164,9 +165,8 @@ pub(crate) fn copy_records(
         id: copy.id,
         created_millis: disk.now_millis(),
     };
-    // Make the head durable before the first frame is written. So a crash never leaves a copy with
-    // frames but without an intact head. If a copy has frames but no intact head, the copy was
-    // damaged later.
+    // Sync the head before writing any frame. Then a bad head in a copy with frames always means
+    // damage, and never a crash.
     let fresh = Store::create(disk, target, head, copy.bytes())?;
     fill_copy(disk, directory, target, state, copy, fresh).inspect_err(|_| {
         // Remove the incomplete copy. The next attempt writes a new copy.

@@ -12,8 +12,8 @@ use crate::format::scan::{Defect, Run};
 pub enum Verdict {
     /// No record is missing, and the log ends with a complete batch.
     Clean,
-    /// There are bytes after the last valid record, but nothing proves that they belong to
-    /// acknowledged records. Recovery removes these bytes from the log, and reports them.
+    /// The log ends with a torn write: extra bytes follow the last valid record. Nothing proves
+    /// that these bytes were acknowledged. Recovery removes them from the log, and reports them.
     Tear,
     /// Acknowledged records are damaged or missing. By default, Stonelog refuses to open the log,
     /// and removes nothing from it.
@@ -37,16 +37,19 @@ pub enum Proof {
         /// The id of the segment.
         id: u64,
     },
-    /// A frame. Each frame states which earlier records were durable.
+    /// The proof comes from a frame. Every frame says which records were durable when it was
+    /// written.
     Watermark {
         /// The id of the segment.
         id: u64,
         /// The frame's position in its store.
         position: u64,
     },
-    /// The manifest lists some records as damaged or lost. These records had been acknowledged.
+    /// The manifest lists records as damaged or lost, which proves that they were once
+    /// acknowledged.
     Declared,
-    /// The base sector of an unfinished copy from an interrupted recovery.
+    /// An interrupted recovery left an unfinished copy. All records below the copy's first offset
+    /// were durable.
     LeftoverCopy {
         /// The store's id.
         id: u64,
@@ -99,12 +102,12 @@ pub struct Assessment {
     pub unplaced: Vec<u64>,
     /// All damage in the log.
     pub damage: Vec<DamageFound>,
-    /// Whether the Close edit was trusted, so that no scan was needed to find the end of the log.
+    /// Whether the end of the log was taken from the Close edit, without a scan.
     pub close_holds: bool,
     /// Whether the number of lost records is known.
     pub loss_is_bounded: bool,
-    /// The location of the proven end: a segment id and a position in that segment's store. `None`
-    /// if the last proven record is not intact.
+    /// The location of `proven_end`, as `(segment id, file position)`. It is `None` if the record
+    /// just before `proven_end` is damaged or missing.
     pub proven_position: Option<(u64, u64)>,
 }
 
@@ -118,8 +121,8 @@ pub struct Placed {
     /// The first offset of the next segment, if it is known. All records of this segment have lower
     /// offsets.
     pub limit: Option<u64>,
-    /// The position of the record at `limit`, if the store contains it. The records at or after
-    /// `limit` belong to the next segment.
+    /// The file position of the record with offset `limit`, if this store contains it. That record
+    /// and all later ones count as part of the next segment.
     pub limit_position: Option<u64>,
     /// The intact frames, grouped into runs. A run is a sequence of frames without a gap.
     pub runs: Vec<Run>,
@@ -141,7 +144,7 @@ pub enum DamageKind {
     Head,
     /// The base sector contradicts the manifest or the previous segment.
     Base,
-    /// Frames are damaged. The value is the defect of the first damaged frame, if it is known.
+    /// Frames are damaged. The `Defect`, if known, says what is wrong with the first damaged frame.
     Frames(Option<Defect>),
     /// No store contains the records.
     NoStore,

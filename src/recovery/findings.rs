@@ -33,7 +33,8 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// Whether the directory contains an unfinished first backup, which has no MANIFEST yet.
+    /// Whether the first backup into this directory is unfinished. In that case, the directory has
+    /// no MANIFEST yet.
     pub fn is_unfinished_backup(&self) -> bool {
         !self.manifest && self.temporary.iter().any(|name| name == names::UNFINISHED_BACKUP)
     }
@@ -68,8 +69,8 @@ pub enum StoreFindings {
 }
 
 impl StoreFindings {
-    /// Parses the first two sectors of a store. `length` is the file size. The store should contain
-    /// segment `id` of the log `uuid`. Use this function if there is no manifest.
+    /// Parses the first two sectors of a store, without needing a manifest. `length` is the file
+    /// size. `uuid` and `id` identify the expected log and segment.
     pub fn of_sectors(length: u64, sectors: &[u8], uuid: &[u8; 16], id: u64) -> StoreFindings {
         let base = usize::try_from(store::BASE_POSITION)
             .ok()
@@ -132,7 +133,7 @@ pub struct SegmentFindings {
     pub scan: Option<Outcome>,
     /// The number of scanned bytes.
     pub scanned_bytes: u64,
-    /// The defect of the index, or `None` if the index is intact or was not checked.
+    /// What is wrong with the index. An intact or unchecked index has `None`.
     pub index_defect: Option<String>,
 }
 
@@ -151,9 +152,9 @@ pub struct UnnamedStore {
     /// Whether the store contains a valid frame of this log. The inspection looks for frames only
     /// if `id` is higher than the manifest's last id.
     pub has_frames: bool,
-    /// Whether a frame proves that records of this store were durable. If so, a manifest once
-    /// listed the store. The inspection looks for this proof only if `id` is higher than the
-    /// manifest's last id.
+    /// Whether a frame marks any record in this store as durable. That can happen only after a
+    /// manifest has listed the store. The inspection sets this field only if `id` is higher than
+    /// the manifest's last id.
     pub in_service: bool,
 }
 

@@ -4,8 +4,8 @@
 //! log that is in use, and on a read-only or failing disk. The inspection reports an unreadable
 //! store in its result, and continues.
 //!
-//! [`Depth`] decides how much is read. If the log was closed, the inspection reads only a small
-//! part of the log. After a crash, the inspection reads all unsealed segments.
+//! [`Depth`] decides how much the inspection reads. After a clean close, it needs to read very
+//! little. After a crash, it reads all unsealed segments.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -34,16 +34,15 @@ pub enum Depth {
 
 /// Inspects the log in `directory`.
 ///
-/// Up to eight threads scan the segments. The result does not depend on the number of threads. Each
-/// thread needs about 1.5 MiB of memory. If an attacker wrote bytes that look like frames, a thread
-/// needs up to 16 MiB more (see [`scan`](crate::format::scan)). In addition, each segment needs
-/// memory for a list of runs. A run is a sequence of intact frames. An intact segment has one run,
-/// and a damaged segment has at most [`MOST_RUNS`](crate::format::scan::MOST_RUNS).
+/// Up to eight threads scan the segments, and the thread count does not affect the result. Each
+/// thread needs about 1.5 MiB of memory. Fake frames from an attacker can add up to 16 MiB per
+/// thread (see [`scan`](crate::format::scan)). Each segment also needs memory for its list of runs
+/// (sequences of intact frames). An intact segment has one run, and a damaged segment has at most
+/// [`MOST_RUNS`](crate::format::scan::MOST_RUNS).
 ///
 /// # Errors
-/// Returns an error if the directory or the manifest cannot be read, or if a newer version of
-/// Stonelog wrote the manifest. A damaged or missing file is not an error: the result describes the
-/// damage.
+/// Fails if the directory or the manifest cannot be read. Also fails if a newer version of Stonelog
+/// wrote the manifest. Damaged or missing files are reported in the `Findings`, not as errors.
 pub fn inspect(disk: &dyn Disk, directory: &Path, depth: Depth) -> Result<Findings> {
     let listing = list(disk, directory)?;
     let manifest = if listing.exists { manifest::read(disk, directory)? } else { Reading::Absent };
@@ -53,8 +52,8 @@ pub fn inspect(disk: &dyn Disk, directory: &Path, depth: Depth) -> Result<Findin
 /// Inspects the log in `directory`, but uses `manifest` as its manifest.
 ///
 /// # Errors
-/// Returns an error if a newer version of Stonelog wrote a store. Also fails if the store with the
-/// last proven record cannot be opened.
+/// Fails if a newer version of Stonelog wrote a store. Also fails if it cannot open the store that
+/// holds the record just before `proven_end`.
 pub(crate) fn inspect_as(
     disk: &dyn Disk,
     directory: &Path,
@@ -213,9 +212,9 @@ impl Inspector<'_> {
         sectors(self.disk, self.directory, id, self.seed(id))
     }
 
-    /// Opens a store. Returns `None` if the file is missing, or if the disk cannot read it. Returns
-    /// an error if the system refuses to open the file, for example because of missing permissions.
-    /// A refused store may contain acknowledged records, so the inspection must not skip it.
+    /// Opens a store. Returns `None` if the file is missing or unreadable. If the OS refuses access
+    /// (for example, permission denied), returns an error instead. The store may contain
+    /// acknowledged records, so skipping it would be unsafe.
     fn open(&self, id: u64) -> Result<Option<(Arc<dyn DiskFile>, u64)>> {
         match open(self.disk, self.directory, id) {
             Err(error) if disk::is_refusal(&error) => {
@@ -265,9 +264,9 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// Reads a base sector again if the first read found none. A concurrent writer can add the
-    /// sector between the first read and the frame scan. Without the second read, the sector would
-    /// look damaged.
+    /// Reads the base sector again for each store that has frames but no known first offset. A
+    /// concurrent writer may have written the sector after our first read. Without the second read,
+    /// the sector would look damaged.
     fn look_for_bases(&self, segments: &mut [SegmentFindings]) -> Result<()> {
         let holds =
             |segment: &SegmentFindings| segment.scan.as_ref().is_some_and(|scan| !scan.runs.is_empty());
@@ -327,8 +326,8 @@ impl Inspector<'_> {
                     let wanted = if std::mem::take(&mut active) { close.length } else { 0 };
                     let ours = |head: &Head| head.uuid == self.state.uuid && head.id == segment.id;
                     segment.store.head().is_some_and(ours)
-                        // A store with a base sector also has frames. So the Close edit must
-                        // contain the length of the store.
+                        // A base sector means that the store has frames. If the Close edit says
+                        // that this store is empty, do not trust the edit.
                         && (wanted > 0 || segment.store.base().is_none())
                         && length.is_some_and(|length| length >= wanted)
                         && !(wanted > 0 && self.goes_on(segment, close)?)
@@ -341,8 +340,8 @@ impl Inspector<'_> {
         Ok(true)
     }
 
-    /// Whether the store contains a valid record after the end that the MANIFEST states. If so,
-    /// somebody has replaced the MANIFEST by an older copy.
+    /// Whether the store has a valid record beyond `close.length`. If so, somebody has replaced the
+    /// MANIFEST with an older copy.
     fn goes_on(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
         let base = segment.base.unwrap_or_else(|| self.state.sealed_end());
         let next = close.next_offset.checked_sub(base).and_then(|ordinal| u32::try_from(ordinal).ok());
@@ -393,8 +392,8 @@ impl Inspector<'_> {
     }
 }
 
-/// Reads frames to fill in `proven_position` and each `limit_position`. A store needs a
-/// `limit_position` only if its last records belong to the next segment.
+/// Sets `proven_position` and each `limit_position` by reading frames. A store needs a
+/// `limit_position` only if its offsets overlap with the next segment.
 pub(crate) fn find_positions(
     disk: &dyn Disk,
     directory: &Path,
@@ -413,8 +412,8 @@ pub(crate) fn find_positions(
     Ok(())
 }
 
-/// Returns the segment id and the file position of the proven end. Returns `None` if the last
-/// proven record is not intact.
+/// Returns the location of `proven_end`, as `(segment id, file position)`. Returns `None` if the
+/// record just before `proven_end` is damaged or missing.
 fn proven_position(
     disk: &dyn Disk,
     directory: &Path,
@@ -468,7 +467,7 @@ fn open(disk: &dyn Disk, directory: &Path, id: u64) -> std::io::Result<(Arc<dyn 
     Ok((file, length))
 }
 
-/// Reads the head and the base sector of the store of segment `id`.
+/// Reads the head and the base sector of store `id`.
 ///
 /// # Errors
 /// Returns an error if a newer version of Stonelog wrote the store.

@@ -6,8 +6,8 @@
 //! [`plan()`] are pure functions.
 //!
 //! Recovery makes the new MANIFEST durable before it removes or shortens obsolete files. So a crash
-//! during a recovery does no harm. When recovery removes bytes from the log, it does not erase them
-//! from the store file. Recovery can move this file to `quarantine/`.
+//! during a recovery does no harm. Recovery drops an unfinished write from the log, but keeps its
+//! bytes on disk. They stay in the store file, which may move to `quarantine/`.
 
 pub(crate) mod apply;
 mod assessment;

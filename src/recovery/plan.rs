@@ -1,10 +1,10 @@
 //! Decides how to open a log. The decision depends on the results of the inspection. All functions
 //! are pure.
 //!
-//! The plan says which segments are sealed, copied, dropped, or moved to `quarantine/`. Records
-//! below the proven end are never removed. Intact records above the proven end may not be durable
-//! yet, so recovery copies them. Recovery keeps all other bytes in their file, but may move the
-//! file to `quarantine/`. After a crash, Stonelog writes new records only to new files.
+//! The plan says which segments to seal, copy, drop, or move to `quarantine/`. Records below
+//! `proven_end` are known to be durable, and are never removed. Later intact records may not be
+//! durable yet, so recovery copies them to a new store. All other bytes stay in their file, which
+//! may move to `quarantine/`. After a crash, Stonelog writes new records only to new files.
 
 use std::ops::Range;
 
@@ -19,8 +19,8 @@ use crate::mutant::{self, Mutant};
 use crate::options::DamagePolicy;
 use crate::segment::store::{FIRST_FRAME, Origin};
 
-/// Recovery copies the whole last segment if the segment is intact and has at most this size.
-/// Otherwise, frequent power cuts would create many tiny segments.
+/// If the last segment is intact and within this size, recovery copies it instead of sealing it.
+/// Sealing after every power cut could create many tiny segments.
 pub(crate) const COPY_WHOLE_BYTES: u64 = 1 << 20;
 
 /// What recovery must do with a log directory.
@@ -82,8 +82,8 @@ impl Copy {
 pub struct Plan {
     /// The records to copy before the new manifest is written.
     pub copy: Option<Copy>,
-    /// The state for the new manifest. The state does not list the store for `copy` yet, because
-    /// that store's length is still unknown.
+    /// The contents of the new manifest. The new store for `copy` is added later, when its length
+    /// is known.
     pub state: State,
     /// The generation of the new manifest.
     pub generation: u64,
@@ -107,8 +107,8 @@ pub struct Plan {
 /// Makes a plan.
 ///
 /// # Errors
-/// [`Error::Damaged`](crate::Error::Damaged) if the manifest is damaged, or if `policy` rejects the
-/// damage in `findings`.
+/// Returns [`Error::Damaged`](crate::Error::Damaged) if the manifest is damaged. For other damage,
+/// `policy` decides whether to return this error.
 pub fn plan(findings: &Findings, policy: DamagePolicy) -> Result<Planned> {
     plan_with(findings, policy, Thrift::Comfortable)
 }
@@ -118,7 +118,7 @@ pub fn plan(findings: &Findings, policy: DamagePolicy) -> Result<Planned> {
 pub(crate) enum Thrift {
     /// The usual amount of space.
     Comfortable,
-    /// As little space as possible, because the disk is full.
+    /// Use as little space as possible, because the disk is full.
     Sparing,
 }
 
@@ -147,7 +147,7 @@ pub(crate) fn plan_with(findings: &Findings, policy: DamagePolicy, thrift: Thrif
     Ok(Planned::Proceed(Box::new(plan)))
 }
 
-/// Returns an error if the end of the log is higher than any valid offset.
+/// Returns an error if `end` exceeds `LARGEST_END`.
 pub(crate) fn check_end(findings: &Findings, end: u64) -> Result<()> {
     if end <= LARGEST_END {
         return Ok(());
@@ -183,20 +183,21 @@ fn begin(findings: &Findings) -> Result<Planned> {
     .into())
 }
 
-/// Whether a store proves that the manifest has lost an edit. The store's id must be higher than
-/// all known ids. The store's content must show that an earlier manifest listed it.
+/// Whether the manifest has lost the edit that added `store`. Two facts together prove the loss.
+/// First, the store's id is above `state.last_id`. Second, the store's frames show that the
+/// manifest once listed it.
 ///
-/// Usually, the manifest lists a store before the store gets frames. So any frame proves that the
-/// store was listed. A store with copied records is the exception: it gets frames before it is
-/// listed. A copy counts as listed only if a frame marks some of its records as durable.
+/// Stonelog normally adds a store to the manifest before it writes any frame. So one frame proves
+/// that the store was listed. Copies are the exception: Stonelog writes them first and lists them
+/// afterwards. A copy needs stronger proof: a frame must mark one of the copy's records as durable.
 fn proves_a_lost_edit(store: &UnnamedStore, state: &State) -> bool {
     let may_be_copy = store.head.is_none_or(|head| head.origin == Origin::Copy && head.uuid == state.uuid);
     let was_named = store.in_service || (store.has_frames && !may_be_copy);
     store.id > state.last_id && was_named && !mutant::on(Mutant::UnnamedStoreRemoved)
 }
 
-/// Returns the error for a manifest that has lost an edit. This error prevents opening the log
-/// under every `DamagePolicy`.
+/// Reports damage if the manifest has lost an edit. In that case, opening the log fails regardless
+/// of the `DamagePolicy`.
 pub(crate) fn lost_edit(findings: &Findings, state: &State) -> Option<Damage> {
     let store = findings.unnamed.iter().find(|store| proves_a_lost_edit(store, state))?;
     Some(Damage {
@@ -212,7 +213,7 @@ pub(crate) fn lost_edit(findings: &Findings, state: &State) -> Option<Damage> {
     })
 }
 
-/// Returns the first damage that prevents opening the log. The error message describes this damage.
+/// Chooses the damage to report when Stonelog refuses to open the log.
 pub(crate) fn standing_damage(findings: &Findings, state: &State, assessment: &Assessment) -> Option<Damage> {
     if assessment.verdict == Verdict::Damage {
         let first =
@@ -241,8 +242,8 @@ pub(crate) fn standing_damage(findings: &Findings, state: &State, assessment: &A
     })
 }
 
-/// Follows consecutive intact batches from the offset `proven`. Returns the offset after the last
-/// batch.
+/// Returns the offset where the intact batches end. Starts at offset `proven`, and stops at the
+/// first gap.
 pub(crate) fn reach_beyond(assessment: &Assessment, proven: u64) -> u64 {
     if assessment.verdict != Verdict::Damage {
         return assessment.valid_end.max(proven);
@@ -307,7 +308,7 @@ impl Planner<'_> {
         } else {
             self.recover(&mut plan);
         }
-        // New records reuse the offsets from `next_offset` on. So remove these offsets from
+        // New records will reuse `next_offset` and all higher offsets, so remove those offsets from
         // `damaged` and `lost`.
         let next_offset = plan.recovery.next_offset;
         plan.state.damaged.remove(next_offset..u64::MAX);
@@ -319,7 +320,7 @@ impl Planner<'_> {
         plan
     }
 
-    /// Plans how to append new records to the active segment of a closed log.
+    /// Plans how to reopen a cleanly closed log. New records go into the existing active segment.
     fn go_on(&self, plan: &mut Plan) {
         let Some(close) = self.old.closed else { return };
         let mut unsealed = self.old.unsealed().map(|(id, _)| id);
@@ -357,10 +358,11 @@ impl Planner<'_> {
         self.seal_proven(plan, last, whole.map(|place| place.id));
 
         let from = whole.map_or(proven, |place| place.base);
-        // Ignore records after a gap, even if the missing records were truncated.
+        // `end` stops at the first gap. Records after the gap are not copied, even if the gap is
+        // below the log's first offset.
         let pieces = if end > self.old.front { self.pieces(from, end) } else { Vec::new() };
         let covered = pieces.last().map_or(from, |piece| piece.end);
-        // Skip the copy if all its records were truncated.
+        // Skip the copy if `truncate_front` has already removed all records in `from..covered`.
         let served = if covered > from.max(self.old.front) {
             plan.copy = Some(Copy { id: self.fresh_id(), base: from, end: covered, pieces });
             plan.recovery.copied = from..covered;
@@ -408,8 +410,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Seals every segment with proven records, except the segment `whole`, which recovery copies
-    /// completely.
+    /// Seals every segment that has records below `proven_end`. Skips the segment with id `whole`,
+    /// because a copy will replace it.
     fn seal_proven(&self, plan: &mut Plan, last: Option<usize>, whole: Option<u64>) {
         let proven = self.assessment.proven_end;
         let last_id = last.and_then(|index| self.assessment.placed.get(index)).map(|place| place.id);
@@ -441,7 +443,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the position after the segment's last record below offset `end`.
+    /// Returns the store length that is needed to keep the records below offset `end`.
     fn sealed_length(&self, segment: &SegmentFindings, place: Option<&Placed>, end: u64) -> u64 {
         let file = segment.store.length().unwrap_or(0);
         let Some(place) = place else { return FIRST_FRAME.min(file) };
@@ -565,8 +567,8 @@ impl Planner<'_> {
         plan.remove = remove;
     }
 
-    /// Whether a store file belongs to another segment or another log. This function is for stores
-    /// that are not in the manifest.
+    /// Whether the unlisted store `id` belongs to another segment or another log, according to its
+    /// head.
     fn is_anothers(&self, id: u64) -> bool {
         let head = self.findings.unnamed.iter().find(|store| store.id == id).and_then(|store| store.head);
         head.is_some_and(|head| head.id != id || head.uuid != self.old.uuid)

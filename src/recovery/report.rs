@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::assessment::Verdict;
 
-/// A byte range that recovery removed from the log. The bytes are still in their file.
+/// A byte range that recovery dropped from the log. The bytes were not erased from the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CutTail {
     /// The name of the file that contained the bytes.

@@ -1,5 +1,5 @@
-//! Finds unused space at the end of store files. After a crash, a store gets no more records, but
-//! can still have preallocated space.
+//! Finds unused space at the end of store files. After a crash, Stonelog never appends to the old
+//! stores, so their preallocated space is wasted.
 //!
 //! This module does no I/O. Invariant: recovery removes non-zero bytes from a store only after
 //! copying them.
@@ -33,8 +33,9 @@ pub(super) fn unused<'a>(
 ) -> Vec<Shortened> {
     let shortened = |segment: &SegmentFindings| {
         let sealed = state.segments.get(&segment.id).and_then(|after| after.seal).map(|seal| seal.length);
-        // Shorten a quarantined store only if it has a tail: non-zero bytes after the last complete
-        // batch. Without a tail, the report lists the whole file as removed from the log.
+        // Shorten a quarantined store only if it has a tail (non-zero bytes after the last complete
+        // batch). Any other quarantined store must keep its length: its range in `Recovery::cut`
+        // extends to the end of the file.
         let has_tail = segment.scan.as_ref().is_some_and(|scan| scan.tail.is_some());
         if sealed.is_none() && !(has_tail && state.quarantined.contains(&segment.id)) {
             return None;

@@ -5,8 +5,8 @@
 //! was durable. Below the *valid end*, all batches are complete, and no record is missing.
 //! [`assess`] finds both ends, and all damage.
 //!
-//! Two rules make the decision safe. First, more evidence can only raise the proven end. Second,
-//! records with unknown offsets are ignored. They prove nothing.
+//! Two rules make the decision safe. First, new evidence never lowers the proven end. Second, a
+//! record counts as evidence only if its offset is known.
 
 use std::ops::Range;
 
@@ -40,7 +40,7 @@ pub enum Reach {
     Short,
     /// v = p: the intact records are exactly the proven records.
     Exact,
-    /// v > p: there are more intact records than proven records.
+    /// v > p: intact records continue past the proven end.
     Beyond,
 }
 
@@ -124,7 +124,8 @@ struct Walk<'a> {
     unplaced: Vec<u64>,
     damage: Vec<DamageFound>,
     valid_end: u64,
-    /// Whether every record below `valid_end` is intact, or was marked as lost by a repair.
+    /// Whether no gap has been found so far. If a repair marked records as lost, they count as
+    /// present.
     gapless: bool,
     /// Whether the previous store has only zeros after its last complete batch.
     ended: bool,
@@ -185,22 +186,22 @@ impl<'a> Walk<'a> {
     /// Infers the first offset of a segment whose base sector is damaged. Uses the end of the
     /// previous segment.
     ///
-    /// The inferred offset is correct only if the previous segment is complete. So two conditions
-    /// must be true. First, a frame must prove that all records below this offset were durable.
-    /// Second, the store of the previous segment must look complete.
+    /// The result is correct only if the previous segment is complete, so the function makes two
+    /// checks. A frame in this segment must prove that all earlier segments were durable. The
+    /// previous store must have no gaps, and only zeros after its last complete batch.
     fn base_after_previous(&self, scan: &Outcome) -> Option<u64> {
         let was_complete = scan.watermark.is_some_and(|mark| mark.relative >= 0);
         (was_complete && self.gapless && self.ended).then_some(self.valid_end)
     }
 
-    /// Adds a segment whose first offset is known. If no gap precedes the segment, `valid_end`
-    /// advances over the segment's consecutive intact batches.
+    /// Adds a segment that starts at offset `base`. Advances `valid_end` over the segment's intact
+    /// batches, but never across a gap.
     fn place(&mut self, id: u64, base: u64, scan: &Outcome) {
         if base > self.valid_end && base <= self.state.front {
-            // The missing records before this segment were truncated, so they are not damage.
+            // The gap before this segment is not damage: `truncate_front` removed those records.
             (self.valid_end, self.gapless) = (base, true);
         }
-        // All records that were lost before this segment have offsets below `base`.
+        // A gap before this segment must end at `base`, which limits the number of lost records.
         self.loss_is_bounded |= base > self.valid_end;
         if let Some(previous) = self.placed.last_mut() {
             previous.limit = Some(base);
@@ -232,8 +233,7 @@ fn after_lost(state: &State, offset: u64) -> u64 {
     state.lost.end_of(offset).filter(|_| !mutant::on(Mutant::RepairLostMissed)).unwrap_or(offset)
 }
 
-/// Returns the highest offset below which all records were certainly durable. Also returns the
-/// proof.
+/// Returns the proven end and its proof. All records below the proven end were durable.
 fn prove(
     state: &State,
     unsealed: &[&SegmentFindings],
@@ -282,7 +282,8 @@ fn prove(
     best
 }
 
-/// Checks that the Close edit's `length` and `next_offset` are possible for the active store.
+/// Checks that `length` and `next_offset` in the Close edit are plausible. For example, the active
+/// segment's records must fit into `length` bytes.
 fn check_close(state: &State, unsealed: &[&SegmentFindings]) -> Vec<DamageFound> {
     let Some(close) = state.closed.filter(|close| close.length > 0) else { return Vec::new() };
     let Some(active) = unsealed.first() else { return Vec::new() };
@@ -327,8 +328,8 @@ fn store_file(state: &State, segment: &SegmentFindings) -> StoreFile {
     match &segment.store {
         StoreFindings::Missing | StoreFindings::Unreadable { .. } => StoreFile::Missing,
         StoreFindings::Listed { .. } => StoreFile::Ours,
-        // The MANIFEST lists a store only after the store has `FIRST_FRAME` bytes. So a shorter
-        // file is damaged.
+        // Every store has at least `FIRST_FRAME` bytes before it is added to the MANIFEST. So a
+        // shorter file is damaged.
         StoreFindings::Present { length, .. } if *length < FIRST_FRAME => StoreFile::Strange,
         StoreFindings::Present { head: Some(head), .. }
             if head.uuid == state.uuid && head.id == segment.id =>
@@ -371,9 +372,9 @@ fn rest_of(segment: &SegmentFindings) -> Rest {
 
 /// Checks the sealed segments.
 ///
-/// Sealed segments are not scanned when a log is opened. Each store must exist, and must be at
-/// least as long as the MANIFEST says. If a store was scanned, every record in it must be intact
-/// too.
+/// Each store must exist, and must be at least as long as the MANIFEST says. The records are
+/// checked only after a full scan (`Depth::Everything`). Opening a log does not scan sealed
+/// segments.
 fn check_sealed(state: &State, segments: &[SegmentFindings]) -> Vec<DamageFound> {
     let mut damage = Vec::new();
     for segment in segments {
@@ -421,7 +422,8 @@ fn check_sealed_file(
         None => (kind_of_file(&segment.store), None, records, described()),
         Some(length) if length < seal.length => {
             let what = format!("the store has only {length} of its {} bytes", seal.length);
-            // If the store was scanned, the scan has already found the missing records.
+            // A scan reports exactly which records are missing. Report the whole range only if
+            // there was no scan.
             let records = records.filter(|_| segment.scan.is_none());
             (DamageKind::StoreShort, Some(length), records, what)
         }
@@ -437,8 +439,8 @@ fn check_sealed_file(
     Some(DamageFound { kind, id: segment.id, position, offsets, what })
 }
 
-/// Whether a segment has too many records for the length in its Seal edit. Damaged, lost, and
-/// truncated records are not counted, because they may occupy no space in the store.
+/// Whether the Seal edit claims more records than can fit into `seal.length` bytes. The count
+/// excludes damaged, lost, and truncated records, because they may be absent from the store.
 fn claims_too_much(state: &State, base: Option<u64>, seal: &Seal, records: Option<&Range<u64>>) -> bool {
     holds_too_many(base, seal.next_offset, seal.length)
         && records.is_some_and(|records| {

@@ -15,7 +15,7 @@ use crate::manifest::OffsetRanges;
 pub struct Loss {
     /// The offsets of the lost records.
     pub offsets: OffsetRanges,
-    /// The first offset that may be lost, if the number of lost records is unknown.
+    /// If the end of the log is unknown, all records at or above this offset may be lost.
     pub open_from: Option<u64>,
 }
 
@@ -25,31 +25,31 @@ impl Loss {
         self.offsets.is_empty() && self.open_from.is_none()
     }
 
-    /// Returns the offset ranges whose loss the caller must accept. `end` is the next offset of the
-    /// repaired log.
+    /// Returns the offset ranges that the caller must accept as lost. `end` is the next offset of
+    /// the repaired log.
     pub fn ranges(&self, end: u64) -> Vec<Range<u64>> {
         let mut all = self.offsets.clone();
         if let Some(from) = self.open_from {
             all.insert(from..end);
         }
         let mut ranges: Vec<Range<u64>> = all.iter().collect();
-        // Keep the last range even if it is empty. The caller needs this range to state where the
-        // log ended.
+        // If the log's end is unknown, the caller states it by accepting the range `from..end`. So
+        // include this range even if it is empty.
         ranges.extend(self.open_from.filter(|from| *from == end).map(|from| from..from));
         ranges
     }
 }
 
-/// This error occurs if the caller has accepted the wrong ranges. The accepted ranges must match
-/// the lost records exactly.
+/// The repair was refused. The caller must accept the loss by listing exactly the lost offset
+/// ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LossRefused {
-    /// The offset ranges whose loss the caller must accept.
+    /// The offset ranges that the caller must accept as lost.
     pub wanted: Vec<Range<u64>>,
     /// The ranges that the caller has accepted.
     pub named: Vec<Range<u64>>,
-    /// Set if the end of the log is unknown. All records from this offset on may be lost. The
-    /// caller must state where the log ended.
+    /// This field is `Some` if the end of the log is unknown. All records at or above this offset
+    /// may be lost. The caller must state where the log ended.
     pub open_from: Option<u64>,
 }
 
@@ -86,8 +86,8 @@ impl fmt::Display for LossRefused {
             false => write!(f, ", but you accepted the loss of records {}", words(&self.named, ""))?,
         }
         write!(f, ". Nothing was changed. To accept this loss, use: {add}")?;
-        // Print the placeholder B for the end offset. An operator would copy a suggested number
-        // without checking it.
+        // Print the placeholder B instead of guessing the end offset. An operator would copy our
+        // guess without checking it.
         self.open_from
             .map_or(Ok(()), |_| write!(f, ". Replace B with the offset after the last record of the log"))
     }
@@ -146,14 +146,15 @@ pub enum Action {
         /// The id of the segment.
         id: u64,
     },
-    /// Move a file into `repair/`. The log gets no replacement for this file.
+    /// Move a file into `repair/`, without replacing it.
     TakeOut {
         /// The name of the file.
         name: String,
         /// The reason.
         why: &'static str,
     },
-    /// Write a new MANIFEST with the changes of all earlier steps. The repaired log is closed.
+    /// Write a new MANIFEST that includes all earlier repair steps. This MANIFEST marks the log as
+    /// cleanly closed.
     WriteManifest {
         /// The generation of the new MANIFEST.
         generation: u64,

@@ -1,10 +1,9 @@
-//! Restores a store from its own intact frames and from frames that the search found.
+//! Rebuilds a damaged store from its intact frames and from frames found elsewhere.
 //!
-//! Frames are contiguous and contain their ordinals, so this module restores the records in order.
-//! The repair looks for each record's frame at its expected position in the store, and among the
-//! search results. If there is no intact frame, the repair tries to correct one flipped bit. If the
-//! correction fails, the repair tries to join the two halves of a split frame. A record stays
-//! missing only if all these attempts fail.
+//! The repair restores records in ordinal order, because each frame starts where the previous one
+//! ends. It looks for each frame at that position, and among the frames from the `search` module.
+//! If it finds no intact frame, it tries to correct one flipped bit. As a last resort, it tries to
+//! join the two halves of a split frame. A record stays missing only if all these attempts fail.
 //!
 //! Every frame in the result has a valid checksum. The checksum also proves that the frame belongs
 //! to this segment and this log.
@@ -38,7 +37,8 @@ pub enum How {
     /// The records are still at their original position in their own store. The scan missed these
     /// records, because misplaced frames precede them.
     Hidden,
-    /// A frame was cut in two. The values are the file and the position of the displaced half.
+    /// Two halves of a split frame were joined. The file and the position say where the misplaced
+    /// half was found.
     Joined(FileAt, u64),
     /// A frame was reassembled from fragments.
     Reassembled {
@@ -51,8 +51,8 @@ pub enum How {
     Corrected {
         /// The position of the corrected byte in the store.
         position: u64,
-        /// Other damage can look like one flipped bit. For a frame of this length, the chance of a
-        /// wrong correction is 1 in `odds`.
+        /// The correction may be wrong, because other damage can look like one flipped bit. The
+        /// chance of a mistake is 1 in `odds`, and depends on the frame's length.
         odds: u64,
     },
 }
@@ -88,8 +88,8 @@ impl Opened {
     }
 }
 
-/// A file that contains bytes of a store. For each byte, position in the file = position in the
-/// store + `shift`.
+/// A file that contains a store's bytes, possibly shifted. For example, if `shift` is 512, byte 0
+/// of the store is byte 512 of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stream {
     pub(super) file: usize,
@@ -100,7 +100,8 @@ pub(super) struct Stream {
 const OWN: Stream = Stream { file: 0, shift: 0 };
 
 impl Stream {
-    /// Returns the stream for `file`. The stream maps `position` in the store to `at` in the file.
+    /// Creates a `Stream` with the shift `at - position`. `at` is a position in `file`, and
+    /// `position` is the matching position in the store.
     fn of(file: usize, position: u64, at: u64) -> Stream {
         Stream { file, shift: at.cast_signed().wrapping_sub(position.cast_signed()) }
     }
@@ -115,7 +116,7 @@ impl Stream {
 struct Part {
     file: usize,
     block: Block,
-    /// Whether the survey has already found these records.
+    /// Whether the initial scan of the store found these records.
     is_known: bool,
 }
 
@@ -150,7 +151,7 @@ struct Assembler<'a> {
     is_shifted: bool,
     /// The parts, sorted by their first ordinals.
     parts: Vec<Part>,
-    /// The indexes of all elements of `parts` that contain the record `ordinal`.
+    /// The parts that contain record `ordinal`, as indexes into `parts`.
     active: Vec<usize>,
     /// How many elements of `parts` begin at or before `ordinal`.
     seen: usize,
@@ -281,7 +282,7 @@ impl<'a> Assembler<'a> {
         let Some((part, stream)) = best else { return false };
         let mut end = part.block.ordinals.end;
         if !self.is_own(stream) {
-            // Use the store's own frames again as soon as possible.
+            // Switch back to the store's own file at its next intact frame.
             let next = self.parts.iter().skip(self.seen).find(|part| part.file == 0 && self.has_own);
             end = end.min(next.map_or(end, |next| next.block.ordinals.start));
         }
@@ -364,8 +365,8 @@ impl<'a> Assembler<'a> {
         false
     }
 
-    /// Whether `lag` is possible at the current position. The lag counts the earlier records that
-    /// were not yet durable when the frame was written.
+    /// Whether `lag` is plausible: it cannot exceed the record's offset. A frame's lag says how
+    /// many earlier records were waiting to become durable when it was written.
     fn is_plausible(&self, lag: Option<u32>) -> bool {
         match (self.lacking.base, lag) {
             (Some(base), Some(lag)) => u64::from(lag) <= base.saturating_add(u64::from(self.ordinal)),
@@ -434,7 +435,8 @@ impl<'a> Assembler<'a> {
         let least = self.position.saturating_add(lost * HEADER_BYTES);
         let in_place =
             candidates().find(|part| part.file == 0 && self.has_own && part.block.positions.start >= least);
-        // If the file is a complete copy of the store, the same `shift` applies after the gap.
+        // The current source file may be a full copy of the store. So try the same `shift` for the
+        // frames after the gap.
         let like_before = || {
             let part = candidates().find(|part| part.file == self.stream.file)?;
             part.block.positions.start.checked_add_signed(self.stream.shift.checked_neg()?)

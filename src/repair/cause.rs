@@ -107,8 +107,7 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// Whether the records in `next` follow these records directly, and were found in the same
-    /// file.
+    /// Whether `next` starts where `self` ends, and both were found in the same file.
     pub(super) fn continues_in(&self, next: &Recovered) -> bool {
         let file = |how: &How| match how {
             How::Found(file, _) | How::Joined(file, _) => Some(file.clone()),
@@ -186,8 +185,9 @@ fn other_log(state: &State, segment: &SegmentFindings) -> Option<Cause> {
     Some(Cause::OtherLog { id: segment.id, uuid: head.uuid })
 }
 
-/// After the last record of the log, Stonelog writes a mark: a frame without a record. So a store
-/// that ends with a mark but lacks later records is an outdated copy.
+/// Detects an outdated copy of a store. Stonelog marks the end of the log with a frame that has no
+/// record. If a store ends with this mark but the MANIFEST expects more records, the store is
+/// outdated.
 fn older_copy(state: &State, segment: &SegmentFindings) -> Option<Cause> {
     let run = segment.scan.as_ref()?.chain()?;
     let close = state.closed.filter(|_| state.unsealed().next().is_some_and(|(id, _)| id == segment.id));

@@ -13,15 +13,16 @@ use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{self, PROBE_BYTES, Source, prefix};
 use crate::segment::store::FileSource;
 
-/// Other damage can look like one flipped bit. The chance of a wrong correction is 1 in N, where N
-/// depends on the frame length. The repair corrects a bit only if N is at least `LEAST_ODDS`.
+/// The repair corrects a bit only if the risk of a mistake is at most 1 in `LEAST_ODDS`. Mistakes
+/// are possible because other damage can look like one flipped bit. The risk depends on the frame
+/// length.
 pub(super) const LEAST_ODDS: u64 = 10_000;
 /// The blocks of a disk begin at multiples of this number.
 const BLOCK_BYTES: u64 = 512;
 /// The byte range of the ordinal in a frame.
 const ORDINAL: Range<u64> = 8..12;
-/// The maximum number of split points to try in one frame. The repair does not join a frame that
-/// exceeds this limit.
+/// The maximum number of split points to try in one frame. A frame with more possible split points
+/// is not restored from its halves.
 const MOST_CUTS: u64 = (1 << 32) / LEAST_ODDS;
 
 /// A frame with one corrected bit.
@@ -52,9 +53,9 @@ pub(super) fn corrected(
         fits.then_some(Corrected { flip, bytes, lag: header.lag.records(), odds })
     };
     let length = u64::from(length_of(&bytes));
-    // The ids of two segments may differ in only one bit. So an intact frame of another segment can
-    // appear to have one flipped bit in its ordinal. To distinguish the two cases, check the next
-    // record.
+    // A frame with one flipped bit in its ordinal may really be an intact frame of another segment.
+    // The confusion is possible when the two segment ids differ in only one bit. So also check that
+    // the expected next record follows the frame.
     let follows = |header: &Header| {
         let behind = at.saturating_add(header.frame_bytes());
         let next = || scan::frame_at(source, seed, behind, source.length()).ok().map(|next| next.ordinal);
@@ -72,8 +73,8 @@ pub(super) fn corrected(
     {
         return Some(corrected);
     }
-    // A flipped bit in the length field hides the end of the payload. So try a candidate length
-    // only if the frame would end at `end` or at the next record.
+    // The flipped bit may be in the length field, so try each bit of the length. Verify the
+    // checksum only if the corrected frame ends at `end` or at the next record.
     for bit in 0..u32::BITS - MAX_PAYLOAD_BYTES.leading_zeros() {
         let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
         let Some(header) = flipped(&bytes, flip) else { continue };
@@ -198,13 +199,14 @@ pub(super) fn cut(
         .map(|number| (position / step + number) * step)
         .take_while(|cut| *cut < end)
         .filter(|cut| *cut >= position + 8)
-        // The bytes after the cut must exist in the second file, even if they are zeros.
+        // Skip a cut that lies before the start of the second file, even if the missing bytes are
+        // zeros.
         .filter(|cut| second.at.saturating_add_unsigned(cut - position) >= 0)
         .collect();
     let inner: Vec<u64> = cuts.iter().copied().filter(|cut| *cut > start).collect();
     let edges: Vec<u64> = std::iter::once(start).chain(inner.iter().copied()).chain([end]).collect();
     let (before, behind) = (first.checksums(&edges, position), second.checksums(&edges, position));
-    // For each possible cut, the checksum of all bytes after the cut.
+    // `rest[i]` is the checksum of the payload from `edges[i]` to the end.
     let mut rest = vec![0u32; edges.len()];
     for number in (0..behind.len()).rev() {
         let later = *rest.get(number + 1)?;

@@ -1,4 +1,5 @@
-//! Detects forks. A fork is a copy of a store to which a program later appended different records.
+//! Detects forks. A fork arises when someone copies a store, and then appends different records to
+//! the copy.
 //!
 //! A fork has valid checksums, and can have the same epoch as the log. Invariant: the repair takes
 //! nothing from a file that contradicts an intact record of the log, unless the MANIFEST shows that
@@ -28,8 +29,8 @@ pub(super) fn find(reach: Reach<'_>, own: &FileAt, store: &Lacking, pieces: &Pie
             position = position.checked_add(HEADER_BYTES)?;
         }
     };
-    // A fork begins with the same records as the original. So compare the two files at their
-    // highest common ordinal.
+    // Compare the two files at their highest common ordinal. Earlier records can be equal even in a
+    // fork.
     let differs = |block: &Block| {
         let run = store
             .runs

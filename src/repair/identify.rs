@@ -1,4 +1,4 @@
-//! Finds out which log a directory contains, and where its MANIFEST and its stores are.
+//! Identifies the log in a directory, and locates the log's MANIFEST and stores.
 //!
 //! Files can have wrong names, or can be in subdirectories. So this module looks only at the
 //! content of a file. A MANIFEST of another log is never used, even if its segments have the same
@@ -35,7 +35,8 @@ pub(super) struct Known {
     pub(super) uuid: Option<[u8; 16]>,
     /// The stores that have a wrong name or are in a wrong directory.
     pub(super) misnamed: Misnamed,
-    /// Whether the active store comes from a subdirectory, and so may be an outdated copy.
+    /// Whether the active store was found in a subdirectory. A store in a subdirectory may be an
+    /// outdated copy.
     pub(super) may_be_old: bool,
 }
 
@@ -174,8 +175,8 @@ impl Looker<'_> {
             }
         });
         let chosen = misplaced::choose(&strays.stores, uuid, wanted.as_ref(), &held);
-        // An active store from a subdirectory may be an outdated copy. So the end of the log is
-        // unknown.
+        // An active store from a subdirectory may be an old copy that lacks the newest records. In
+        // that case, the end of the log is unknown.
         let is_active = |id: &u64| {
             state.is_some_and(|state| {
                 state.closed.is_none() && state.segments.get(id).is_some_and(|segment| segment.seal.is_none())

@@ -1,8 +1,8 @@
 //! Finds stores and MANIFESTs that have wrong names or are in subdirectories.
 //!
 //! The first bytes of a store identify its log and its segment. Files of other logs are never used.
-//! This module does not find stores with a damaged head, but the [search](super::search) finds
-//! their records.
+//! This module misses a store whose head is damaged. The [search](super::search) can still find the
+//! records in that store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -123,9 +123,9 @@ fn add(disk: &dyn Disk, directory: &Path, path: String, length: u64, is_in_log: 
     }
 }
 
-/// The information in the MANIFEST about missing stores.
+/// Describes which stores to look for, according to the MANIFEST.
 pub(super) struct Wanted<'a> {
-    /// The segments in the MANIFEST whose store is missing.
+    /// The segments that are listed in the MANIFEST but have no store.
     pub(super) missing: BTreeSet<u64>,
     /// The highest segment id in the MANIFEST.
     pub(super) last_id: u64,
@@ -146,10 +146,10 @@ impl Wanted<'_> {
 /// Chooses a file for each missing segment of the log `uuid`. Among several candidates, the longest
 /// file wins, because an older copy contains fewer records.
 ///
-/// `held` contains the ids of the segments that already have a store. If there is no MANIFEST
-/// (`wanted` is `None`), two more rules apply. A store in a subdirectory may be outdated. So its id
-/// must be below the highest id in `held`. A complete log in a subdirectory is ignored, because the
-/// caller may have chosen the wrong directory.
+/// `held` lists the segments that already have a store. Without a MANIFEST (`wanted` is `None`),
+/// this function distrusts subdirectories. A store from a subdirectory may be outdated, so it must
+/// not become the newest segment. Its id must be below the highest id in `held`. A complete log in
+/// a subdirectory is ignored, because the caller may have chosen the wrong directory.
 pub(super) fn choose<'a>(
     strays: &'a [Stray],
     uuid: &[u8; 16],

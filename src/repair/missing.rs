@@ -1,9 +1,9 @@
 //! Lists the records that are missing from the stores of a log. All functions are pure.
 //!
 //! A record counts as missing only if there is proof that it existed. The proof is a MANIFEST edit,
-//! a later record, or a frame that marks the record as durable. Damage can destroy both the last
-//! records and their proof. So if the end of the log is unknown, the repair also looks for later
-//! records.
+//! a later record, or a frame that marks the record as durable. But damage at the end of the log
+//! can destroy records together with their proof. So if the end is unknown, the repair also
+//! searches for records after the last known record.
 
 use std::ops::Range;
 
@@ -106,8 +106,8 @@ fn look(
         }
         StoreFindings::Listed { .. } => false,
     };
-    // If the MANIFEST does not say where the store ends, the record count is unknown. In that case,
-    // count only the records below the proven end or before an intact record.
+    // Find out how many records certainly existed. Use the store's end offset if the MANIFEST has
+    // it. Otherwise, count up to `proven` or up to the last intact record, whichever is higher.
     let proven = next.unwrap_or(u64::MAX).min(assessment.proven_end);
     let last = runs.last().map_or(0, |run| run.ordinals.end);
     let certain = end.unwrap_or(proven);
@@ -116,12 +116,12 @@ fn look(
     let may_go_on = next.and_then(ordinal).is_none_or(|count| count > last);
     let is_open = segment.state.seal.is_none() && (state.closed.is_none() || may_be_outdated);
     if (is_open && (is_gone || may_go_on || !missing.is_empty())) || (is_gone && base.is_none()) {
-        // It is unknown how many records the store contained.
+        // The record count is unknown, so search for all higher ordinals too.
         let from = runs.last().map_or(0, |run| run.ordinals.end).max(certain);
         missing.push(from..u32::MAX);
     }
     if let Some(base) = base {
-        // A record is not missing if it was truncated, or if a repair marked it as lost.
+        // Skip truncated records, and records that an earlier repair marked as lost.
         let is_needed = |ordinals: &Range<u32>| {
             let offsets = base.saturating_add(u64::from(ordinals.start)).max(state.front)
                 ..base.saturating_add(u64::from(ordinals.end));

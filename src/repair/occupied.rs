@@ -1,8 +1,8 @@
 //! Detects an unexpected file or directory named `LOCK` or `MANIFEST`. The operator must rename it
 //! before a repair.
 //!
-//! Taking the lock overwrites `LOCK`. Invariant: a repair never takes the lock if `LOCK` is large
-//! enough to be a misnamed store.
+//! A large file named `LOCK` may be a misnamed store, and taking the lock would overwrite it.
+//! Invariant: a repair never takes the lock if `LOCK` is large enough to be a store.
 
 use std::path::Path;
 

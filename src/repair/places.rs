@@ -44,8 +44,8 @@ pub struct FileAt {
     place: Option<usize>,
     /// The path of the file. If `place` is `None`, the path is relative to the log's directory.
     path: PathBuf,
-    /// The conversion that a text-mode copy applied to the file. If set, positions refer to the
-    /// file's [`Original`].
+    /// How the file was changed when a program copied it as text, for example from LF to CRLF. If
+    /// this field is set, positions refer to the content before the change ([`Original`]).
     pub(super) conversion: Option<Conversion>,
 }
 
@@ -95,9 +95,8 @@ impl<'a> Reach<'a> {
         }
     }
 
-    /// Calls `each` once per directory, and passes the directory's files. So only the names from
-    /// one directory are in memory at a time. A directory that cannot be listed is treated as a
-    /// file.
+    /// Calls `each` once per directory, with the list of that directory's files. Only one list is
+    /// in memory at a time. A path that cannot be listed is treated as a file.
     pub(super) fn walk(&self, mut each: impl FnMut(Vec<FileAt>)) {
         let inside = FileAt::inside("");
         let others = self.places.0.iter().enumerate();

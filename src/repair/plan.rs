@@ -4,9 +4,8 @@
 //! repair has two more steps than a recovery: it restores damaged stores, and marks missing records
 //! as lost. The repaired log is always closed, so its MANIFEST contains the next offset.
 //!
-//! A record is lost if it has no intact frame. The cause of the damage does not matter. So the plan
-//! computes the loss from the intact frames. The plan ignores the damage report, which can omit
-//! lost records.
+//! A record is lost if it has no intact frame, whatever caused the damage. The plan does not rely
+//! on the damage report, because the report can omit lost records.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -34,7 +33,8 @@ pub struct Plan {
     pub actions: Vec<Action>,
     /// The acknowledged records that will be lost.
     pub loss: Loss,
-    /// Descriptions of the facts that only the old MANIFEST contained.
+    /// Messages about information that the repair cannot recover, for example values that only the
+    /// old MANIFEST contained.
     pub unknown: Vec<String>,
     /// The offsets of the repaired log, including lost records.
     pub offsets: Range<u64>,
@@ -42,9 +42,9 @@ pub struct Plan {
     pub recovered: Vec<Recovered>,
     /// The known causes of the damage.
     pub causes: Vec<Cause>,
-    /// Intact records that will not be part of the repaired log. They follow a gap of missing
-    /// records. Nothing proves that any record from the gap onwards was acknowledged. The repair
-    /// keeps the files with the intact records.
+    /// Intact records that follow a gap in the log. The repaired log ends before the gap, because
+    /// the later records may never have been acknowledged. The repair keeps the files that contain
+    /// these records.
     pub beyond: Vec<Range<u64>>,
     /// Whether the repair leaves out intact records because their offsets are unknown.
     pub has_unplaced: bool,
@@ -88,7 +88,8 @@ impl Plan {
             ranges.iter().for_each(|range| all.insert(range.clone()));
             all
         };
-        // An empty range states the end of the log, so the caller must list that range too.
+        // An empty range, such as `7..7`, means that the log ends at offset 7. `union` ignores
+        // empty ranges, so check separately that the caller listed them.
         let said = |range: &Range<u64>| !range.is_empty() || named.contains(range);
         if union(&wanted) == union(named) && wanted.iter().all(said) {
             return Ok(());
@@ -100,10 +101,11 @@ impl Plan {
 
 /// Makes a plan.
 ///
-/// `end` is the offset at which the log ended, according to the caller. Records below `end` may
-/// have been acknowledged. The caller must pass `end` if the files do not show this offset. To keep
-/// intact records after a gap ([`Plan::beyond`]), pass the first offset after the gap. Without
-/// `end`, only proven records count as acknowledged.
+/// `end` is the offset at which the log ended, according to the caller. The caller must pass `end`
+/// if the files do not show where the log ended. The plan treats all records below `end` as
+/// acknowledged. Without `end`, a record counts as acknowledged only if the files prove that it was
+/// durable. To keep intact records after a gap ([`Plan::beyond`]), pass the first offset after the
+/// gap.
 ///
 /// # Errors
 /// [`Error::RepairRefused`] if there is no log, or if the log cannot end at `end`.
@@ -112,8 +114,8 @@ pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
     let plan = plan_for(survey, end, survey.open_end)?;
     let verdict = survey.findings.assessment.as_ref().map(|assessment| assessment.verdict);
     if verdict == Some(Verdict::Damage) && !plan.beyond.is_empty() && plan.loss.open_from.is_none() {
-        // The log has damage that a crash cannot explain. So the caller must decide whether to keep
-        // the intact records after the gap.
+        // A crash cannot explain the damage, so the intact records after the gap may have been
+        // acknowledged. The caller must decide whether to keep them.
         return plan_for(survey, end, true);
     }
     Ok(plan)
@@ -140,8 +142,8 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
         let limit = (!open).then(|| reach.saturating_add(room_for_records(survey)));
         check_stated_end(assessment, end, reach, limit)?;
     }
-    // If the end of the log is unknown, all offsets after the last intact record may be lost. Gaps
-    // before that record have a known size.
+    // If the end of the log is unknown, any number of records may be lost after the last intact
+    // record. Before that record, the exact loss is known.
     let intact = assessment.placed.iter().flat_map(|place| {
         place.runs.iter().map(|run| place.base.saturating_add(u64::from(run.ordinals.end)))
     });
@@ -293,8 +295,8 @@ impl Planner<'_> {
         let ends = chain.map_or(FIRST_FRAME, |run| run.positions.end);
         let only = self.runs(id).len() <= 1;
         let ours = self.segment(id).is_some_and(|segment| self.is_own(segment));
-        // If the store has more records than the Close edit says, the MANIFEST is older than the
-        // store.
+        // The store must have exactly as many records as the Close edit says. Extra records mean
+        // that the MANIFEST is outdated.
         ours && close.length >= FIRST_FRAME && long_enough && held == wanted && ends >= close.length && only
     }
 
@@ -311,8 +313,8 @@ impl Planner<'_> {
         Core { state, copy: None, next_offset: close.next_offset.max(self.old.front) }
     }
 
-    /// Runs the recovery planner on a log without a usable Close edit. Opening the log with
-    /// `DamagePolicy::Serve` uses the same plan.
+    /// Finds the end of a log that has no usable Close edit. Uses the same recovery plan as opening
+    /// the log with `DamagePolicy::Serve`.
     fn recover(&self) -> Result<Core> {
         let plan = match recovery::plan_with(self.findings, DamagePolicy::Serve, Thrift::Comfortable)? {
             Planned::Proceed(plan) => *plan,
@@ -321,8 +323,9 @@ impl Planner<'_> {
         };
         let next_offset = plan.recovery.next_offset;
         let mut state = plan.state;
-        // Only the new segment for the copied records will be unsealed. The repair writes this
-        // segment, and then adds it to the manifest.
+        // Mark the log as closed, with no active segment yet. If the plan copies records, the
+        // repair later writes them to a new segment and adds it to the MANIFEST. Only the new
+        // segment will be unsealed.
         state.closed = Some(Close { length: 0, next_offset });
         Ok(Core { state, copy: plan.copy, next_offset })
     }
@@ -350,9 +353,9 @@ impl Planner<'_> {
         for (id, _) in &gone {
             core.state.segments.remove(id);
         }
-        // Write the first offset of each remaining segment into the manifest. Without an explicit
-        // offset, a segment begins where its predecessor ends. But the repair may remove the
-        // predecessor.
+        // Write the first offset of each remaining segment into the MANIFEST. By default, a segment
+        // begins where the previous segment ends, but the previous segment may have just been
+        // removed.
         for (id, segment) in &mut core.state.segments {
             let known = self.segment(*id).and_then(|segment| segment.base);
             segment.base = segment.base.or(known);
@@ -390,8 +393,8 @@ impl Planner<'_> {
             let Some(base) = segment.base else { continue };
             for run in self.runs(segment.id) {
                 let offset = |ordinal: u32| base.saturating_add(u64::from(ordinal));
-                // Records that continue at `next_offset` without a gap belong to an unfinished
-                // batch. Ignore them.
+                // Report only records that follow a gap. Records directly after the end of the log
+                // belong to an unfinished batch.
                 if offset(run.ordinals.start) > next_offset {
                     beyond.insert(offset(run.ordinals.start)..offset(run.whole_ordinal));
                 }
@@ -400,8 +403,9 @@ impl Planner<'_> {
         beyond.iter().collect()
     }
 
-    /// Returns the stores to rewrite because their data may not be durable yet. If the caller
-    /// states an end above the proven end, the repair seals stores that may be unsynced.
+    /// Returns the stores that the repair seals although they may be unsynced. The repair rewrites
+    /// them to make their data durable. This case occurs when the caller passes an `end` above
+    /// `proven_end`.
     fn unsynced(&self, core: &Core, mends: &[Mend]) -> Vec<Mend> {
         let proven = self.survey.findings.assessment.as_ref().map_or(0, |assessment| assessment.proven_end);
         let beyond = core.state.segments.iter().filter_map(|(id, state)| {

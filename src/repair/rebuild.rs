@@ -1,10 +1,11 @@
 //! Computes the state of a log from its stores, when the log has no usable MANIFEST. All functions
 //! are pure.
 //!
-//! A segment ends at the first offset of its successor. Any further records in the store are
-//! ignored. A record counts as lost only if a later segment or a frame proves that it existed. The
-//! repair also uses the intact edits of a damaged MANIFEST, although they may be outdated. The
-//! stores show most later changes, but not named values or every truncation.
+//! Each segment ends where the next segment begins, even if its store contains more records. A
+//! record counts as lost only if a later segment or a frame proves that it existed. The repair also
+//! uses the intact edits of a damaged MANIFEST, although the newest edits may be missing. Most
+//! missing edits can be reconstructed from the stores. The exceptions are `put_meta` values and
+//! some truncations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,8 +72,8 @@ impl Hints {
                 Edit::Meta { key, value: None } => {
                     hints.meta.remove(&key);
                 }
-                // Ignore these edits, because the stores contain the same facts. The stores show
-                // the end of a closed log, and the survey finds the damage again.
+                // The rebuild does not need `Close` and `Damaged` edits. The stores show where a
+                // closed log ends, and the survey finds the damage again.
                 Edit::Close(_) | Edit::Damaged { .. } => {}
             }
         }
@@ -84,7 +85,7 @@ impl Hints {
         self.front.or(self.first_offset).is_some()
     }
 
-    /// Whether the MANIFEST gave no usable facts, not even the uuid.
+    /// Whether the damaged MANIFEST is unusable: even its uuid is lost.
     fn is_empty(&self) -> bool {
         self.uuid.is_none()
     }
@@ -117,8 +118,8 @@ pub(super) struct Place {
     pub(super) base: u64,
     /// The offset after the last complete batch in the store.
     end: u64,
-    /// The end offset of the segment, according to its Seal edit or its successor. `None` if
-    /// neither exists.
+    /// The end offset of the segment. The value comes from the Seal edit, or from the start of the
+    /// next segment. `None` if both are missing.
     limit: Option<u64>,
     /// The frames of the segment prove that all records below this offset were durable.
     proven: u64,
@@ -150,9 +151,9 @@ impl Settled {
         self.places.get(self.places.binary_search_by_key(&id, |place| place.id).ok()?)
     }
 
-    /// Ignores the unfinished stores of an interrupted recovery. An unfinished store is not in the
-    /// MANIFEST, and lacks some of its records. But its first offset still proves that earlier
-    /// records were durable.
+    /// Ignores the partial copies that an interrupted recovery left behind. A partial copy is not
+    /// in the MANIFEST, and ends earlier than the original store. The copy still proves that the
+    /// records before its first offset were durable.
     fn leave_out_unfinished_copies(&mut self, hints: &Hints, segments: &[SegmentFindings]) {
         let segment = |id: u64| segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?);
         let reaches = |place: &Place, from: u64| {
@@ -165,8 +166,8 @@ impl Settled {
         };
         let is_copy = |place: &Place| {
             let head = segment(place.id).and_then(|segment| segment.store.head());
-            // A frame may prove that a record in the copy was durable. In that case, the copy was
-            // complete and in use.
+            // Keep a copy if one of its records is proven durable. The proof shows that the
+            // recovery finished the copy and the log used it.
             head.is_some_and(|head| head.origin == Origin::Copy)
                 && !hints.bases.contains_key(&place.id)
                 && place.proven <= place.base
@@ -235,8 +236,7 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         });
     }
     settled.leave_out_unfinished_copies(hints, segments);
-    // A segment ends at the first offset of its successor. Any further records in the store are
-    // ignored.
+    // Each segment ends where the next segment begins, even if its store contains more records.
     let mut next: Option<u64> = None;
     for place in settled.places.iter_mut().rev() {
         place.limit = match (place.limit, next) {
@@ -249,8 +249,9 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         settled.places.into_iter().partition(|place| place.limit.is_none_or(|limit| place.base < limit));
     settled.places = kept;
     settled.superseded.extend(superseded.into_iter().map(|place| place.id));
-    // A segment's frames prove durability only up to the end of the segment. Records beyond `limit`
-    // show that the log was durably truncated at `limit`.
+    // Compute the offset below which all records were durable. Each segment can raise this offset
+    // only up to its own end, `limit`. If a store has records beyond `limit`, the log was truncated
+    // there, and the truncation was durable.
     let mut proven = 0;
     for place in &settled.places {
         let limit = place.limit.unwrap_or(u64::MAX);
@@ -269,12 +270,12 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
 }
 
 /// Returns the first offset of each segment, if it is known. If a base sector is damaged, this
-/// function falls back to the end of the previous segment. This fallback needs an intact Create
-/// edit and an intact Seal edit.
+/// function falls back to the end of the previous segment. The fallback needs two intact edits:
+/// this segment's Create edit, and the previous segment's Seal edit.
 ///
-/// Without the Create and Seal edits, the fallback is not reliable. A store between the two
-/// segments may be missing, or records may have been truncated. With a wrong first offset, all
-/// records of the segment would get wrong offsets.
+/// Only the Create and Seal edits prove that a segment begins where the previous segment ends. A
+/// guess could miss a truncation, or a lost store between the two segments. A wrong guess would
+/// shift the offsets of all records in the segment.
 fn bases(hints: &Hints, segments: &[SegmentFindings]) -> Vec<Option<u64>> {
     let before = |id: u64| {
         let follows = hints.bases.get(&id)?.is_none();
@@ -316,8 +317,8 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
         state.segments.insert(*id, SegmentState { base, born: segment.born, seal });
     }
     let first = settled.places.first().map(|place| place.base);
-    // An earlier store may be missing, or have an unknown first offset. So the log may begin before
-    // the first known store.
+    // The log may begin before the first store in `places`, because `places` can be incomplete. It
+    // omits stores whose first offset is unknown, such as missing stores.
     let missing = |id: &u64| settled.place(*id).is_none();
     let missing = hints.bases.keys().next().is_some_and(missing) || settled.unplaced_before();
     let stated = hints.front.or(hints.first_offset);
@@ -336,9 +337,9 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     state.lost.remove(0..state.front);
     state.meta = hints.meta.clone();
     state.copied = hints.copied;
-    // Each store contains its epoch. But the stores do not show where the log's end was truncated
-    // in the past. So a reader's saved position from an older epoch is valid only up to
-    // `state.front`.
+    // The stores show the latest epoch, but not the history of truncations. Any record may have
+    // been replaced since an older epoch. To be safe, start the latest epoch at `state.front`. A
+    // reader's saved position from an older epoch is therefore valid only up to `state.front`.
     let of_store = settled.epoch.filter(|id| !hints.epochs.iter().any(|epoch| epoch.id == *id));
     let current = of_store.filter(|id| *id != state.history.current().id);
     if let Some(id) = current.or(hints.epochs.last().map(|epoch| epoch.id)) {
@@ -347,7 +348,7 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     state
 }
 
-/// Describes the facts that were in the MANIFEST but are not in the stores.
+/// Returns messages that tell the operator which information was lost with the MANIFEST.
 pub(super) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
     let mut unknown = Vec::new();
     if hints.is_empty() {
@@ -419,8 +420,8 @@ mod tests {
             segment(3, Some(20), 4, None),
         ];
         let settled = settle(&Hints::default(), &stores);
-        // The files prove only that the records below offset 15 were durable. So the recovery
-        // decides where the second store ends.
+        // The second store ends at offset 20, but only the records below 15 are proven durable. So
+        // the store stays unsealed, and the recovery decides where it ends.
         assert_eq!(seals(&settled), [(1, 0, Some(10)), (2, 10, None), (3, 20, None)]);
     }
 

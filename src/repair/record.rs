@@ -203,8 +203,8 @@ fn is_as_left(disk: &dyn Disk, directory: &Path, file: &PutIn) -> Result<Option<
 
 /// Checks that all old files still exist, so that an unfinished repair can be undone.
 ///
-/// Each old file must be in `old/`, or still in the log directory. After the repair has moved all
-/// old files, a file with the same name in the log directory is the replacement.
+/// Each old file must be in `old/`, or still in the log directory. But a new file can have the same
+/// name as an old file. Once the new file is in the log directory, only the file in `old/` counts.
 pub(super) fn check_kept(disk: &dyn Disk, directory: &Path, number: u64, journal: &Journal) -> Result<()> {
     if mutant::on(Mutant::RepairUndoUnkept) {
         return Ok(());

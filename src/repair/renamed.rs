@@ -1,8 +1,8 @@
 //! Finds stores whose file has the name of another segment.
 //!
-//! Checksums must prove which segment the file contains. If the head of the store is intact, the
-//! checksum of the base sector is enough. Otherwise, the checksums of the frames are used. A
-//! misnamed file is ignored if its segment also has a correctly named store.
+//! Checksums prove which segment a file contains, because they depend on the segment id. If the
+//! store's head is intact, the checksum of the base sector is enough. Otherwise, this module checks
+//! the frames. A misnamed file is ignored if its segment also has a correctly named store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,14 +16,13 @@ use crate::format::scan::{self, Extent};
 use crate::recovery::{Listing, sectors};
 use crate::segment::store::{FIRST_FRAME, FileSource};
 
-/// The maximum number of bytes to scan. The scan shows which segment a store belongs to.
+/// The maximum number of bytes to scan when identifying the segment in a file.
 const LOOK_BYTES: u64 = 1 << 20;
 /// The maximum number of (file, segment id) pairs to test.
 const MOST_TRIES: usize = 4096;
 
-/// Finds the stores that have the file name of another segment. Ignores logs other than `uuid`.
-/// `ids` are the known segments. Also returns the ids of all segments whose store was found, under
-/// any name.
+/// Finds the stores of the log `uuid` that have another segment's file name. `ids` lists the known
+/// segments. Returns the misnamed stores, and the segment ids of all stores that were found.
 pub(super) fn find(
     disk: &dyn Disk,
     directory: &Path,
@@ -39,7 +38,8 @@ pub(super) fn find(
         let head = found.head().filter(|head| head.uuid == *uuid);
         let by_head = match head {
             Some(head) if head.id == *name => true,
-            // A base sector's checksum is valid only for its own segment.
+            // The head and the file name have different segment ids. Trust the head only if a
+            // checksum confirms its id.
             Some(head) => {
                 let own = sectors(disk, directory, *name, Seed::of_segment(uuid, head.id))?;
                 own.base().is_some() || has_frames(disk, directory, *name, *length, uuid, head.id)

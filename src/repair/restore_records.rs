@@ -24,7 +24,7 @@ use crate::recovery::Findings;
 pub(super) struct Restored {
     pub(super) patched: BTreeMap<u64, Patched>,
     pub(super) back: BTreeMap<u64, Vec<Back>>,
-    /// Descriptions of the data that the search could not use.
+    /// Messages for the operator about records that the search found but could not use.
     pub(super) notes: BTreeSet<String>,
     /// Segments whose records were found, but whose first offset is unknown.
     pub(super) unplaced: BTreeSet<u64>,

@@ -32,7 +32,7 @@ const MOST_SKIPPED: usize = 10_000;
 /// The search ignores segment ids that exceed the log's last id by more than this number.
 pub(super) const MOST_NEW_IDS: u64 = 1 << 20;
 
-/// Frames of one segment that follow each other in a file.
+/// Consecutive frames in one file. All of them belong to the same segment.
 #[derive(Debug, Clone)]
 pub(super) struct Block {
     pub(super) file: FileAt,
@@ -90,7 +90,8 @@ impl Pieces {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Found {
     pub(super) pieces: BTreeMap<u64, Pieces>,
-    /// Files with records that were appended to a copy of this log, not to the log itself.
+    /// Files from a fork of this log. Someone copied the log, and then appended different records
+    /// to the copy.
     pub(super) forks: BTreeSet<FileAt>,
     pub(super) skipped: BTreeSet<Skipped>,
     /// Whether the search dropped results because of `MOST_PIECES`.
@@ -184,7 +185,8 @@ impl Seeker<'_> {
             // If the conversion fails, the search of the raw bytes can still succeed.
             let _ = self.read(&at.original(conversion), &[], found);
         }
-        // For each segment, the epoch in the most recently found base sector.
+        // Maps each segment's seed to an epoch. The epoch comes from the last base sector that was
+        // found with this seed.
         let mut epochs = BTreeMap::new();
         let whole = Gap { file: at.clone(), bytes: 0..source.length, first: None, next: None };
         for mut gap in between(whole, intact.iter()) {

@@ -1,8 +1,8 @@
 //! Applies, continues, and undoes repairs.
 //!
-//! A repair writes and syncs the new files, and then writes the journal. Only after that, the
-//! repair moves the old files out and the new files in. The last step renames the journal. Each
-//! step is idempotent. A repair never deletes the old files.
+//! A repair first writes and syncs the new files, and then writes the journal. Next, it moves the
+//! old files out of the log directory and moves the new files in. Finally, it renames the journal
+//! to mark the repair as finished. Each step is idempotent. A repair never deletes the old files.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -163,8 +163,7 @@ impl Session {
         }
     }
 
-    /// Sets extra paths in which later surveys search for missing records. A survey always searches
-    /// the log's directory.
+    /// Makes this session search `places` for missing records, in addition to the log's directory.
     #[must_use]
     pub fn search_in(self, places: Places) -> Session {
         Session { places, ..self }
@@ -191,9 +190,9 @@ impl Session {
     /// Applies `plan`, which must come from a survey of this session.
     ///
     /// # Errors
-    /// [`Error::RepairRefused`] if `accepted` is not exactly the list of records that the repair
-    /// will lose. After `RepairRefused` or [`Error::NoSpace`], the log is unchanged. After any
-    /// other error, call [`Session::pending`]. If `pending` returns a repair, continue with
+    /// [`Error::RepairRefused`] if `accepted` differs from the offsets that the repair will mark as
+    /// lost. After `RepairRefused` or [`Error::NoSpace`], the log is unchanged. After any other
+    /// error, call [`Session::pending`]. If `pending` reports an unfinished repair, call
     /// [`Session::resume`].
     pub fn apply(&self, plan: &Plan, accepted: &[Range<u64>]) -> Result<Done> {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
@@ -276,7 +275,8 @@ impl Session {
                 })
             }
             staged => staged.inspect_err(|_| {
-                // Remove the new files to free their space. No journal lists these files.
+                // Remove the new files to free their space. Removing them is safe, because the
+                // repair has no journal yet.
                 let _ = self.clear(number);
             }),
         }
@@ -351,13 +351,15 @@ impl Session {
         let disk = self.disk.as_ref();
         let place = place_of(&self.directory, number);
         let (new, old) = (place.join(NEW), place.join(OLD));
-        // Create the directories again, because some programs do not copy empty directories.
+        // `new/` or `old/` may be missing if someone copied the log after an interrupted repair.
+        // Some copy tools skip empty directories.
         for path in [&new, &old] {
             create_dir(disk, path)?;
         }
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in &journal.put_in {
-            // The new file can be in the log directory only if the old file was moved to `old/`.
+            // The old file and the new file can have the same name. Until `old/` contains this
+            // name, the file in the log directory is still the old one.
             let in_place = !out.contains(file.name.as_str()) || exists(disk, &old.join(&file.name))?;
             let here = in_place && exists(disk, &self.directory.join(&file.name))?;
             if !here && !exists(disk, &new.join(&file.name))? {
@@ -388,7 +390,8 @@ impl Session {
                 return Err(Error::RepairRefused { why });
             }
         }
-        // Make the moves of the old files durable before moving the new files in.
+        // Sync both directories, so that the old files are durably in `old/` before the new files
+        // take their place.
         if !mutant::on(Mutant::RepairMovesUnsynced) {
             sync_dir(disk, &old)?;
             sync_dir(disk, &self.directory)?;
@@ -425,7 +428,8 @@ impl Session {
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in &journal.put_in {
             let (here, aside) = (self.directory.join(&file.name), new.join(&file.name));
-            // If `old/` does not contain this name, the repair has not replaced the file yet.
+            // Do not mistake an old file for its replacement. Until `old/` contains this name, the
+            // old file is still in the log directory.
             let replaced = !out.contains(file.name.as_str()) || exists(disk, &old.join(&file.name))?;
             if replaced && !exists(disk, &aside)? && exists(disk, &here)? {
                 rename(disk, &here, &aside)?;
@@ -445,8 +449,8 @@ impl Session {
         manifest::file::remove_if_present(disk, &place.join(UNDOING))?;
         sync_dir(disk, &place)?;
         self.clear(number)?;
-        // Reserve the space for the next MANIFEST last. A full disk has space only after `clear`
-        // has removed the new files.
+        // Recreate `MANIFEST.next` after `clear`, because the disk may be full until `clear`
+        // removes the new files.
         self.lay_ballast(journal.ballast);
         tracing::warn!(directory = %self.directory.display(), number, "a repair was undone");
         Ok(Undone::of(number, journal))
@@ -491,8 +495,8 @@ impl Session {
         Ok(last + 1)
     }
 
-    /// Removes the leftover files of repair `number`, which must have no journal. Never removes
-    /// files that were moved out of the log. Returns `false` if `old/` still contains files.
+    /// Removes the leftover files of repair `number`. The repair must have no journal. Keeps the
+    /// log's original files in `old/`, and returns `false` if there are any.
     fn clear(&self, number: u64) -> Result<bool> {
         let disk = self.disk.as_ref();
         let place = place_of(&self.directory, number);

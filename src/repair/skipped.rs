@@ -1,7 +1,7 @@
 //! Files that the search for missing records must skip.
 //!
-//! Skipped files may contain the missing records. Invariant: a plan lists the skipped files before
-//! an operator accepts a loss.
+//! A skipped file may contain the missing records. Invariant: the operator sees the list of skipped
+//! files before accepting a loss.
 
 use super::places::FileAt;
 use super::text_mode::first_bytes;
@@ -60,8 +60,8 @@ fn format_of(first: &[u8]) -> Option<&'static str> {
     FORMATS.iter().find(|(magic, _)| first.starts_with(magic)).map(|(_, name)| *name)
 }
 
-/// Returns the format of a file that must be unpacked before a search. The search can read a tar
-/// archive directly, unless a file inside the archive is compressed.
+/// Returns the name of the format if `file` is compressed or encoded. The search cannot read these
+/// formats. A tar archive counts as compressed only if it contains a compressed file.
 pub(super) fn packing(file: &dyn DiskFile) -> Option<&'static str> {
     const BLOCK: u64 = 512;
     let block = |position| {

@@ -1,5 +1,5 @@
-//! Validates the end offset that the caller of a repair states. The caller must state this offset
-//! if the files do not show where the log ended. All functions are pure.
+//! Validates the `end` argument of a repair. If the files do not show where the log ended, the
+//! caller must supply this offset. All functions are pure.
 
 use super::survey::Survey;
 use crate::error::{Error, Result};
@@ -19,8 +19,8 @@ pub(super) fn room_for_records(survey: &Survey) -> u64 {
 
 /// Returns an error if the intact records contradict the stated end of the log.
 ///
-/// `reach` is the end of the log according to the files. `limit` is the highest possible end
-/// offset, given the file sizes. Without `limit`, a typo in `end` could cause a huge gap.
+/// `reach` is the end of the log according to the files. `limit` is the highest end offset that the
+/// file sizes allow. Without `limit`, a typo in `end` could mark a huge range of offsets as lost.
 pub(super) fn check_stated_end(
     assessment: &Assessment,
     end: u64,
@@ -57,8 +57,8 @@ pub(super) fn check_stated_end(
              Choose {whole}, {last}, or a higher offset"
         ));
     }
-    // If the log ended inside a gap, the repair would drop the records after the gap. So `end` must
-    // be at least the first offset after the gap.
+    // Reject an `end` inside a gap of missing records, because the repair would drop the intact
+    // records after the gap.
     let within = runs().any(|(start, _, last)| start <= end && end <= last);
     match runs().map(|(start, ..)| start).filter(|start| *start > end && !within).min() {
         Some(next) => refused(format!(

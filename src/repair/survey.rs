@@ -1,9 +1,9 @@
 //! A survey reads every byte of a log, and finds out what a repair must do. If the MANIFEST is
-//! damaged, the survey finds out which segments the stores contain.
+//! damaged, the survey rebuilds the list of segments from the stores.
 //!
-//! The survey also returns a list of the stores that must be written again ([`Mend`]). A repair can
-//! restore a damaged head. So a store counts as intact if its frames are intact. The survey changes
-//! no files. [`plan`](super::plan()) decides what to do.
+//! The survey lists the stores that must be rewritten ([`Mend`]). A rewrite fixes a damaged head,
+//! so only the frames decide whether a store counts as intact. The survey changes no files.
+//! [`plan`](super::plan()) decides what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -56,7 +56,8 @@ pub struct Mend {
     /// The current path of the store, if the store is misnamed or misplaced. The path is relative
     /// to the log's directory.
     pub misnamed: Option<String>,
-    /// Whether the repair seals the store although some of its records are not proven durable.
+    /// Whether the store may contain unsynced records. The repair rewrites the store to make them
+    /// durable before sealing it.
     pub unsynced: bool,
     /// Ranges that the disk cannot read. They become zeros.
     pub unreadable: Vec<Range<u64>>,
@@ -99,7 +100,7 @@ pub struct Rebuilt {
     /// The path of the substitute MANIFEST, if the survey found one. The path is relative to the
     /// log's directory.
     pub found_in: Option<String>,
-    /// Descriptions of the facts that only the MANIFEST contained.
+    /// Messages that tell the operator which information was lost with the MANIFEST.
     pub unknown: Vec<String>,
 }
 
@@ -127,13 +128,13 @@ pub struct Survey {
     /// Why the survey did not use the log's own MANIFEST. `None` if the survey used it.
     pub rebuilt: Option<Rebuilt>,
     /// Whether the end of the log is unknown. For example, the end of an unsealed store is
-    /// unreadable, or some records have unknown offsets. The end is also unknown if an ignored
-    /// MANIFEST lists more records than the stores contain.
+    /// unreadable, or some records have unknown offsets. Another cause is that the state rebuilt
+    /// from the stores has fewer records than the old MANIFEST.
     pub open_end: bool,
-    /// Whether the survey found damage, even if the repair can restore all records. By default, a
-    /// damaged log cannot be opened.
+    /// Whether the survey found damage. Damage counts even if the repair can restore all records.
+    /// By default, a damaged log cannot be opened.
     pub was_damaged: bool,
-    /// The files that the search for missing records had to skip.
+    /// The files that could not be searched for missing records.
     pub skipped: Vec<Skipped>,
     /// The misnamed, misplaced, and restored stores.
     pub(super) arranged: Arrangement,
@@ -144,12 +145,12 @@ pub struct Survey {
     pub(super) scanned: Vec<SegmentFindings>,
     /// The segments in which the first scan found damage.
     pub(super) hit: BTreeSet<u64>,
-    /// The ids of segments whose usual path contains the wrong file. The real stores have other
-    /// paths.
+    /// The segments whose store was found elsewhere, while a wrong file occupies the store's usual
+    /// path.
     pub(super) shadowed: Vec<u64>,
     /// Segments that contain records with unknown offsets.
     pub(super) unplaced: Vec<u64>,
-    /// Descriptions of the data that the search for missing records could not use.
+    /// Messages for the operator about records that the search found but could not use.
     pub(super) notes: Vec<String>,
     /// Whether the log's first offset comes from a MANIFEST.
     knows_start: bool,
@@ -190,9 +191,9 @@ impl Survey {
         self.mends.iter_mut().find(|mend| mend.id == id)
     }
 
-    /// Whether the log had a segment after its last known records. Without a MANIFEST, only a
-    /// leftover index file or `unplaced` can show a later segment. `unplaced` is the highest id of
-    /// a found segment with an unknown first offset.
+    /// Whether more segments existed after the last known record. Without a MANIFEST, there are
+    /// only two signs: a leftover index file, or records with unknown offsets. `unplaced` is the
+    /// highest segment id among the records with unknown offsets.
     fn ends_before(&self, unplaced: Option<&u64>) -> bool {
         let Findings { listing, segments, .. } = &self.findings;
         let last = segments.iter().rfind(|segment| segment.base.is_some()).map(|segment| &segment.id);
@@ -277,8 +278,8 @@ pub fn survey_seen(
             continue;
         }
         let Survey { scanned, mut hit, was_damaged, .. } = survey;
-        // A missing store can make its intact predecessor look too short. So keep only the damage
-        // that the second scan confirms.
+        // The first scan can report false damage: when a store is missing, the previous store can
+        // look too short. Keep only the damage that the second scan confirms.
         let left = whole.damaged_segments();
         hit.retain(|id| left.contains(id));
         hit.extend(arranged.patched.keys());
@@ -362,7 +363,8 @@ fn rebuild(
     if let Reading::Whole { state, .. } = &findings.manifest
         && hints.uuid.is_some()
     {
-        // A MANIFEST that lacks only its last edit still shows which segments were removed.
+        // This MANIFEST lacks only its last edit, so it still shows which segments were removed. A
+        // removed segment is not listed, but has an id of at most `last_id`.
         let known = state.segments.keys().copied().collect::<Vec<_>>();
         let stores = findings.listing.stores.keys();
         hints.dropped.extend(stores.filter(|id| **id <= state.last_id && !known.contains(id)));
@@ -395,13 +397,14 @@ fn rebuild(
     let reach = survey.findings.assessment.as_ref().map_or(0, |found| found.proven_end.max(found.valid_end));
     survey.knows_start = hints.knows_start();
     survey.unplaced = settled.unplaced.clone();
-    // If the ignored MANIFEST lists more records than the stores contain, the end of the log is
-    // unknown.
+    // The old MANIFEST may list more records than the stores contain. In that case, the end of the
+    // log is unknown.
     survey.open_end |= settled.unplaced_behind() || known_end.is_some_and(|end| end > reach);
     Ok(survey)
 }
 
-/// Returns the position after the last intact record with an ordinal below `records`.
+/// Returns the length in bytes at which to seal the store. The store ends after its last intact
+/// record. Only ordinals below `records` count.
 fn sealed_length(disk: &dyn Disk, directory: &Path, segment: &SegmentFindings, records: u64) -> Result<u64> {
     let file = segment.store.length().unwrap_or(0);
     let Some(scan) = &segment.scan else { return Ok(FIRST_FRAME.min(file)) };
@@ -421,7 +424,8 @@ fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
         return Ok(findings);
     };
     let mut told = false;
-    // For a complete segment, first offset = first offset of the next segment - record count.
+    // Work backwards from the next segment. For example, the next segment begins at offset 100, and
+    // this segment is complete with 30 records. So this segment begins at 70.
     let mut next: Option<u64> = None;
     for segment in findings.segments.iter().rev() {
         if segment.base.is_none()
@@ -454,8 +458,8 @@ fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
     inspect_as(disk, &directory, listing, manifest, Depth::Everything)
 }
 
-/// Ignores store damage that a rewrite can fix, such as a damaged head. Lists the stores that must
-/// be written again.
+/// Lists the stores that a rewrite can fix, for example stores with a damaged head. Then assesses
+/// the log as if these stores were already rewritten.
 fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Result<Survey> {
     let mut findings = with_bases(disk, findings)?;
     let mut survey = Survey {
@@ -495,7 +499,8 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         unsealed && mend.unreadable.iter().any(|range| range.end > end) && !bounded(mend.id)
     });
     let mut assessment = verdict::assess(state, &findings.segments, &findings.unnamed);
-    // Records with unknown offsets may be the last records of the log.
+    // If some records have unknown offsets, the end of the log is unknown too, because they may be
+    // the newest records.
     let records = |id: &u64| {
         let segment = findings.segments.iter().find(|segment| segment.id == *id);
         let runs =
@@ -509,8 +514,7 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
     Ok(survey)
 }
 
-/// Returns what must be repaired in a store. Returns `None` if the store needs no rewrite, or if a
-/// rewrite cannot repair it.
+/// Returns a `Mend` if the store has damage that a rewrite can fix.
 fn mend(state: &State, segment: &mut SegmentFindings, base: Option<u64>) -> Option<Mend> {
     let scan = segment.scan.as_mut()?;
     let StoreFindings::Present { length, head, base: written, epoch } = &mut segment.store else {
@@ -537,7 +541,8 @@ fn mend(state: &State, segment: &mut SegmentFindings, base: Option<u64>) -> Opti
         return None;
     }
     if let Some(broken) = scan.broken.as_mut().filter(|broken| broken.defect == Defect::Unreadable) {
-        // The repair replaces the unreadable bytes with zeros. Zeros never form a valid frame.
+        // Treat the unreadable bytes as empty space, because the repair will replace them with
+        // zeros.
         broken.defect = Defect::Nothing;
     }
     *head = Some(made);

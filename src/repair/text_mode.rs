@@ -11,7 +11,8 @@ use crate::disk::{self, DiskFile};
 
 /// The file is converted in blocks of this size. `Original` keeps 8 bytes in memory per block.
 const BLOCK: usize = 16 << 10;
-/// The maximum number of bytes to convert. No copy of a single store is larger.
+/// The maximum number of bytes to convert. Every store fits within this limit, even after it was
+/// copied as text.
 const MOST_BYTES: u64 = 8 << 30;
 
 /// The number of leading bytes that are read to detect the file type.
@@ -25,7 +26,7 @@ pub(super) fn first_bytes(file: &dyn DiskFile) -> Vec<u8> {
     first
 }
 
-/// A change that programs make to text.
+/// How a program changed a file by treating it as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Conversion {
     /// Every LF became CRLF.
@@ -72,7 +73,7 @@ impl Conversion {
 pub(super) struct Original {
     copy: Arc<dyn DiskFile>,
     conversion: Conversion,
-    /// For each block of the copy, its position in the original.
+    /// `starts[i]` is the position in the original file that corresponds to block `i` of `copy`.
     starts: Vec<u64>,
     length: u64,
 }

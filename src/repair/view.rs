@@ -1,8 +1,8 @@
 //! A view of a log's directory. In this view, every store is complete and has the right name.
 //!
-//! A repair renames and writes files only after its plan was accepted. Before that, the survey uses
-//! this view to read the log as if it were already repaired. Later, the repair reads the content of
-//! the new stores from this view.
+//! The survey uses this view to read the log as if it were already repaired. The real files must
+//! not change until the caller accepts the plan. When the repair writes the new stores, it copies
+//! their content from this view.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -86,7 +86,7 @@ impl<'a> View<'a> {
         View { inner, directory: directory.to_path_buf(), places, arranged, taken }
     }
 
-    /// Returns the ids of the segments whose file has a wrong name or contains another segment.
+    /// Returns the ids of all misnamed stores, plus the ids that appear in their wrong file names.
     pub(super) fn moved(&self) -> BTreeSet<u64> {
         self.taken.iter().chain(self.arranged.misnamed.keys()).copied().collect()
     }

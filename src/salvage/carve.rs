@@ -1,19 +1,18 @@
 //! Finds records in raw bytes, for example in a disk image, in concatenated stores, or in a store
 //! without its head.
 //!
-//! A frame's checksum depends on a seed, which this module does not know. But CRC-32 is reversible,
-//! so the search computes the seed of each candidate frame. Two adjacent candidates count as real
-//! frames if they have consecutive ordinals and the same seed (error probability: 1 in 2^64). The
-//! search uses the confirmed seed to check the following frames. An isolated frame is accepted only
-//! near a frame or head with the same seed (see [`LONE_REACH`]).
+//! A frame's checksum depends on an unknown seed. CRC-32 is reversible, so the search can compute
+//! the seed from each candidate frame. Two adjacent candidates count as real frames if they have
+//! consecutive ordinals and the same seed. Random bytes pass this test with a probability of 1 in
+//! 2^64. An isolated frame is accepted only near a frame or head with the same seed (see
+//! [`LONE_REACH`]).
 //!
-//! The search looks for frames at every multiple of 8. The search returns one [`CarvedRun`] for
-//! each fragment of a store. A frame that is split between two fragments is not found. The search
-//! skips the bytes inside an intact frame, because a payload may contain an old store.
+//! The search looks for a frame every 8 bytes, and returns one [`CarvedRun`] for each fragment of a
+//! store. A frame that is split between two fragments is not found. The search never looks inside
+//! an intact frame. The payload could be a copy of an old store, and would produce false matches.
 //!
-//! The search needs only limited time and memory, even if an attacker made the input. For each byte
-//! of input, the search hashes at most [`MOST_HASHED`] bytes. The search stops after [`MOST_FOUND`]
-//! results.
+//! The search uses bounded time and memory, even on malicious input. It hashes at most
+//! [`MOST_HASHED`] bytes per input byte, and stops after [`MOST_FOUND`] results.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -28,11 +27,10 @@ use crate::segment::store::{self, FIRST_FRAME, Head};
 /// The search stops after this many results of one kind: frame sequences, heads, base sectors, or
 /// manifests.
 pub const MOST_FOUND: usize = 1 << 17;
-/// The maximum distance in bytes between an isolated frame and a frame or head with the same seed.
-/// The search ignores more distant frames.
+/// The search accepts an isolated frame only near another frame or head with the same seed.
+/// `LONE_REACH` is the maximum distance, in bytes.
 pub const LONE_REACH: u64 = 64 << 20;
-/// For each byte of input, the search hashes at most this many bytes, even if an attacker made the
-/// input.
+/// The maximum number of bytes hashed per input byte, even on malicious input.
 pub const MOST_HASHED: u64 = 160;
 
 /// The size of a block of input. The limit on hashed bytes applies to each block separately.
@@ -57,12 +55,13 @@ pub struct FoundHead {
     pub head: Head,
 }
 
-/// A candidate for a base sector. Frames with the same seed confirm the candidate.
+/// A sector that looks like a base sector. It counts as real if the search finds frames with the
+/// same seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundBase {
     /// The position of the sector.
     pub position: u64,
-    /// The seed with which the sector's checksum is valid.
+    /// The seed, computed from the sector's checksum.
     pub seed: Seed,
     /// The offset of the first record in the store.
     pub base: u64,
@@ -89,7 +88,7 @@ pub struct Carved {
     pub heads: Vec<FoundHead>,
     /// Base sectors, sorted by position.
     pub bases: Vec<FoundBase>,
-    /// The positions of manifests, and the log uuids in these manifests.
+    /// The position and the log uuid of each manifest.
     pub manifests: Vec<(u64, [u8; 16])>,
     /// Sequences of consecutive frames, mostly sorted by position.
     pub runs: Vec<CarvedRun>,
@@ -102,8 +101,8 @@ pub struct Carved {
     pub hashed_bytes: u64,
 }
 
-/// The wanted records, keyed by the seed of their segment. The search accepts a wanted frame even
-/// if no other frame is near it.
+/// The records to search for, keyed by their segment's seed. The search accepts their frames even
+/// if no other frame is nearby.
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
     ordinals: BTreeMap<u32, Vec<Range<u32>>>,
@@ -179,7 +178,8 @@ fn search(
     carver.found
 }
 
-/// The seed, the ordinal, and the lowest possible position of a segment's next frame.
+/// Describes the next expected frame of a segment: its seed, its ordinal, and its earliest
+/// position.
 #[derive(Debug, Clone, Copy)]
 struct Active {
     seed: Seed,
@@ -202,8 +202,8 @@ struct Carver<'a, S: Source + ?Sized> {
     active: VecDeque<Active>,
     /// All bytes before this position were already searched.
     looked_to: u64,
-    /// The remaining hashing budget of this block, in bytes. Only candidates that are not frames
-    /// use the budget. When the budget is 0, the search switches to prefix checksums.
+    /// How many more bytes the search may hash for false candidates in this block. At 0, the search
+    /// switches to precomputed prefix checksums.
     credit: u64,
     block_end: u64,
     prefixes: Option<Prefixes>,
@@ -265,8 +265,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         }
     }
 
-    /// Adds a head, a base sector, or the start of a MANIFEST to the results. Returns `true` for a
-    /// head, so that the search skips the sector.
+    /// Checks `position` for a head, a base sector, or the start of a MANIFEST. Adds any match to
+    /// the results. Returns `true` for a head, which tells the caller to skip the sector.
     fn look_for_sector(&mut self, position: u64) -> bool {
         let length = (SECTOR as u64).min(self.end - position);
         let Some(sector) = self.window.bytes(position, usize::try_from(length).unwrap_or(SECTOR)) else {
@@ -295,8 +295,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
             && header.lag.records().is_none_or(|lag| u64::from(lag) < self.most_ordinals)
     }
 
-    /// Returns the frame's seed if the seed is confirmed. A neighbouring frame, an expected frame
-    /// in `active`, or a record in `wanted` can confirm it.
+    /// Computes the seed of a candidate frame, and returns it if the frame is real. The proof is a
+    /// matching seed in the next frame, in `active`, or in `wanted`.
     fn prove(
         &mut self,
         position: u64,
@@ -384,8 +384,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         }
     }
 
-    /// Reads consecutive frames with `seed`. `prove` must have accepted the first frame. Returns
-    /// the position after these frames.
+    /// Reads consecutive frames with `seed`, and returns the position after them. Call this
+    /// function only after `prove` has accepted the frame at `position`.
     fn follow(&mut self, position: u64, ordinal: u32, seed: Seed) -> u64 {
         let is_new = !self.active.iter().any(|active| active.seed == seed);
         // If the segment is in `wanted`, the search has already found its isolated frames.
@@ -406,7 +406,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         self.active.push_front(active);
     }
 
-    /// Reads the valid frames of `seed` with consecutive ordinals, up to the position `end`.
+    /// Reads frames up to the position `end`. Stops early at a frame with the wrong seed or
+    /// ordinal.
     fn walk(&mut self, start: u64, ordinal: u32, seed: Seed, end: u64) -> CarvedRun {
         let mut run = Run {
             ordinals: ordinal..ordinal,
@@ -447,7 +448,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         CarvedRun { seed, run, watermark }
     }
 
-    /// Like [`Carver::payload`], but for the next expected frame. The window moves to this frame.
+    /// Like [`Carver::payload`], but also moves `window` forward to the frame.
     fn payload_ahead(&mut self, position: u64, header: &Header) -> Option<PayloadChecksum> {
         let whole = header.frame_bytes();
         if self.prefixes.is_none() && whole <= WINDOW_BYTES as u64 {
@@ -456,8 +457,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         self.payload(position, header)
     }
 
-    /// Searches for isolated frames with `seed` before the position `first`. The search skipped the
-    /// isolated frames earlier, because the seed was not confirmed yet.
+    /// Goes back to find isolated frames before the position `first`. The forward search skipped
+    /// them, because `seed` was not confirmed yet.
     fn look_back(&mut self, first: u64, ordinal: u32, seed: Seed) {
         let mut position = self.looked_to.max(first.saturating_sub(LONE_REACH));
         position += (first - position) % frame::ALIGNMENT;
@@ -512,7 +513,6 @@ impl Active {
     }
 }
 
-// The distance between two prefix checksums must be small enough for the limit `MOST_HASHED`. To
-// check one position, the search needs four prefix checksums. Each lookup hashes fewer bytes than
-// lie between two stored checksums.
+// To stay within `MOST_HASHED`, the stored prefix checksums must be at most 256 bytes apart.
+// Checking one position takes four prefix lookups, and each lookup hashes fewer than 256 bytes.
 const _: () = assert!((BLOCK_BYTES + 2 * FRAME_REACH).div_ceil(MOST_PREFIXES).next_power_of_two() <= 256);

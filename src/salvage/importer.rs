@@ -1,8 +1,8 @@
-//! Creates a complete log from records that were salvaged or that come from another system.
+//! Creates a complete log from existing records: salvaged ones, or records from another system.
 //!
-//! The caller passes each record with its offset. Offsets without a record are marked as lost. The
-//! result is a closed log. All its segments are sealed and have indexes. `Log::append` cannot
-//! replace the importer, because it cannot skip offsets.
+//! The caller passes each record with its offset. Unlike `Log::append`, the importer can skip
+//! offsets, and marks them as lost. The result is a closed log. All its segments are sealed and
+//! have indexes.
 //!
 //! The MANIFEST is written last. So if an import is interrupted, the directory contains stores but
 //! no MANIFEST. That directory counts as a damaged log, and cannot be opened. To repeat the import,
@@ -31,8 +31,8 @@ use crate::segment::bulk_writer::{MOST_RECORDS, SegmentWriter};
 use crate::segment::store::{self, Base, Head, Origin, Store};
 use crate::segment::{self, Place};
 
-/// A gap of more than this many records starts a new segment. A shorter gap takes 16 bytes per
-/// missing record in the current segment.
+/// The longest gap within a segment, in records. Each missing record takes 16 bytes. After a longer
+/// gap, the importer starts a new segment.
 const MOST_SKIPPED: u64 = 1024;
 
 /// Creates a new log from existing records, in a new directory.
@@ -97,7 +97,7 @@ pub struct Imported {
     pub bytes: u64,
     /// The number of segments.
     pub segments: usize,
-    /// The offsets for which reading returns [`Error::Lost`].
+    /// The lost offsets. Reading one of them returns [`Error::Lost`].
     pub lost: Vec<Range<u64>>,
 }
 
@@ -111,13 +111,13 @@ impl fmt::Debug for Importer {
 }
 
 impl Importer {
-    /// Starts an import into `directory`, which must be empty or not exist. `front` is the first
-    /// offset of the log. This function uses only three of the `options`: the disk,
-    /// `segment_bytes`, and `first_offset`. `first_offset` must not be above `front`.
+    /// Starts an import into a new or empty `directory`. The new log begins at offset `front`. Only
+    /// three of the `options` apply: the disk, `segment_bytes`, and `first_offset`. `front` must be
+    /// at least `first_offset`.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] if the directory is not empty, or if `front` is too high or too
-    /// low. [`Error::Locked`] if another program has locked the directory. All other errors are
+    /// Returns [`Error::InvalidOption`] if the directory is not empty or `front` is out of range.
+    /// Returns [`Error::Locked`] if another program has locked the directory. All other errors are
     /// disk errors.
     pub fn begin(options: &Options, directory: impl AsRef<Path>, front: u64) -> Result<Importer> {
         options.check()?;
@@ -244,9 +244,8 @@ impl Importer {
         Ok(())
     }
 
-    /// Makes all records durable, and writes the MANIFEST. The log's next offset is the maximum of
-    /// `end` and the offset after the last record. Offsets between the last record and `end` are
-    /// marked as lost.
+    /// Makes all records durable, and writes the MANIFEST. The log's next offset will be at least
+    /// `end`. If the records stop before `end`, the remaining offsets are marked as lost.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the list of lost ranges does not fit into a MANIFEST. All other
@@ -256,15 +255,15 @@ impl Importer {
         self.seal_current()?;
         if end > self.next {
             self.state.lost.insert(self.next..end);
-            // Seal an empty segment at `end`, so that the MANIFEST keeps this offset. A Close edit
-            // is not enough, because opening the log removes that edit. Without the segment, new
-            // records would reuse the lost offsets after a crash.
+            // Seal an empty segment at `end`, so that the MANIFEST remembers where the log ends.
+            // Otherwise, new records would reuse the lost offsets after a crash. The MANIFEST's
+            // `Close` entry is not enough, because opening the log removes that entry.
             self.current = Some(self.begin_segment(end)?);
             self.seal_current()?;
             self.next = end;
         }
         self.state.closed = Some(Close { length: 0, next_offset: self.next });
-        // Make the names of all stores durable before the MANIFEST is written.
+        // Sync the directory before writing the MANIFEST, so that all stores survive a crash.
         let directory = self.place.directory.clone();
         disk::sync_dir(self.disk.as_ref(), &directory)
             .map_err(|error| Error::failed_sync(&directory, error))?;
@@ -286,13 +285,13 @@ impl Importer {
         })
     }
 
-    /// Whether the segment has no space for `gap` lost records and a frame of `bytes` bytes.
+    /// Whether the next frame needs a new segment. `bytes` is the frame's size, and `gap` is the
+    /// number of lost records before it.
     fn is_full(&self, gap: u64, bytes: u64) -> bool {
         let Some(current) = &self.current else { return false };
         let length = current.writer.length().saturating_add(gap.saturating_mul(HEADER_BYTES));
         let count = current.writer.count().saturating_add(gap);
-        // All records of a batch must be in the same segment. The only exceptions are batches that
-        // are too large.
+        // Keep a batch in one segment, unless the batch exceeds `MAX_BATCH_BYTES`.
         let batch = length.saturating_add(bytes).saturating_sub(current.batch_start);
         let keep_together = self.in_batch && gap == 0 && batch <= MAX_BATCH_BYTES;
         gap > MOST_SKIPPED

@@ -1,8 +1,8 @@
 //! Writes a complete new segment, for a recovery or an import. No other code reads the segment
 //! until it is complete.
 //!
-//! Invariants: the base sector is written together with the first frames. The segment is not in the
-//! manifest yet, so no frame states that the segment's records are durable.
+//! Invariants: the base sector is written together with the first frames. The frames never mark
+//! this segment's records as durable, because the manifest does not list the segment yet.
 
 use crate::disk::Disk;
 use crate::error::{Error, Result};
@@ -86,8 +86,8 @@ impl SegmentWriter {
         if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Skips `count` ordinals, because their records are missing. Writes 16 zero bytes for each
-    /// missing record, because a scan assumes that every record takes at least 16 bytes.
+    /// Skips the ordinals of `count` missing records, and writes 16 zero bytes for each. Scans need
+    /// this padding, because they assume at least 16 bytes per record.
     pub(crate) fn skip(&mut self, count: u32) -> Result<()> {
         for _ in 0..count {
             let _ = self.index.push(index::NO_FRAME);

@@ -5,12 +5,12 @@
 //! disk. This module does no I/O. The reader checks the ordinal in each frame, and rebuilds the
 //! index if the ordinal is wrong.
 //!
-//! Every position is a multiple of 8, and is below 2^35. So the index divides each position by 8,
-//! and stores the result in a `u32`. The result is called a *unit*. Unit 0 is the store's head
-//! sector, never a frame. So the index uses 0 to mean "no intact frame".
+//! The index stores each position divided by 8, and calls this value a *unit*. A unit fits into a
+//! `u32`, because all positions are multiples of 8 below 2^35. Unit 0 means "no intact frame". That
+//! value is free, because position 0 holds the store's head sector.
 //!
-//! All entries of an index have the same size. So a lookup needs at most two reads, and decodes
-//! only one entry. In most logs, an entry needs at most two bytes.
+//! Entries have a fixed size, so a lookup can go directly to the right entry. A lookup needs at
+//! most two reads. In most logs, an entry takes at most two bytes.
 //!
 //! All numbers in the file are little-endian. The file has a header of 64 bytes, and then the body.
 //!
@@ -52,8 +52,8 @@ const VERSION: u32 = 1;
 const UNIT_BYTES: u64 = 8;
 const BLOCK_RECORDS: u32 = 64;
 
-/// Converts a position to a unit. Returns `None` if the position is not a multiple of 8, or is not
-/// below 2^35.
+/// Converts a position to a unit (position divided by 8). Returns `None` if the position is
+/// unaligned or too large (2^35 or more).
 #[inline]
 fn unit_of(position: u64) -> Option<u32> {
     if position.is_multiple_of(UNIT_BYTES) { u32::try_from(position / UNIT_BYTES).ok() } else { None }
@@ -67,7 +67,7 @@ pub(crate) struct IndexIdentity {
     pub(crate) seed: u32,
 }
 
-/// The reason why an index file cannot be used. The log then rebuilds the index from the store.
+/// The reason why an index file is unusable. The log rebuilds an unusable index from the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(crate) enum IndexDefect {
     /// The file is shorter than a header.
@@ -168,18 +168,20 @@ impl Form {
     }
 }
 
-/// `Form::Blocked` stores one base (the lowest unit) for each block. Returns the size of all bases
-/// in bytes.
+/// Returns the size in bytes of the base table in `Form::Blocked`. The table has one `u32` for each
+/// block of 64 records.
 #[inline]
 fn bases_bytes(count: u32) -> u64 {
     4 * u64::from(count.div_ceil(BLOCK_RECORDS))
 }
 
-/// Properties of the positions. The encoder needs these properties to choose the smallest encoding.
+/// Describes which encodings can represent the positions, so that the encoder can choose the
+/// smallest.
 struct Survey {
     /// The first record's unit, and the stride. `None` if the records are not evenly spaced.
     fixed: Option<(u32, u32)>,
-    /// Whether each unit is at most `u16::MAX` above the lowest unit of its block.
+    /// Whether `Form::Blocked` is possible: within each block, the units must differ by at most
+    /// `u16::MAX`.
     blocked: bool,
 }
 
@@ -221,9 +223,8 @@ impl Survey {
 
 /// Encodes an index file. Chooses the `Form` that gives the smallest file.
 ///
-/// `positions` contains the positions of `count` records in the store, in order. The position of a
-/// damaged record is [`NO_FRAME`]. This function also writes `NO_FRAME` for missing and invalid
-/// positions.
+/// `positions` should yield the store positions of `count` records, in order. Pass [`NO_FRAME`] for
+/// a damaged record. Missing or invalid positions are encoded as `NO_FRAME` too.
 ///
 /// To save memory, the function iterates over `positions` up to three times instead of collecting
 /// them.
@@ -323,7 +324,7 @@ impl IndexHeader {
     /// longer.
     ///
     /// # Errors
-    /// Returns the defect of the header. To check that the index belongs to the segment, use
+    /// Fails if the header is invalid. To check that the index belongs to the segment, use
     /// [`IndexHeader::matches`].
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, IndexDefect> {
         let bytes = bytes.first_chunk::<INDEX_HEADER_BYTES>().ok_or(IndexDefect::Short)?;
@@ -356,7 +357,7 @@ impl IndexHeader {
         Ok(header)
     }
 
-    /// Whether a correct encoder can write a header with these fields.
+    /// Whether the header's fields are consistent with each other.
     fn is_consistent(&self) -> bool {
         match (self.form, self.count.checked_sub(1)) {
             (Form::Fixed, Some(last)) => {
@@ -418,7 +419,8 @@ impl IndexHeader {
         self.count
     }
 
-    /// The length of the whole file in bytes. A file with another length must not be used.
+    /// The expected length of the whole file in bytes. The caller must reject a file of any other
+    /// length.
     pub(crate) fn file_bytes(&self) -> u64 {
         INDEX_HEADER_BYTES as u64 + self.body_bytes()
     }
@@ -447,8 +449,7 @@ impl IndexHeader {
 
     /// Returns the position of a record's frame. The body must be in memory or in a memory map.
     ///
-    /// Returns `None` if there is no such record, if the record has no intact frame, or if the
-    /// entry is invalid.
+    /// Returns `None` for an out-of-range ordinal, a damaged record, or an invalid index entry.
     #[inline]
     pub(crate) fn lookup_in(&self, body: &[u8], ordinal: u32) -> Option<u64> {
         let unit = match self.location_of(ordinal)? {

@@ -1,9 +1,9 @@
 //! Checks whether an index file matches the frames of its store.
 //!
-//! The scan of the store calls [`IndexCheck::record`] for each record, in ascending order.
-//! Invariant: only one chunk of the index is in memory at a time. The file is read twice. The first
-//! pass verifies the checksum, and the second pass compares the entries. The comparison stops at
-//! the first wrong entry.
+//! While scanning the store, call [`IndexCheck::record`] for each record in ascending order. The
+//! check reads the index file twice: once to verify the checksum, and once to compare the entries.
+//! The comparison stops at the first wrong entry. Invariant: only one chunk of the index is in
+//! memory at a time.
 //!
 //! A segment may have a billion records, so this module does not keep all their positions in
 //! memory.
@@ -33,7 +33,7 @@ struct Open {
 }
 
 impl IndexCheck {
-    /// Opens the index of segment `id`. Makes all checks that do not need the store.
+    /// Opens and validates the index file of segment `id`. Does not read the store.
     pub(crate) fn begin(
         disk: &dyn Disk,
         directory: &Path,

@@ -1,9 +1,9 @@
 //! Opens, checks, rebuilds, and writes index files.
 //!
 //! Invariants: an index file is used only if it is complete and belongs to the segment. Its record
-//! count and store length must match too. A new index file is first written under a temporary name,
-//! and then renamed. A rebuild misses the records in an unreadable part of the store.
-//! [`Scanned::unreadable`] reports where that part begins.
+//! count and store length must match the segment too. New index files are written under a temporary
+//! name, and then renamed. If part of the store is unreadable, a rebuilt index omits the records in
+//! that part. [`Scanned::unreadable`] reports where the part begins.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::segment::store::{FIRST_FRAME, Store};
 pub(super) struct FileIndex {
     header: IndexHeader,
     body: IndexBody,
-    /// Whether this index comes from a scan of a partly unreadable store.
+    /// Whether this index may lack records, because the rebuild could not read the whole store.
     pub(super) partial: bool,
 }
 
@@ -31,7 +31,7 @@ enum IndexBody {
 }
 
 impl FileIndex {
-    /// Opens an index file. Checks the body, unless `checked` is true.
+    /// Opens an index file. If `checked` is true, skips verifying the body's checksum.
     pub(super) fn load(
         place: &Place,
         id: u64,
@@ -45,7 +45,7 @@ impl FileIndex {
         if place.use_maps
             && let Ok(Some(map)) = maps::map(file.as_ref(), header.file_bytes())
         {
-            // An index file never changes, because a new index is written to a new file.
+            // Mapping the whole file is safe, because index files are never modified in place.
             map.publish(header.file_bytes());
             return Ok(FileIndex { header, body: IndexBody::Map(map), partial: false });
         }
@@ -108,8 +108,8 @@ impl std::fmt::Display for Unusable {
     }
 }
 
-/// Opens an index file, and checks that its header matches the manifest. Checks the body too,
-/// unless `checked` is true.
+/// Opens an index file, and checks that its header matches the manifest. If `checked` is true,
+/// skips verifying the body's checksum.
 pub(super) fn open_index(
     disk: &dyn Disk,
     directory: &Path,
@@ -215,8 +215,8 @@ pub(crate) fn has_index(place: &Place, id: u64, base: u64, sealed: SealedEnd) ->
     open_index(place.disk.as_ref(), &place.directory, &place.uuid, id, count, sealed.length, true).is_ok()
 }
 
-/// Reads every record of a sealed segment from the store at `path`. Writes the index file if at
-/// most `allowed` records are damaged. Returns the number of damaged records.
+/// Scans the sealed store at `path`, and returns the number of damaged records. Writes the index
+/// file, unless that number exceeds `allowed`.
 pub(crate) fn build_index(
     place: &Place,
     path: PathBuf,
@@ -245,8 +245,7 @@ pub(crate) fn count_absent(
     read_all(place, path, id, base, sealed).map(|(_, absent)| absent)
 }
 
-/// Returns the positions of all records of a sealed segment, and the number of records that are not
-/// intact.
+/// Scans a sealed segment. Returns its index, and the number of damaged or missing records.
 fn read_all(
     place: &Place,
     path: PathBuf,

@@ -1,8 +1,8 @@
 //! A segment: a store and an index.
 //!
-//! Invariants: each read checks the ordinal in the frame, because the index may be wrong. If the
-//! ordinal is wrong, the read scans the store once to rebuild the index. A record that is still
-//! missing counts as damaged. The files of a sealed segment are opened at the first read.
+//! Invariants: the index may be wrong, so the reader always checks the ordinal in the frame. On a
+//! mismatch, the reader scans the store once to rebuild the index. If the scan does not find the
+//! record, the record counts as damaged. A sealed segment opens its files on the first read.
 
 pub(crate) mod bulk_writer;
 pub(crate) mod index;
@@ -53,8 +53,8 @@ impl Place {
         self.directory.join(name)
     }
 
-    /// Deletes the files of dropped segments. If a deletion fails, the next open of the log deletes
-    /// the file.
+    /// Deletes the files of dropped segments. Any leftover files are deleted the next time the log
+    /// is opened.
     pub(crate) fn remove_files(&self, ids: &[u64]) {
         for id in ids {
             for name in [names::store(*id), names::index(*id)] {
@@ -83,7 +83,7 @@ pub(crate) struct Segment {
     pub(crate) sealed: Option<SealedEnd>,
     store: OnceLock<Arc<Store>>,
     index: SegmentIndex,
-    /// The positions from a scan of the store. The scan is necessary only if the index is wrong.
+    /// A fallback index, built by scanning the store. It is needed only if `index` is wrong.
     scanned: OnceLock<MemoryIndex>,
     /// A thread holds this lock while it opens files or rebuilds an index.
     opening: Mutex<()>,
@@ -156,9 +156,10 @@ impl Segment {
         }
     }
 
-    /// Returns a copy of this segment that has no open files. Returns `None` if the files are
-    /// already closed or cannot be reopened. Also returns `None` if the segment was read since the
-    /// last call.
+    /// Lets the caller close the files of an idle segment: returns a copy of the segment without
+    /// open files. A segment is idle if nobody has read it since the last call. Returns `None` if
+    /// the segment is not idle. Also returns `None` if the files are already closed or must stay
+    /// open.
     pub(crate) fn closed_if_unread(&self) -> Option<Segment> {
         let SegmentIndex::File { rebuilt, .. } = &self.index else { return None };
         let end = self.sealed.filter(|_| self.store.get().is_some() && rebuilt.get().is_none())?;
@@ -203,7 +204,7 @@ impl Segment {
         if self.place.use_maps { store.map_for_reading() } else { None }
     }
 
-    /// Whether the segment is not sealed yet, and is read through a memory map.
+    /// Whether the segment is both unsealed and memory-mapped.
     pub(crate) fn is_mapped_and_unsealed(&self) -> bool {
         let mapped = |store: &Arc<Store>| self.map_for_reading(store).is_some();
         self.sealed.is_none() && self.store.get().is_some_and(mapped)
@@ -286,8 +287,8 @@ impl Segment {
         }
     }
 
-    /// The slow path of `read`, for a wrong index. Rebuilds the index once. Returns an error if the
-    /// record is still missing.
+    /// The slow path of `read`, used when the index does not point to a valid frame. Rebuilds the
+    /// index once, and retries. Returns an error if the record is still missing.
     #[cold]
     fn read_again(
         &self,
@@ -306,8 +307,8 @@ impl Segment {
                 "the index or the record is damaged, so the log builds a new index"
             );
             self.rebuild_index(rebuilt)?;
-            // If the rebuilt index lacks the record, `failed` keeps the position from the old
-            // index.
+            // If the new index lacks the record, keep the original failure in `failed` for the
+            // error message.
             if let Some(position) = self.position(ordinal)? {
                 match store.read(position, ordinal, verify, self.place.use_maps) {
                     Ok((payload, header)) => {
@@ -355,8 +356,8 @@ impl Segment {
         }
     }
 
-    /// Scans the whole store for a record. Caches the scan result, unless some bytes were
-    /// unreadable. Returns `Err` if the record is not found in a partly unreadable store. The error
+    /// Scans the whole store for a record. Caches the scan result if the whole store was readable.
+    /// `Err` means that the record was not found, but may be in an unreadable part. The error
     /// contains the first unreadable position.
     fn search(&self, store: &Store, ordinal: u32) -> std::result::Result<Option<u64>, u64> {
         if let Some(index) = self.scanned.get() {
@@ -467,8 +468,8 @@ impl Segment {
         let count = record_count(self.base, end, length.min(store.published()));
         let scanned = scan_index(store, self.base, count, length);
         let bytes = encode_index(&self.place.uuid, self.id, length, &scanned.index, count);
-        // Unreadable bytes may be readable later, so write the index file only if the index is
-        // complete.
+        // Save only a complete index. A read error may be temporary, so a later scan may find more
+        // records.
         let whole = count == self.count() && scanned.unreadable.is_none();
         let kept =
             whole && self.place.writable && write_index_bytes(&self.place, self.id, &bytes, false).is_ok();
@@ -491,8 +492,8 @@ fn unreadable_at(store: &Store, position: u64) -> Error {
     Error::io("reading", store.path(), Some(position), error)
 }
 
-/// Returns the number of records between two offsets. The result is capped at what fits into a
-/// store of `length` bytes. So a wrong offset on disk cannot cause a large allocation.
+/// Returns `end - base`, capped at the number of records that fit into a store of `length` bytes.
+/// The cap prevents a huge allocation if an offset on disk is corrupt.
 pub(crate) fn record_count(base: u64, end: u64, length: u64) -> u32 {
     let most = length.saturating_sub(FIRST_FRAME) / crate::format::frame::HEADER_BYTES;
     u32::try_from(end.saturating_sub(base).min(most)).unwrap_or(u32::MAX)

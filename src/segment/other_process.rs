@@ -1,8 +1,7 @@
-//! Reads the frames of an unsealed segment to which another process appends.
+//! Reads an unsealed segment while another process is appending to it.
 //!
-//! This module remembers the end of the last frame. The module also tracks which records are proven
-//! durable. The last frames may be incomplete, and the other process can replace them after a
-//! failed write. Invariant: a record enters the index only after a later frame proves it durable.
+//! The newest frames may be incomplete, and the writer may replace them after a failed write.
+//! Invariant: a record enters the index only after a later frame proves that the record is durable.
 //! An indexed record never changes.
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,7 +22,7 @@ pub(crate) struct Growing {
     store: Arc<Store>,
     /// The position at which the next record is expected.
     position: u64,
-    /// The last mark at `position`. A mark is a frame without a record.
+    /// The mark that the last scan found at `position`. A mark is a frame without a record.
     mark: Option<Header>,
     /// The records that may not be durable yet.
     unproven: VecDeque<Unproven>,
@@ -47,9 +46,9 @@ pub(crate) fn open_store(place: &Place, id: u64) -> Result<Arc<Store>> {
 }
 
 impl Growing {
-    /// Prepares to read the records of `store`. `known` contains a record offset and the matching
-    /// position in the store. The MANIFEST states that all earlier records were durable. So if one
-    /// of them is unreadable, it is damaged.
+    /// Prepares to read the records of `store`. `known` is the end of the durable records according
+    /// to the MANIFEST, as `(offset, position)`. An unreadable record before that point counts as
+    /// damaged.
     pub(crate) fn new(
         place: &Arc<Place>,
         store: Arc<Store>,
@@ -171,7 +170,7 @@ pub(crate) fn base_of(store: &Store) -> Result<Option<u64>> {
     Ok(store::parse_base(&sector, store.seed()).map(|base| base.offset))
 }
 
-/// Lets a scan read a store to which another process appends. The last bytes may not be durable.
+/// A scan source for a store that another process is writing. The last bytes may not be durable.
 struct Written<'a>(&'a Store, u64);
 
 impl Source for Written<'_> {

@@ -1,11 +1,11 @@
 //! A store: the file that contains the frames of a segment.
 //!
 //! A store contains a head sector, a base sector, and then the frames. The head is written when the
-//! file is created. The base sector contains the first offset, which is still unknown at creation.
-//! So the base sector is written with the first frames.
+//! file is created. The base sector holds the offset of the first record. That offset is not known
+//! in advance, so the base sector is written with the first frames.
 //!
-//! The *published end* is the position up to which readers may read. Invariants: the bytes below
-//! this position never change, and are never truncated. These rules make memory-mapped reads safe.
+//! Readers may read up to a position called the *published end*. Invariants: the bytes below this
+//! position never change, and are never truncated. These rules make memory-mapped reads safe.
 
 mod sectors;
 
@@ -32,7 +32,7 @@ pub(crate) use sectors::{SECTOR, encode_base, parse_base, parse_base_unseeded};
 pub const FIRST_FRAME: u64 = 2 * SECTOR_BYTES;
 /// The position of the base sector.
 pub const BASE_POSITION: u64 = SECTOR_BYTES;
-/// The format version of stores that this build writes and reads.
+/// This build reads and writes this version of the store format.
 pub const FORMAT_VERSION: u32 = 1;
 
 /// The number of bytes to preallocate for a new store.
@@ -104,8 +104,8 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Deletes the file of an earlier, failed attempt to create this store. For example, the disk
-    /// may have been full.
+    /// Deletes any leftover file of this store. An earlier attempt to create the store may have
+    /// failed, for example on a full disk.
     pub(crate) fn clear_place(disk: &dyn Disk, directory: &Path, id: u64) -> Result<()> {
         let path = directory.join(names::store(id));
         // The deletion is part of creating the store, so the error says "creating".
@@ -144,7 +144,7 @@ impl Store {
         match made {
             Ok(file) => Ok(Store::new(&head.uuid, head.id, path, file, reserved, FIRST_FRAME, 0)),
             Err(error) => {
-                // Ignore an error, because the next open of the log deletes the file anyway.
+                // Ignore errors: a leftover file is deleted the next time the log is opened.
                 let _ = disk.remove(&path);
                 Err(error)
             }
@@ -235,8 +235,8 @@ impl Store {
         self.published.load(Ordering::Acquire)
     }
 
-    /// Preallocates space for frames up to `end`. The space usually doubles. One call adds at most
-    /// `LARGEST_RESERVE`, unless `end` needs more.
+    /// Preallocates the file up to at least `end`. The file usually doubles in size, but the step
+    /// is capped at `LARGEST_RESERVE`. The step is larger only if needed to reach `end`.
     pub(crate) fn reserve(&self, end: u64, most: u64) -> Result<()> {
         let _growing = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = self.reserved();
@@ -266,8 +266,8 @@ impl Store {
         }
     }
 
-    /// Keeps the file open until the returned [`Hold`] is dropped. Fails if the file must be
-    /// reopened and the process has no free file handle.
+    /// Keeps the file open until the returned [`Hold`] is dropped. This call may have to reopen the
+    /// file, which fails if the process is out of file handles.
     pub(crate) fn hold(&self) -> Result<Hold> {
         Hold::on(&self.file).map_err(|error| Error::io("opening", &self.path, None, error))
     }
@@ -277,17 +277,17 @@ impl Store {
             .map_err(|error| Error::io_or_no_space("writing", &self.path, bytes.len() as u64, error))
     }
 
-    /// Writes a hint: bytes that do not need to survive a crash. The file may be closed after this
-    /// write without a sync.
+    /// Writes a hint: bytes that do not need to survive a crash. A hint does not require a sync
+    /// before the file is closed.
     pub(crate) fn write_hint(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         disk::retry_interrupted(|| self.file.write_hint_at(bytes, position)).map(|_| ())
     }
 
-    /// Writes up to `ahead` zeros after `end`, but only into preallocated space.
+    /// Fills the preallocated space after `end` with zeros. `ahead` is the maximum number of bytes
+    /// to write.
     ///
-    /// The next sync also writes these zeros to the disk. Later records then overwrite blocks that
-    /// already exist on the disk. The syncs of these records are faster, because the filesystem
-    /// does not have to change its metadata.
+    /// The zeros make later syncs faster. Once the zeros are on disk, new records only overwrite
+    /// existing blocks. Overwriting a block needs no update of filesystem metadata.
     pub(crate) fn zero_ahead(&self, end: u64, ahead: u64) -> io::Result<()> {
         let zeroed = self.zeroed.load(Ordering::Relaxed);
         let until = end.saturating_add(ahead).min(self.reserved());
@@ -368,7 +368,8 @@ impl Store {
         self.mapped_larger(end)
     }
 
-    /// Creates the first memory map. After a failure, retries once every `READS_BETWEEN` reads.
+    /// Creates the first memory map. If mapping fails, the next attempt happens after
+    /// `READS_BETWEEN` reads.
     #[cold]
     fn mapped_first(&self) -> Option<&Arc<Map>> {
         const READS_BETWEEN: u32 = 256;
@@ -435,7 +436,8 @@ impl Store {
         let mut first = [0; FIRST_READ];
         let mut there = usize::try_from(published - position).unwrap_or(FIRST_READ).min(FIRST_READ);
         if self.read_exact(first.get_mut(..there).unwrap_or_default(), position).is_err() {
-            // The unreadable bytes may be after the record. Retry with only the header.
+            // The failed read may have hit a bad sector beyond this record. Retry, and read only
+            // the header.
             there = HEADER_LENGTH;
             self.read_exact(first.get_mut(..there).unwrap_or_default(), position).map_err(ReadFailure::Io)?;
         }
@@ -449,8 +451,8 @@ impl Store {
         let payload = match rest.get(..length) {
             Some(payload) => payload,
             None => {
-                // The frame lies within the published bytes, so the file size limits this
-                // allocation.
+                // This allocation cannot exceed the file size, because `check_header` has checked
+                // the frame's length.
                 whole = vec![0; length];
                 let (held, missing) = whole.split_at_mut(rest.len().min(length));
                 held.copy_from_slice(rest);
@@ -508,9 +510,9 @@ impl Store {
     }
 }
 
-/// Checks the frame of the record `ordinal` at `position`. `bytes` must return the requested range
-/// of the file. Returns the payload's position and the frame's header. If a seed is given, also
-/// verifies the checksum.
+/// Checks that `position` holds a valid frame for record `ordinal`. Verifies the checksum only if
+/// `seed` is given. The callback `bytes` must return the requested range of the file. Returns the
+/// payload's position and the frame's header.
 #[inline]
 pub(crate) fn check_frame<'a>(
     bytes: impl Fn(Range<u64>) -> Option<&'a [u8]>,
@@ -554,7 +556,7 @@ pub(crate) fn check_header(
     Ok(header)
 }
 
-/// Lets a scan read an open file.
+/// Adapts an open file to the `Source` trait, for scanning.
 pub(crate) struct FileSource<'a> {
     pub(crate) file: &'a dyn DiskFile,
     pub(crate) length: u64,

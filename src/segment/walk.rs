@@ -1,9 +1,9 @@
 //! Reads a segment's frames in order, without the index.
 //!
-//! A walk remembers the position at which the next frame should begin. A walk reads the bytes from
-//! the store's memory map. Without a map, a walk reads many records at once into a buffer, the
-//! *window*. Invariant: `step` checks each frame's ordinal, its bounds, and (if `verify` is set)
-//! its checksum. If a check fails, the caller reads the record through the index.
+//! A `Walk` remembers where the next frame should begin, and reads from the store's memory map.
+//! Without a map, it loads many records at once into a buffer called the *window*. Invariant:
+//! `step` always checks the frame's ordinal and bounds. If `verify` is set, `step` checks the
+//! checksum too. If a check fails, the caller falls back to the index.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use crate::segment::store::{self, Payload, Store};
 /// The size of the first read into a window, in bytes. This size is small, because a reader may
 /// stop after a few records.
 const FIRST_WINDOW: usize = 16 << 10;
-/// Each read is twice as large as the previous read, up to this size. A larger window would not
-/// stay in the CPU cache. The window exceeds this size only to hold one larger frame.
+/// The read buffer doubles with each read, up to this size. A larger buffer would not stay in the
+/// CPU cache. Exception: if a single frame is larger, the buffer grows to hold it.
 const LARGEST_WINDOW: usize = 256 << 10;
 /// The size of the first prefetch from a memory map, in bytes. The size doubles with each prefetch,
 /// up to `LARGEST_AHEAD`.
@@ -135,8 +135,9 @@ impl Walk {
         bytes.unwrap_or(&[])
     }
 
-    /// Like [`Walk::bytes`], but the result can still be used after the next step. Without a memory
-    /// map, this function copies the bytes. So a small record does not keep the whole buffer alive.
+    /// Like [`Walk::bytes`], but the result stays valid after the next `step`. Without a memory
+    /// map, this function copies the bytes out of the read buffer. Sharing would keep the whole
+    /// buffer alive for one small record.
     #[inline]
     pub(crate) fn payload(&self, range: Range<u64>) -> Payload {
         match &self.source {
@@ -165,8 +166,8 @@ impl Walk {
 impl Ahead {
     #[cold]
     fn ask(&mut self, position: u64) {
-        // A large record can end far beyond the prefetched range, so start the next prefetch after
-        // that record.
+        // After a large record, `position` can be far beyond the prefetched range. Do not prefetch
+        // bytes that the walk has already passed.
         self.next = self.end.max(position);
         self.end = self.next.saturating_add(self.length);
         self.map.advise_will_need(self.next..self.end);

@@ -1,8 +1,8 @@
 //! Finds out when the records of a segment were written.
 //!
-//! The first record of each write has a timestamp in its frame. A record also has a timestamp if
-//! its ordinal is a multiple of [`TIMED_EVERY`]. Invariant: a search by time never skips a record
-//! with an unknown time.
+//! Only some frames store a timestamp. The first record of each write has one. Every record whose
+//! ordinal is a multiple of [`TIMED_EVERY`] has one too. Invariant: if a record's time is unknown,
+//! a search by time never skips that record.
 
 use std::sync::atomic::Ordering;
 
@@ -50,17 +50,18 @@ impl Segment {
         (first, last)
     }
 
-    /// Returns the earliest and the latest possible time of the last record, in nanoseconds.
-    /// Returns `None` if the segment is not sealed, or if the time is unknown.
+    /// Returns lower and upper bounds for the last record's timestamp, in nanoseconds. The result
+    /// is a range, because the segment keeps the time only in milliseconds. Returns `None` if the
+    /// segment is unsealed or the time is unknown.
     pub(crate) fn last_written(&self) -> Option<(u64, u64)> {
         let millis = self.last_millis.load(Ordering::Relaxed);
         let start = millis.saturating_mul(NANOS_EACH_MILLI);
         (self.sealed.is_some() && millis > 0).then_some((start, start.saturating_add(NANOS_EACH_MILLI)))
     }
 
-    /// Returns the nearest timestamp at or before record `ordinal`. If the backward search meets a
-    /// damaged frame, the function returns the next later timestamp. Returns `None` if no nearby
-    /// frame has a timestamp.
+    /// Returns when record `ordinal` was written. Only some frames have a timestamp, so this
+    /// function searches backward from the record for the nearest one. If it meets a damaged frame,
+    /// it searches forward instead. Returns `None` if no nearby frame has a timestamp.
     pub(crate) fn written_at(&self, ordinal: u32, verify: bool) -> Result<Option<u64>> {
         let mut is_damaged = false;
         for before in (ordinal.saturating_sub(TIMED_EVERY)..=ordinal).rev() {
@@ -113,9 +114,9 @@ impl Segment {
                 time => (low, is_known) = (middle + 1, time.is_some()),
             }
         }
-        // If the record before `low` has no known time, it may have been written at `nanos` or
-        // later. In that case, start at ordinal 0. Only damaged records and the first records of a
-        // segment can have an unknown time.
+        // If the time of record `low - 1` is unknown, that record might match too. Return 0 in that
+        // case, so that the caller misses nothing. Times can be unknown only for damaged records
+        // and at the start of a segment.
         Ok(if is_known { low } else { 0 })
     }
 }

@@ -1,8 +1,8 @@
 //! This node's identity and its list of known peers.
 //!
 //! The file `node` in the data directory contains the identity. Invariants: Each new data directory
-//! gets a unique raft id. The identity also contains a start counter. A starting node saves the
-//! incremented counter before it contacts other nodes.
+//! gets a unique raft id. The node counts its own starts, and saves the new count before it
+//! contacts other nodes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +20,8 @@ use crate::io::damaged;
 pub(crate) struct Acquaintance {
     pub(crate) member: u64,
     pub(crate) address: String,
-    /// The highest start counter that the node has reported. `run` is the random id of that start.
+    /// How many times the other node has started, as far as this node knows. `run` is the random id
+    /// that the other node chose at its latest start.
     pub(crate) starts: u64,
     pub(crate) run: u64,
 }

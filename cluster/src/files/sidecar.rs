@@ -41,7 +41,7 @@ impl Sidecar {
     }
 
     /// Replaces the file's content. When this function returns, the new content is durable. The
-    /// function waits for earlier saves before it calls `contents`. So an older state never
+    /// function calls `contents` while it holds the `saving` lock, so an older state never
     /// overwrites a newer one.
     pub(crate) fn save_newest<B: AsRef<[u8]>>(&self, contents: impl FnOnce() -> B) -> io::Result<()> {
         let _saving = self.saving.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,10 +1,9 @@
 //! Checks whether this node's disk has space for new records.
 //!
-//! To remove records, the cluster must append an entry. So even a node with a full disk must be
-//! able to write some entries. Each node keeps two equal reserves of disk space for those entries.
-//! The first reserve is free disk space that records must not use. The second reserve is the file
-//! `reserve`. If a write fails because the disk is full, the node deletes this file and restarts
-//! the log. Invariant: the node accepts records only while both reserves have their full size.
+//! Removing records requires a new Raft entry, so a node must be able to write even on a full disk.
+//! For this purpose, each node keeps two reserves of equal size: free disk space, and a file named
+//! `reserve`. After a "disk full" error, the node deletes the file and restarts the log. Invariant:
+//! the node accepts records only while both reserves have their full size.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -84,8 +83,8 @@ impl Space {
             free = free.saturating_sub(self.bytes);
             self.held.store(held, Ordering::Relaxed);
         }
-        // Require 25% more free space to leave the "full" state. Otherwise, `is_full` could flip
-        // with every record.
+        // Once the disk counts as full, wait until the free space is 25% above the limit. Without
+        // this margin, `is_full` could flip with every record.
         let wanted = if self.is_full() { self.bytes.saturating_add(self.bytes / 4) } else { self.bytes };
         self.set_full(!held || free < wanted);
     }

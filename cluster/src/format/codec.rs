@@ -124,8 +124,8 @@ impl Reader {
     }
 
     /// Reads the number of items that follow. `least` is the minimum size of an item in bytes.
-    /// Returns an error if that many items cannot fit into the remaining bytes. So the caller never
-    /// reserves too much memory.
+    /// Returns an error if the remaining input is too short for all the items. This check prevents
+    /// a corrupt count from causing a huge allocation.
     pub(crate) fn count(&mut self, least: usize) -> Result<usize, Malformed> {
         let count = self.u32()? as usize;
         if count.saturating_mul(least) > self.rest.len() {

@@ -1,9 +1,10 @@
 //! Defines the entries of the Raft log, and their encoding on disk and in messages.
 //!
-//! Each entry is one record of a Stonelog log. The offset of this record is the Raft index of the
-//! entry. An entry contains a batch of operations and their user records. Invariant: every entry
-//! contains the offset of its first user record. An entry without user records contains the offset
-//! of the next user record. So a binary search over the entries can find a user record.
+//! Each entry is stored as one Stonelog record, whose offset is the entry's Raft index. An entry
+//! contains a batch of operations and the user's records, which have their own offsets. Invariant:
+//! every entry stores the offset of its first user record. An entry without user records stores the
+//! offset of the next user record. A binary search over these stored offsets finds the entry for
+//! any user record.
 //!
 //! ```text
 //! entry:      version u8 | kind u8 | term u64 | leader u64 | first offset u64 | records u32 | body
@@ -147,7 +148,7 @@ impl Operations {
     }
 }
 
-/// Collects operations and records for one [`Operations`].
+/// A builder for an [`Operations`] value. It collects operations and their records.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     count: u32,

@@ -1,9 +1,9 @@
 //! What nodes write to their disks and send to each other.
 //!
 //! Everything here is pure: no disk, no network, no clock. `codec` reads and writes numbers and
-//! bytes. `operation` and `entry` define the replicated data. `state` is the result of applying all
-//! entries. `wire` defines the messages between nodes. `ids` and `types` name the types of
-//! openraft.
+//! bytes. `operation` and `entry` define the replicated data, and `state` is the result of applying
+//! all entries. `wire` defines the messages between nodes. `types` declares the types for openraft,
+//! and `ids` encodes openraft's ids.
 
 pub(crate) mod codec;
 pub(crate) mod entry;

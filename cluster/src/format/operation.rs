@@ -6,9 +6,9 @@
 
 use crate::format::codec::{Malformed, Put, Reader};
 
-/// The highest encoding level that this build can read. Raise the level when you add a kind of
-/// operation or change the entry format. The catalogue contains the level of every member. Leaders
-/// write only encodings that all members can read.
+/// The highest encoding level (format version) that this build can read. Raise the level when you
+/// add a kind of operation or change the entry format. The catalogue stores each member's level, so
+/// that leaders write only what all members can read.
 pub(crate) const LEVEL: u32 = 1;
 
 /// An operation that changes the replicated state.
@@ -25,13 +25,14 @@ pub(crate) enum Operation {
     Forget { consumer: String },
     /// Removes the records below `offset`.
     TruncateFront { offset: u64 },
-    /// Creates the catalogue. Logs can be created after `size` members have joined.
+    /// Initializes the catalogue of a new cluster. `size` is the number of members that must join
+    /// before logs can be created.
     Found { size: u32 },
     /// Adds a member, or changes the address of a member. `replaces` is the raft id of the replaced
     /// member, if there is one.
     Join { member: u64, raft: u64, address: String, level: u32, replaces: Option<u64> },
-    /// Removes the member with this raft id. A late retry cannot remove the member's replacement,
-    /// which has a different raft id.
+    /// Removes the member with this raft id. If a new node replaces the member, the new node has a
+    /// different raft id. So a delayed retry cannot remove the new node by mistake.
     Leave { raft: u64 },
     /// Creates a log on all members.
     Create { log: String },
@@ -68,8 +69,8 @@ impl Operation {
         }
     }
 
-    /// Whether the operation may use the reserved space of a full disk. Only operations that free
-    /// space or change the membership may use it.
+    /// Whether the operation may use the reserved space when the disk is full. The reserve is only
+    /// for freeing space and for changing the membership.
     pub(crate) fn may_use_reserve(&self) -> bool {
         matches!(
             self,
@@ -81,8 +82,8 @@ impl Operation {
         )
     }
 
-    /// Changes the sequence number of a write. Only tests that break the rule `SameNumber` need
-    /// this function.
+    /// Changes the sequence number of a write, to simulate a bug in retries. Only tests use this
+    /// function (see `Rule::SameNumber`).
     pub(crate) fn renumber(&mut self) {
         if let Operation::Write { number, .. } = self {
             *number += 500;

@@ -15,8 +15,8 @@ use crate::format::entry::Entry;
 use crate::format::ids::{LogId, StoredMembership, log_id, membership, put_log_id, put_membership};
 use crate::format::operation::Operation;
 
-/// The maximum number of remembered producers. Above this limit, the state evicts the least
-/// recently used producer.
+/// The maximum number of producers that `State` tracks. Above this limit, the least recently used
+/// producer is evicted.
 pub(crate) const MAX_PRODUCERS: usize = 4096;
 /// The maximum number of unanswered writes per producer.
 pub(crate) const MAX_UNCONFIRMED: u64 = 1024;
@@ -48,15 +48,15 @@ pub(crate) struct Producer {
     used: u64,
     /// The producer has received the answers to all writes below this sequence number.
     confirmed: u64,
-    /// The first offset of each recent write, by sequence number. The leader answers a retry with
-    /// the stored offset.
+    /// Maps the sequence number of each recent write to the offset of its first record. The leader
+    /// answers a retry with this offset.
     answers: BTreeMap<u64, u64>,
 }
 
 /// A node of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Member {
-    /// The identity of the member's data directory.
+    /// The member's raft id. Each data directory has its own raft id.
     pub(crate) raft: u64,
     pub(crate) address: String,
     /// The highest encoding level that the node can read.
@@ -98,8 +98,8 @@ pub(crate) enum Known {
     New,
     /// The write was appended before, at this offset.
     Applied(u64),
-    /// The state no longer contains the write. Either the producer has expired, or it has already
-    /// received the answer.
+    /// `State` no longer remembers this write. Either the producer was evicted, or the producer has
+    /// already confirmed the answer.
     Unknown,
     /// The producer has too many unconfirmed writes.
     TooMany,
@@ -162,8 +162,8 @@ impl State {
             }
             Operation::Commit { consumer, expected, position } => {
                 let current = self.consumers.get(&consumer).copied();
-                // If the consumer is already at the new position, treat the commit as a retry whose
-                // first answer was lost.
+                // Succeed if the consumer is already at the new position. The caller may be
+                // retrying because the first answer was lost.
                 if current == expected || current == Some(position) {
                     self.consumers.insert(consumer, position);
                     Outcome::Done

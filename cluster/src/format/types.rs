@@ -1,7 +1,7 @@
 //! The types that this crate uses with openraft.
 //!
-//! The API of this crate does not contain these types. The crate uses its own encodings for files
-//! and messages.
+//! These types are not part of the public API. Files and messages use this crate's own encodings,
+//! not openraft's.
 
 use openraft::EmptyNode;
 

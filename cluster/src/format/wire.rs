@@ -34,7 +34,8 @@ pub(crate) struct Hello {
     pub(crate) raft: u64,
     /// How many times a node has started with this data directory.
     pub(crate) starts: u64,
-    /// A random id that changes at each start. It distinguishes two copies of one data directory.
+    /// A random id that changes at each start. If two nodes run from copies of the same data
+    /// directory, this id tells them apart.
     pub(crate) run: u64,
     /// The address that other nodes use to connect to the node.
     pub(crate) address: String,
@@ -82,7 +83,7 @@ impl Hello {
 
 /// The rejection message that a stopping node sends to new connections.
 pub(crate) const STOPPING: &str = "this node is stopping";
-/// A substring of the rejection message for a former member.
+/// A node recognizes that it was removed when a peer's rejection message contains this text.
 pub(crate) const REMOVED: &str = "was removed from this cluster";
 
 /// A request to another node.
@@ -92,7 +93,8 @@ pub(crate) enum Request {
     Vote { log: String, pre: bool, request: VoteRequest<Types> },
     /// Entries, or a heartbeat.
     Append { log: String, request: AppendEntriesRequest<Types> },
-    /// A snapshot of the state just before the leader's oldest stored entry.
+    /// A snapshot of the replicated state. It replaces the old entries that the leader no longer
+    /// stores.
     Snapshot { log: String, vote: Vote, state: Bytes },
     /// The leader transfers its leadership.
     Transfer { log: String, request: TransferLeaderRequest<Types> },
@@ -150,7 +152,8 @@ pub(crate) enum Answer {
     /// The expected offset was wrong, so nothing was appended. The value is the log's actual next
     /// offset.
     Unexpected(u64),
-    /// The producer expired, so the result of an earlier attempt is unknown.
+    /// The cluster no longer remembers this producer. So the leader cannot tell whether an earlier
+    /// attempt succeeded.
     UnknownProducer,
     /// Nothing was appended, because too many operations are waiting.
     Busy,

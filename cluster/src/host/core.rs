@@ -1,4 +1,4 @@
-//! This node's running logs and the state that its tasks share.
+//! Holds the running logs of this node, and the shared state of the node's tasks.
 //!
 //! Invariant: after [`Host::stop`], no log restarts and the data directory is unlocked.
 
@@ -24,7 +24,7 @@ pub(crate) enum Serving {
     Failed(String),
 }
 
-/// The data that the handles and the tasks of a node share.
+/// The shared state of a node. All its handles and tasks use this state.
 #[derive(Debug)]
 pub(crate) struct Host {
     pub(crate) shared: Shared,

@@ -2,8 +2,8 @@
 //!
 //! A node with an empty directory asks its peers whether they belong to a cluster. If any peer
 //! does, the node joins that cluster. If all peers answer no, the node with the lowest id creates
-//! the cluster and the others join it. Invariant: only one of the nodes creates a cluster, so there
-//! are never two clusters.
+//! the cluster. The other nodes join it. Invariant: only one of the nodes creates a cluster, so
+//! there are never two clusters.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,8 +26,8 @@ const GREETING: Duration = Duration::from_secs(1);
 /// The pause between two log messages about missing peers.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// A placeholder for the replaced member's raft id, which a new node does not know. See
-/// `Host::complete`.
+/// A placeholder for `replaces` in a join request. A new node does not know the old member's raft
+/// id, so `Host::complete` fills it in.
 const ANYBODY: u64 = 0;
 
 impl Host {
@@ -67,8 +67,9 @@ impl Host {
         }
     }
 
-    /// Tells the other nodes that this node has started. They remember its start counter. So they
-    /// can reject this node if it later starts from an old copy of its directory.
+    /// Tells the peers that this node has started, and how many times. The peers remember the
+    /// count. If this node later starts from an old copy of its directory, the count is too low.
+    /// This lets the peers detect and reject the old copy.
     async fn announce(&self) -> Result<()> {
         let mut addresses = self.shared.peers.addresses();
         addresses.extend(self.shared.config.peers.iter().cloned());
@@ -178,7 +179,7 @@ impl Host {
         let size = usize::try_from(identity.founding).unwrap_or(usize::MAX);
         let mut seen = None;
         loop {
-            // The catalogue can stop and start again while this node waits.
+            // The catalogue log may restart while this node waits.
             let changed = self.reach(CATALOGUE, Instant::now() + SILENCE, |now| Some(now.end) != seen);
             let (group, now) = match changed.await {
                 Ok(changed) => changed,
@@ -187,7 +188,8 @@ impl Host {
                 {
                     return Err(error);
                 }
-                // `announce` fails if the cluster has removed this node during the wait.
+                // No new entries arrived, so check whether the cluster has removed this node. If it
+                // has, `announce` fails.
                 Err(_) => {
                     self.announce().await?;
                     continue;

@@ -2,9 +2,9 @@
 //! match the catalogue.
 //!
 //! A log's leader adds new members as learners (non-voting members). When the learners have caught
-//! up, the leader changes the voters in one step. If the leader fails during the change, the next
-//! leader completes it. Invariant: a removed member can connect until it has left every log. A log
-//! may need the member's vote to complete the removal.
+//! up, the leader switches to the new set of voters in one step. If the leader fails during the
+//! switch, the next leader completes it. Invariant: peers accept connections from a removed member
+//! until it has left every log. A log may need the member's vote to complete the removal.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -62,8 +62,9 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
     if done(&wanted) {
         return Ok(());
     }
-    // A removed member may still lead a log. The member steps down only after it reads its removal
-    // in the catalogue. So the member must leave the catalogue log last.
+    // Keep a removed member in the catalogue log until it has left all other logs. The member may
+    // still be the leader of one of those logs. It steps down only after the catalogue tells it
+    // about the removal.
     let is_catalogue = &*group.name == CATALOGUE;
     let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
     let logs = node.catalogue().logs;

@@ -82,8 +82,8 @@ impl Host {
                     None
                 }
                 Attempt::Answer(Answer::UnknownProducer) => Some(Failure::Expired),
-                // Nothing was appended. An earlier attempt that arrives late will fail too, because
-                // the log is already past the expected offset.
+                // The log is already past the expected offset, so nothing was appended. This result
+                // is final: a delayed earlier attempt would fail for the same reason.
                 Attempt::Answer(Answer::Unexpected(next)) if proposed.expected < Some(next) => {
                     return Err(Failure::Unexpected(next));
                 }
@@ -120,8 +120,8 @@ impl Host {
         match hint.or_else(|| group.leader()) {
             None => Attempt::Missed,
             Some(leader) if leader == own => Attempt::Answer(group.propose(proposed.clone(), sent).await),
-            // An isolated leader does not answer, and the other nodes elect a new one. So wait
-            // until there is an answer or a new leader.
+            // Stop waiting if a new leader is elected. The old leader may be cut off from the
+            // network, and may never answer.
             Some(leader) => tokio::select! {
                 biased;
                 attempt = self.ask(leader, log, proposed, sent) => attempt,

@@ -1,6 +1,6 @@
 //! Answers the requests of other nodes.
 //!
-//! Invariant: a node that has not joined the cluster can only ask to join it.
+//! Invariant: if a peer is not in the cluster yet, this node accepts only join requests from it.
 
 use std::sync::{Arc, Weak};
 
@@ -32,7 +32,7 @@ impl Service for Requests {
         let Some(node) = self.0.upgrade() else {
             return Box::pin(async { Reply::Failed(STOPPING.to_string()) });
         };
-        // A node that has not joined the cluster can only ask to join it.
+        // The peer is not in the cluster yet, so accept only a join request.
         if peer.cluster.is_none() {
             return Box::pin(async move {
                 match request {

@@ -29,12 +29,12 @@ const REPLACE: &str = "If other members have this log, empty the data directory 
                        once with Config::replace_member";
 
 impl Host {
-    /// Starts the catalogue's logs that this node has not started yet.
+    /// Starts every log listed in the catalogue. Skips the logs that this node has already started.
     fn start_logs(self: &Arc<Self>, catalogue: &Catalogue) {
         let own = self.shared.peers.raft();
         let is_member = catalogue.members.values().any(|member| member.raft == own);
-        // A removed member still starts its logs, because they may need its vote to complete the
-        // removal.
+        // Start the logs even if this node was removed from the cluster. Each log may need this
+        // node's vote to complete the removal.
         if !is_member && !catalogue.gone.contains(&own) {
             return;
         }
@@ -99,8 +99,8 @@ impl Host {
     }
 }
 
-/// Reads all changes of the catalogue. Starts each log that the catalogue lists, and remembers the
-/// members.
+/// Watches the catalogue for changes. Starts newly listed logs, and updates this node's list of
+/// peers.
 pub(crate) async fn attend(node: Weak<Host>) {
     let mut seen = None;
     while let Some(host) = node.upgrade().filter(|host| !host.is_closed()) {

@@ -33,7 +33,8 @@ type Waiting = Arc<Mutex<Option<Requests>>>;
 #[derive(Debug, Default)]
 struct Requests {
     answers: BTreeMap<u64, oneshot::Sender<Bytes>>,
-    /// The time when this connection began to wait for an answer. `None` if no request waits.
+    /// When this connection began to wait for an answer. The value is `None` if no request is
+    /// pending.
     silent: Option<Instant>,
 }
 

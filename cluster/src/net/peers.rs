@@ -1,8 +1,8 @@
 //! Tracks the addresses of the other nodes and opens connections to them.
 //!
-//! This module decides which nodes may connect. It rejects a node that belongs to another cluster,
-//! was removed, or runs on an old copy of its disk. The module also holds the identity of this
-//! node.
+//! This module holds the local node's identity and decides which peers may connect. It rejects
+//! removed members and members of other clusters. It also rejects a peer that started from an
+//! outdated copy of its data directory.
 //!
 //! All logs share two connections to each node. `Lane::Data` carries entries and appends.
 //! `Lane::Control` carries votes and heartbeats, which must not wait behind large messages.
@@ -89,8 +89,8 @@ impl Peers {
             gone: Mutex::default(),
             links: Mutex::default(),
             full: Mutex::default(),
-            // All versions can read level 1. Later, the catalogue shows whether all members can
-            // read a higher level.
+            // Start at encoding level 1, which every version can read. `learn` raises the level
+            // once all members support a higher one.
             level: AtomicU32::new(1),
             cut: watch::Sender::default(),
         }
@@ -104,7 +104,7 @@ impl Peers {
         lock(&self.identity).raft
     }
 
-    /// The configured id of a node, if it is known.
+    /// Looks up a node's configured member id by its Raft id.
     pub(crate) fn member(&self, raft: u64) -> Option<u64> {
         let identity = lock(&self.identity);
         if identity.raft == raft {
@@ -184,7 +184,7 @@ impl Peers {
         self.level.load(Ordering::Relaxed)
     }
 
-    /// Updates the known nodes from the members in the catalogue.
+    /// Adds the catalogue's members to the list of known peers.
     pub(crate) fn learn(&self, catalogue: &Catalogue) {
         if let Some(level) = catalogue.level() {
             self.level.store(level, Ordering::Relaxed);
@@ -206,7 +206,8 @@ impl Peers {
         }
     }
 
-    /// Whether `raft` is a former member that may no longer connect.
+    /// Whether the node with the id `raft` was removed from the cluster. A removed node is not
+    /// allowed to connect.
     pub(crate) fn is_gone(&self, raft: u64) -> bool {
         lock(&self.gone).contains(&raft)
     }
@@ -221,8 +222,8 @@ impl Peers {
         }
     }
 
-    /// Saves the cluster id in this node's identity file. `founding` is the number of initial
-    /// members, or 0 if this node is not creating the cluster.
+    /// Saves the cluster id in this node's identity file. For a new cluster, `founding` is the
+    /// number of initial members. Pass 0 when joining an existing cluster.
     pub(crate) async fn join(&self, cluster: u128, founding: u32) -> io::Result<()> {
         {
             let mut identity = lock(&self.identity);
@@ -240,8 +241,9 @@ impl Peers {
     /// Saves the list of known peers in the background. No caller waits, because the saved list is
     /// only a precaution.
     fn save_soon(&self) {
-        // `join` saves the data later. If the cluster refuses this node, a background write could
-        // collide with the next start.
+        // Until this node is a member, leave the saving to `join`. If the cluster rejects this
+        // node, the application may restart it. An unfinished background write could interfere with
+        // that restart.
         if lock(&self.identity).cluster.is_none() {
             return;
         }
@@ -357,8 +359,8 @@ impl Peers {
         };
     }
 
-    /// Whether the disk of a node is full. Returns `false` for an unresponsive node, because the
-    /// cluster continues without it.
+    /// Whether a node recently reported a full disk. Old reports are ignored, because the cluster
+    /// does not wait for an unresponsive node.
     pub(crate) fn is_full(&self, raft: u64) -> bool {
         lock(&self.full).get(&raft).is_some_and(|reported| reported.elapsed() < REACHABLE)
     }

@@ -1,7 +1,8 @@
 //! The server side of a connection.
 //!
-//! The server starts a connection's requests in arrival order. So entries reach the log in order.
-//! The answers can be sent out of order. Invariant: the memory for unanswered requests is limited.
+//! On each connection, the server dispatches requests in arrival order, so entries reach the log in
+//! order. The server may answer out of order. Invariant: unanswered requests use a bounded amount
+//! of memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -158,8 +159,8 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
 /// The request id, the reply, and the request's memory permit.
 type Answered = (u64, Reply, OwnedSemaphorePermit);
 
-/// Writes the replies. A request keeps its memory permit until its reply is written. So if a peer
-/// does not read its replies, this node soon stops reading the peer's requests.
+/// Writes the replies. A request keeps its memory permit until its reply is written. If a peer
+/// stops reading replies, the permits run out. This node then stops reading that peer's requests.
 async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::UnboundedReceiver<Answered>) {
     let mut socket = BufWriter::with_capacity(64 << 10, socket);
     while let Some((number, reply, _permit)) = queue.recv().await {

@@ -21,7 +21,7 @@ pub(crate) trait Transport: Debug + Send + Sync {
 pub(crate) trait Listener: Send {
     /// The address and port that the listener is bound to.
     fn address(&self) -> io::Result<SocketAddr>;
-    /// Accepts the next connection. The result is another future for the TLS handshake, because the
+    /// Accepts the next connection. Returns the TLS handshake as a separate future, because the
     /// handshake may have to wait for the peer.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxFuture<'static, io::Result<Socket>>>>;
 }

@@ -1,9 +1,9 @@
 //! Finds the records that exceed the limits for retention.
 //!
-//! The leader compares its log with the limits every few seconds. Then the proposer appends an
-//! ordinary `TruncateFront` entry, so all nodes delete the same records. Invariant: the proposer
-//! reads the consumers' positions from the state that directly precedes the `TruncateFront` entry.
-//! So the proposer sees every earlier consumer commit.
+//! The leader checks the retention limits every few seconds. To delete expired records on all
+//! nodes, the proposer appends an ordinary `TruncateFront` entry. Invariant: the proposer reads the
+//! consumers' positions only after all earlier entries are applied. So the proposer never misses a
+//! position that was committed before the truncation.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ const PAUSE: Duration = if cfg!(test) { Duration::from_millis(100) } else { Dura
 /// The records that exceed the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Expired {
-    /// All records below this offset exceed `max_bytes`, `max_age`, or `max_records`.
+    /// All records below this offset have expired because of `max_bytes`, `max_age`, or
+    /// `max_records`.
     usual: u64,
     /// Retention can delete expired records below this offset, even if a consumer still needs them.
     held: u64,
@@ -45,12 +46,12 @@ struct Segment {
     /// The index after the segment's last entry.
     end: u64,
     bytes: u64,
-    /// Whether the segment is complete, so that its file can be deleted.
+    /// Whether the segment is sealed. Only sealed segments can be deleted.
     complete: bool,
 }
 
-/// The index of the first entry to keep. Skips the oldest complete segments until the remaining
-/// segments total at most `most` bytes.
+/// Returns the index of the first entry to keep. `most` is the size limit in bytes. Skips sealed
+/// segments, oldest first, until the remaining segments fit within the limit.
 fn first_within(most: u64, segments: &[Segment]) -> u64 {
     let mut bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
     let mut first = 0;

@@ -58,8 +58,8 @@ pub(crate) struct Shared {
 }
 
 impl Group {
-    /// Opens the log and starts it. `members` lists the log's initial members, if this node is one
-    /// of them.
+    /// Opens the log and starts it. An initial member passes the ids of all initial members in
+    /// `members`. Any other node passes `None`.
     pub(crate) async fn open(
         shared: &Shared,
         name: &str,
@@ -116,8 +116,8 @@ impl Group {
 
     /// Waits until this node learns that another node has replaced `leader`.
     pub(crate) async fn replaced(&self, leader: u64) {
-        // The caller may have learned about `leader` from another node. So `leader` may be newer
-        // than `self.leader()`.
+        // `self.leader()` may be stale: the caller may have learned the newer `leader` from another
+        // node.
         let known = self.leader();
         let mut changes = self.raft.server_metrics();
         while changes.changed().await.is_ok() {
@@ -145,7 +145,8 @@ impl Group {
     }
 
     /// Passes an operation to the proposer. If this node is not the leader, the answer is
-    /// `NotLeader`. Sets `sent` to true before anything can be appended.
+    /// `NotLeader`. Sets `sent` to `true` once the operation is queued, because a queued operation
+    /// may be appended.
     pub(crate) async fn propose(&self, proposed: Proposed, sent: &AtomicBool) -> Answer {
         let (answer, outcome) = oneshot::channel();
         let wait = proposed.wait;
@@ -278,10 +279,9 @@ fn open(config: &Config, name: &str, io: Io) -> io::Result<(Arc<Store>, Machine)
     Ok((store, machine))
 }
 
-/// Removes old entries after all their records were truncated. openraft removes only entries that a
-/// snapshot covers. So this function requests a snapshot before it requests the purge. openraft
-/// does not purge while it sends a snapshot to a follower. So this function retries until the purge
-/// succeeds.
+/// Purges old entries after all their records were truncated. This function requests a snapshot
+/// before the purge, because openraft purges only entries that a snapshot covers. The function
+/// retries, because openraft does not purge while it is sending a snapshot to a follower.
 async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) {
     let mut progress = applied.progress();
     let mut done = 0;

@@ -1,10 +1,9 @@
 //! Applies committed entries to the state of one log, and saves that state to disk.
 //!
-//! Two files contain the state. The *checkpoint* contains a recent state, which makes restarts
-//! fast. The *snapshot* contains the state just before the first entry that the log must keep. New
-//! members start from the snapshot. openraft removes the entries that the snapshot covers.
-//! Invariants: A checkpoint never covers an entry that is not on disk yet. A snapshot never covers
-//! an entry that the log must keep.
+//! The *checkpoint* file holds a recent state, which makes restarts fast. The *snapshot* file holds
+//! the state just before the oldest retained entry. New members start from the snapshot. Invariant:
+//! a checkpoint covers only entries that are already on disk. Invariant: a snapshot covers only
+//! obsolete entries, because openraft deletes the covered entries.
 
 use std::io;
 use std::ops::Range;
@@ -158,8 +157,8 @@ impl Machine {
         }
     }
 
-    /// Saves a checkpoint if there are enough new entries. Does nothing if some of these entries
-    /// are not on disk yet.
+    /// Saves a checkpoint if there are enough new entries. The checkpoint is postponed until all
+    /// applied entries are on disk.
     async fn checkpoint(&mut self) {
         if self.since < CHECKPOINT_ENTRIES && self.since_bytes < CHECKPOINT_BYTES {
             return;
@@ -185,8 +184,8 @@ pub(crate) struct Closer {
 }
 
 impl Closer {
-    /// Saves the state as a checkpoint. Returns `false` without saving if an applied entry is not
-    /// on disk yet.
+    /// Saves the state as a checkpoint, but only if all applied entries are on disk. Returns
+    /// whether the checkpoint was saved.
     pub(crate) fn save(&self) -> io::Result<bool> {
         let (end, bytes) = {
             let state = self.applied.state();
@@ -275,7 +274,7 @@ fn snapshot(state: &State, bytes: Bytes) -> SnapshotOf {
     Snapshot { meta, snapshot: bytes }
 }
 
-/// Computes the state just before the first entry that the log must keep.
+/// Builds the snapshot, which holds the state just before the oldest retained entry.
 #[derive(Debug)]
 pub(crate) struct Builder {
     /// The newest state.

@@ -52,7 +52,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// The connection of one log to one node.
+/// The connection that one log uses to reach one peer.
 #[derive(Debug, Clone)]
 pub(crate) struct Connection {
     log: Arc<str>,
@@ -149,8 +149,8 @@ impl Connection {
     }
 }
 
-/// Converts a response for openraft. This function replaces openraft's converter, which panics on a
-/// conflict response without a previous entry. A faulty peer could send that response.
+/// Converts a response for openraft. A faulty peer could answer `Conflict` even when `previous` is
+/// `None`. This wrapper handles that case, because openraft's own converter would panic.
 fn stream_result(
     response: AppendEntriesResponse<Types>,
     previous: Option<LogId>,
@@ -167,8 +167,8 @@ struct Pipeline<S> {
     connection: Connection,
     requests: stream::Fuse<S>,
     answers: FuturesOrdered<BoxFuture<'static, Appended>>,
-    /// The data connection. `None` until the stream sends its first entries. All later requests of
-    /// the stream use the same connection, so they arrive in order.
+    /// The data connection, which is set when the stream sends its first entries. The stream keeps
+    /// using this connection, so its requests arrive in order.
     link: Option<Arc<Link>>,
     ended: bool,
 }

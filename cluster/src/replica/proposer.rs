@@ -1,9 +1,9 @@
 //! Appends entries on the leader. Every operation goes through this module.
 //!
-//! The proposer collects waiting operations in one entry. It proposes the next entry only after the
-//! previous entry was applied. So the proposer knows the current state. It deduplicates retries and
-//! checks conditions before it appends. Invariant: if the leader changes between the checks and the
-//! append, openraft rejects the entry (`with_leader`).
+//! The proposer batches pending operations into one entry. It builds the next entry only after the
+//! previous entry is applied, so it always sees the current state. It uses that state to
+//! deduplicate retries and to check conditional appends. Invariant: if the leader changes between
+//! the checks and the append, openraft rejects the entry (`with_leader`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::rules::{Rule, broken};
 pub(crate) const QUEUE: usize = 4096;
 /// The proposer stops adding operations when an entry reaches this size.
 const ENTRY_BYTES: usize = 1 << 20;
-/// The time limit for a new leader to apply its first entry. After this time, callers look for
+/// How long a new leader may take to apply its first entry. After the timeout, callers look for
 /// another leader.
 const SETTLING: Duration = Duration::from_millis(500);
 
@@ -86,8 +86,8 @@ impl Proposer {
         }
     }
 
-    /// Deletes expired records. Keeps the records that a consumer still needs, up to the
-    /// `max_held_*` limits.
+    /// Deletes expired records. A consumer's unprocessed records are kept until they exceed a
+    /// `max_held_*` limit.
     async fn delete(&self, expired: Expired) {
         let Ok(leader) = self.lead().await else { return };
         let (end, held) = {
@@ -110,9 +110,9 @@ impl Proposer {
         self.propose(leader, vec![Proposal { proposed, answer }]).await;
     }
 
-    /// Checks whether this node is the leader, and returns its leader id. A new leader waits until
-    /// it has applied an entry of its own term. Its state then includes everything that earlier
-    /// leaders acknowledged.
+    /// Returns the leader id if this node is the leader. A new leader waits until it has applied an
+    /// entry from its own term. After this wait, the leader's state includes every write that
+    /// earlier leaders acknowledged.
     async fn lead(&self) -> Result<LeaderId, Option<u64>> {
         let leader = self.raft.as_leader().map_err(|other| other.leader_id)?.to_committed_leader_id();
         if broken(Rule::SettledLeader) {
@@ -155,8 +155,8 @@ impl Proposer {
         }
     }
 
-    /// Whether this node or a voter has no space for records. Operations that free space are still
-    /// accepted.
+    /// Whether the disk is full on this node or on any voter. Even with a full disk, the leader
+    /// accepts operations such as `TruncateFront`, which frees space.
     fn disk_is_full(&self) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = openraft::async_runtime::watch::WatchReceiver::borrow_watched(&metrics);
@@ -168,7 +168,8 @@ fn size(proposal: &Proposal) -> usize {
     32 + proposal.proposed.records.iter().map(|record| record.len() + 4).sum::<usize>()
 }
 
-/// For each waiting caller: the index of its operation in the entry, and its reply channel.
+/// One pair per waiting caller. The pair holds the operation's index in the entry and the caller's
+/// reply channel.
 type Writers = Vec<(usize, oneshot::Sender<Answer>)>;
 
 /// Limits for new entries. They depend on the current members.

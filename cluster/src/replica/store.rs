@@ -1,9 +1,10 @@
 //! The Raft log storage, built on Stonelog.
 //!
-//! The Raft index of an entry is its offset in the Stonelog log. The store sets each entry's
-//! `first_offset`, the offset of its first user record. Invariants: An entry can be read as soon as
-//! it is appended. When a vote is saved, all earlier entries are on disk. If a crash interrupts the
-//! removal of old entries, opening the log completes the removal.
+//! Each Raft entry is one Stonelog record, and its Raft index is its Stonelog offset. User records
+//! have separate offsets, which this module assigns through each entry's `first_offset`. Invariant:
+//! an entry is readable as soon as it is appended. Invariant: a vote is saved only after all
+//! earlier entries are on disk. Invariant: if a crash interrupts a purge, the next `open` completes
+//! the purge.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -28,13 +29,13 @@ use crate::rules::{Rule, broken};
 /// The size limit of the in-memory cache of recent entries. The followers and the state machine
 /// usually read these entries next.
 const RECENT_BYTES: usize = 16 << 20;
-/// The approximate size of one read for a follower.
+/// About how many bytes the leader reads at a time when it sends entries to a follower.
 const PIECE_BYTES: usize = 1 << 20;
 
 const VOTE: &str = "raft.vote";
 const PURGED: &str = "raft.purged";
 
-/// The Raft log of one replicated log.
+/// Stores the Raft entries of one replicated log.
 #[derive(Debug)]
 pub(crate) struct Store {
     log: Log,
@@ -144,7 +145,8 @@ impl Store {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Remembers the error that stops the log. openraft would return only the error's text.
+    /// Saves the fatal error for `failure()` to return. This copy is needed because openraft keeps
+    /// only the error message.
     pub(crate) fn failed(&self, error: io::Error) -> io::Error {
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         failure.get_or_insert_with(|| Failure::of(&error));
@@ -202,7 +204,7 @@ impl Store {
         let (mut index, mut next_offset) = (tail.next_index(), tail.next_offset);
         let mut numbered = Vec::new();
         for mut entry in entries {
-            // A new log begins at the index of its first entry.
+            // The first entry of a new log can have any index. Make the log start at that index.
             if tail.last.is_none() && numbered.is_empty() && entry.index() > index {
                 index = entry.index();
                 self.log.reset_to(index)?;
@@ -210,7 +212,8 @@ impl Store {
             if entry.index() != index {
                 return Err(damaged(format!("entry {} came where entry {index} is next", entry.log_id)));
             }
-            // Entries from another node already have an offset.
+            // An entry from the leader already has a `first_offset`, which must match this node's
+            // next offset.
             if entry.first_offset != 0 && entry.first_offset != next_offset {
                 return Err(damaged(format!(
                     "entry {} begins at offset {} on the leader, and at {next_offset} here",
@@ -279,9 +282,9 @@ impl Store {
         Ok(entries)
     }
 
-    /// Finds the entry that contains the user record at `offset`. The result is the index of the
-    /// first entry with `offsets().end > offset`. If no index below `end` matches, the result is
-    /// `end`. Skips damaged entries.
+    /// Finds the entry that contains the user record at `offset`. Returns the index of the first
+    /// entry with `offsets().end > offset`. Searches only indexes below `end`, and returns `end` if
+    /// nothing matches. Skips damaged entries.
     pub(crate) fn find(&self, offset: u64, end: u64) -> io::Result<u64> {
         let mut indexes = self.indexes().start..end;
         while !indexes.is_empty() {
@@ -495,7 +498,7 @@ impl RaftLogStorage<Types> for Arc<Store> {
         I::IntoIter: Send,
     {
         let mut entries = entries.into_iter().peekable();
-        // `first_offset` is unset only in the leader's own new entries.
+        // The leader's own new entries do not have a `first_offset` yet, so the field is still 0.
         let is_own = entries.peek().is_some_and(|entry| entry.first_offset == 0);
         let entries = self.number(entries).map_err(|error| self.failed(error))?;
         if entries.is_empty() {

@@ -136,7 +136,8 @@ async fn a_survivor_can_take_the_better_log_of_another_survivor() {
     second.shutdown().await.unwrap();
     drop(first);
 
-    // `best` has more records in this log than `survivor`. Copy the log's files to `survivor`.
+    // `best` has more records in the log "orders" than `survivor` has. Copy that log's files from
+    // `best` to `survivor`.
     let (best, survivor) = (cluster.directory(2), behind.path().join("n"));
     copy(&best.join("logs/orders"), &survivor.join("logs/orders"));
     for kind in ["checkpoint", "snapshot"] {
@@ -176,7 +177,7 @@ async fn a_new_cluster_begins_with_a_backup() {
     }
     drop(orders);
     node.shutdown().await.unwrap();
-    // Copy the backup first, because starting a node changes its directory.
+    // Start the node from a copy of the backup, because a node modifies its directory.
     let new = home.path().join("new");
     offline::backup(&disk, &backup, &new).unwrap();
     offline::start_alone(&disk, &new).unwrap();

@@ -1,4 +1,4 @@
-//! Tests how a node handles invalid network input and members that run another Stonelog version.
+//! Tests how a node handles invalid network input, and how it works with other Stonelog versions.
 
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -20,8 +20,8 @@ async fn until(holds: impl AsyncFn() -> bool) {
     }
 }
 
-/// Starts three nodes, and waits until all of them are voters. Node 1 is the leader, because the
-/// other nodes join its cluster.
+/// Starts three nodes, and waits until all of them are voters. Node 1 creates the cluster alone, so
+/// it is the leader.
 async fn grown(config: impl Fn(usize) -> Config) -> Vec<Node> {
     let mut nodes = vec![Node::start(config(1).peers([] as [&str; 0])).await.unwrap()];
     nodes[0].log("orders").await.unwrap();
@@ -61,8 +61,8 @@ async fn appends_wait_or_fail_while_the_majority_is_away_and_a_retry_appends_onc
     let outcome = orders.append_with([b"unknown"], soon).await;
     let Err(Error::OutcomeUnknown(unknown)) = outcome else { panic!("{outcome:?}") };
 
-    // Start the maximum number of unfinished appends for one handle. With `fail_when_busy`, the
-    // next append fails. By default, it would wait.
+    // Reach the handle's limit of pending appends. With `fail_when_busy`, one more append must fail
+    // instead of waiting.
     let records: Vec<String> = (0..1024).map(|number| format!("waiting-{number}")).collect();
     let waiting = futures_util::future::join_all(records.iter().map(|record| orders.append(record)));
     let mut waiting = Box::pin(waiting);
@@ -156,8 +156,8 @@ async fn a_full_disk_rejects_appends_until_records_are_removed() {
     fill_the_disk_of_a_follower(0).await;
 }
 
-/// The follower fills its disk before it has caught up. So it cannot receive the `TruncateFront`
-/// entry.
+/// A follower's disk becomes full while the follower is catching up. The `TruncateFront` entry
+/// would free space, but the follower has no room for the entries before it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_fills_its_disk_while_it_catches_up_recovers() {
     fill_the_disk_of_a_follower(300).await;
@@ -199,7 +199,8 @@ async fn fill_the_disk_of_a_follower(missed: u64) {
 
     // The nodes continue without a restart.
     until(async || {
-        // A simulated disk has no threads. It may delete the files only during a later write.
+        // Retry in a loop. A simulated disk has no background threads, so the old files may remain
+        // until a later write.
         orders.truncate_front(count).await.unwrap();
         orders.append(record).await.is_ok()
     })
@@ -293,7 +294,8 @@ async fn records_are_deleted_when_they_are_too_old() {
     assert_eq!(orders.append(b"c").await.unwrap(), 2);
 }
 
-/// With two members, every log needs the vote of the member that leaves.
+/// In a two-member cluster, a majority means both members. So each log needs the leaving member's
+/// vote to commit the removal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_can_stop_as_soon_as_it_was_removed() {
     for (caller, leaving) in [(0, 0), (0, 1), (1, 0), (1, 1)] {

@@ -115,7 +115,7 @@ async fn work(store: &mut Arc<Store>, model: &mut Model, term: &mut u64) -> std:
                 model.votes.push(Some(vote));
                 store.save_vote(&vote).await?;
                 model.votes = vec![Some(vote)];
-                // A vote survives only if all entries before it survive.
+                // `save_vote` also syncs all earlier entries, so they must survive a crash.
                 model.durable = end;
             }
             1 if end > start => {

@@ -1,8 +1,8 @@
-//! `backup` and `restore`: copy a log between directories, or to and from object storage. The
-//! library copies the files.
+//! The commands `backup` and `restore`. A backup can be in a directory or in object storage. The
+//! Stonelog library does the actual copying.
 //!
-//! Neither command changes the source. So both work even while a program uses the source log. If a
-//! command is interrupted, run it again to finish the work.
+//! Both commands only read the source, so they work even while a program uses the source log. If a
+//! command is interrupted, run it again to finish the copy.
 
 #[cfg(feature = "object-store")]
 mod objects;
@@ -58,8 +58,8 @@ pub(crate) struct BackupArguments {
 
 /// Makes a log from a backup.
 ///
-/// The log continues after the last record of the backup. Records that were appended after the
-/// backup are missing.
+/// The restored log contains no records that are newer than the backup. New records are appended
+/// after the backup's last record.
 #[derive(Debug, clap::Args)]
 #[command(after_help = RESTORE_EXAMPLES)]
 pub(crate) struct RestoreArguments {

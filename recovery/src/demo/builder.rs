@@ -1,7 +1,7 @@
 //! Writes a practice log, and damages its files.
 //!
-//! This module writes the log through the public `Log` API. It records the damage in a list of
-//! `Change` values.
+//! This module writes the log through the public `Log` API. Each time it damages a file, it adds a
+//! `Change` to a list.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -102,7 +102,7 @@ impl Builder {
 
     /// Opens the log, even after a crash.
     pub(super) fn open(&mut self, policy: DamagePolicy) -> Result<Log, Failure> {
-        // Writes work even after a simulated crash, because `crash` restores the power.
+        // The disk is writable even after a simulated crash, because `crash` restores the power.
         self.closed = false;
         let options = Options::new()
             .segment_bytes(MIN_SEGMENT_BYTES)
@@ -321,7 +321,8 @@ impl Builder {
         Ok(())
     }
 
-    /// Replaces the file `name` with the matching file from an unrelated log of `count` records.
+    /// Creates an unrelated log with `count` records. Copies the file `name` from there into the
+    /// practice log, replacing the original.
     pub(super) fn take_from_another_log(&mut self, name: &str, count: u64) -> Result<(), Failure> {
         const ANOTHER: &str = "another";
         let mut other = Builder::new(&self.directory.join(ANOTHER), self.disk.random());

@@ -265,14 +265,14 @@ impl Kind {
     }
 }
 
-/// Simulates an interrupted write. Zeroes the second half of the last frame, and the mark that
-/// follows the frame.
+/// Simulates an interrupted write. Overwrites the end of the log with zeros, starting in the middle
+/// of the last record.
 fn torn_tail(builder: &mut Builder) -> Result<(), Failure> {
     builder.killed(RECORDS)?;
     let last = builder.find(RECORDS - 1)?;
     let bytes = last.bytes();
     let half = (bytes.start + (bytes.end - bytes.start) / 2).next_multiple_of(8);
-    // The mark after the record (16 bytes) is not written either.
+    // The extra 16 bytes erase the mark frame that follows the record.
     let what = format!("the second half of record {} was not written", RECORDS - 1);
     builder.zero(&names::store(last.id), half..bytes.end + 16, Some(RECORDS - 1), &what)
 }
@@ -291,7 +291,7 @@ fn power_cut(builder: &mut Builder) -> Result<(), Failure> {
     let start = first.bytes().start;
     let what = "these bytes of the last records did not reach the disk";
     builder.zero(&name, start..(start + 8).next_multiple_of(512), Some(RECORDS - 6), what)?;
-    // The mark after the batch did not reach the disk either.
+    // Erase the mark frame after the batch, as if the mark never reached the disk.
     builder.put(&name, last.bytes().end, &[0; 16])
 }
 

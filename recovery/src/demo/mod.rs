@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
     /// Lists the kinds of damage.
     #[arg(long)]
     list: bool,
-    /// Changes the log's uuid and other random values.
+    /// The seed for the log's uuid and other random values.
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     seed: u64,
     /// Prints JSON instead of text.

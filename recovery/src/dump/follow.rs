@@ -1,7 +1,7 @@
 //! `dump --follow`: prints each record as soon as the record is durable.
 //!
-//! The library's `Follower` waits for new records. The log may remove a record before this module
-//! prints it. Invariant: this module reports every record that it skips.
+//! The library's `Follower` waits for new records. The log may delete a record before it is
+//! printed. The command always tells the user about skipped records.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -76,8 +76,8 @@ impl Printer<'_> {
             }
             error => {
                 self.note(offset, &error)?;
-                // In a damaged file, the number of missing records can be huge. So skip all missing
-                // records at once.
+                // Jump straight to the next readable record. A damaged file may have too many
+                // missing records to try one by one.
                 let next = log.readable_from(follower.offset()).min(end);
                 if next <= follower.offset() {
                     return Ok(follower);

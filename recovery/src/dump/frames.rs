@@ -1,7 +1,7 @@
 //! `dump --frames`: prints the valid and invalid frames of every store file.
 //!
-//! This command works without a MANIFEST. Only `check` can distinguish damage from an interrupted
-//! write. So invalid frames do not change the exit code of `dump --frames`.
+//! This command works without a MANIFEST. An invalid frame does not affect the exit code, because
+//! it may be just an interrupted write. Use `check` to find out whether the log is damaged.
 
 use std::io;
 use std::ops::Range;
@@ -73,7 +73,8 @@ struct Looked {
     store: StoreFindings,
     uuid: Option<[u8; 16]>,
     base: Option<u64>,
-    /// For a sealed segment: the offset after its last record, and the length of its store file.
+    /// The offset after the segment's last record, and the length of the store file. Only a sealed
+    /// segment has these values.
     seal: Option<(u64, u64)>,
     named: Option<bool>,
 }

@@ -1,8 +1,8 @@
 //! `dump` prints the records of a log. With `--frames`, it shows how the records are stored.
 //!
-//! The command opens the log read-only with `DamagePolicy::Serve`. So it prints the same records
-//! that a program would read. Unreadable records are always reported. Records go to stdout, and
-//! messages go to stderr.
+//! The command opens the log read-only with `DamagePolicy::Serve`. It prints the same records that
+//! a program would read with that policy. It reports every unreadable record. Records go to stdout,
+//! and messages go to stderr.
 //!
 //! The module `follow` implements the option `--follow`.
 
@@ -27,8 +27,8 @@ use crate::{Exit, Failure, time};
 
 /// Prints records.
 ///
-/// This command prints only records that are certainly durable. If a record cannot be read, the
-/// command prints its offset and the reason. The exit code is then 4.
+/// This command prints only records that are known to be durable. For each unreadable record, it
+/// prints the offset and the reason. The exit code is 4 if any record is unreadable.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -150,7 +150,7 @@ fn remark_on_what_is_in_flight(log: &Log, arguments: &Arguments, output: &mut Ou
     }
 }
 
-/// Consecutive records that could not be read for the same reason.
+/// A range of unreadable records that all have the same error.
 struct Trouble {
     offsets: Range<u64>,
     lost: bool,
@@ -193,8 +193,8 @@ impl Printer<'_> {
                 return Err(error.into());
             }
             self.note(offset, &error)?;
-            // In a damaged file, the number of missing records can be huge. So skip all missing
-            // records at once.
+            // Jump straight to the next readable record. A damaged file may have too many missing
+            // records to try one by one.
             let next = log.readable_from(reader.offset()).min(at.end);
             if next > reader.offset() {
                 self.stretch(next);

@@ -1,8 +1,8 @@
 //! Collects the input of `explain`: the MANIFEST, one store, and the findings of `check`.
 //!
-//! `explain` reads every frame of one segment. From the other segments, it reads only what is
-//! necessary to open the log. So `explain` is fast even for a huge log, but can miss damage in the
-//! other segments.
+//! `explain` reads only one segment completely. For the other segments, it reads just enough to
+//! open the log. So `explain` is fast even for a huge log, but it can miss damage in the other
+//! segments.
 
 use std::ops::Range;
 use std::path::Path;

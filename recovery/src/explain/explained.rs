@@ -9,8 +9,8 @@ use crate::findings::Finding;
 /// The explanation of one part of a file, such as a frame or a header.
 #[derive(Debug, Default)]
 pub(super) struct Explained {
-    /// The kind of bytes, for example frame, hole or zeros. docs/schema/explain.json lists all
-    /// kinds.
+    /// What the bytes are, for example `frame`, `hole` or `zeros`. See docs/schema/explain.json for
+    /// the full list.
     pub(super) kind: &'static str,
     /// The file's name in the log directory.
     pub(super) file: Option<String>,
@@ -112,7 +112,7 @@ impl<'a> Fields<'a> {
         self.bytes.get(self.at..).unwrap_or(&[])
     }
 
-    /// Splits off a field of `count` bytes.
+    /// Decodes the next `count` bytes as one field.
     pub(super) fn take(
         &mut self,
         count: usize,
@@ -155,7 +155,7 @@ pub(super) fn part(all: &[u8], start: usize, end: usize) -> &[u8] {
     all.get(start.min(all.len())..end.min(all.len())).unwrap_or(&[])
 }
 
-/// Formats a field value with an empty note.
+/// Formats the value of a field that needs no note.
 pub(super) fn plain(value: impl ToString) -> (String, String) {
     (value.to_string(), String::new())
 }

@@ -1,7 +1,7 @@
 //! Explains a frame, the bytes of a gap, or the first two sectors of a store.
 //!
-//! This module checks the conditions in docs/FORMAT.md one by one, and shows the result of each
-//! check. The library's scanner decides whether a frame is valid.
+//! This module shows whether a frame meets each rule in docs/FORMAT.md. But the final verdict,
+//! valid or invalid, comes from the library's scanner.
 
 use std::ops::Range;
 
@@ -64,7 +64,7 @@ impl Raw {
         matches!(self.kind, 4 | 5) && self.length >= TIME_BYTES
     }
 
-    /// Whether the frame has a valid kind, and a length that is allowed for this kind.
+    /// Whether the frame's kind is valid and its length fits that kind.
     const fn has_kind(&self) -> bool {
         matches!(self.kind, 1 | 2) || (self.kind == 3 && self.length == 0) || self.is_timed()
     }
@@ -311,7 +311,8 @@ fn checksum(
     }
 }
 
-/// Reports in `told` whether a record is part of the log, and whether it was acknowledged.
+/// Adds facts to `told`: whether the record is part of the log, and whether the record was
+/// acknowledged.
 pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option<u64>) {
     let (context, store) = (around.context, around.store);
     if store.apart {
@@ -460,7 +461,7 @@ fn behind(around: &Around<'_>, told: &mut Explained, hole: &Range<u64>) {
     }
 }
 
-/// Explains the head or the base sector of a store.
+/// Explains one of the first two sectors of a store: the head sector or the base sector.
 pub(super) fn sector(around: &Around<'_>, position: u64) -> Explained {
     let store = around.store;
     let is_head = position < BASE_POSITION;

@@ -223,7 +223,8 @@ fn of_entry(
     Ok(told)
 }
 
-/// Explains a block base in a `BLOCKED` index. The base is the lowest record position in the block.
+/// Explains the base of one block in a `BLOCKED` index. Each entry in the block is relative to the
+/// base, which is the lowest record position.
 fn of_block_base(start: u64, block: u64, length: u64, bytes: Vec<u8>) -> Explained {
     let title = format!("the lowest position of records {}..{}", block * BLOCK, (block + 1) * BLOCK);
     let mut told = Explained::new("index-entry", title);

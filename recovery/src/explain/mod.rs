@@ -1,8 +1,8 @@
 //! `explain`: shows the bytes of one record and the name of every field. Also says why the record
 //! is valid or invalid.
 //!
-//! [`frame`], [`manifest`] and [`index`] explain the bytes. `explain` reports the same problems as
-//! `check`. If the explained bytes are damaged, the exit code is 4.
+//! The submodules [`frame`], [`manifest`] and [`index`] decode the bytes. For these bytes, the
+//! command reports the same problems as `check`. If the bytes are damaged, the exit code is 4.
 
 mod context;
 mod explained;

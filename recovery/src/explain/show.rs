@@ -1,5 +1,5 @@
-//! Prints an explanation. Each field has the same letter and colour in the hex dump and in the list
-//! of fields.
+//! Prints an explanation as a hex dump and a list of fields. A letter and a colour link each field
+//! to its bytes in the dump.
 
 use std::io;
 

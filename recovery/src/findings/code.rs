@@ -1,8 +1,9 @@
-//! Defines the codes of findings. A finding is a fact that `check` reports about a log. Each code
-//! has a meaning, an effect on the data, and a default `Certainty`.
+//! A finding is a fact that `check` reports about a log. This module defines a code for each kind
+//! of finding, such as `E-SEG-MISSING`. Each code has a meaning, an effect on the data, and a
+//! default `Certainty`.
 //!
-//! A code never changes its meaning, because scripts rely on it. The first letter of a code is the
-//! severity.
+//! Scripts rely on the codes, so a code never changes its meaning. The first letter shows the
+//! severity: for example, `E` means damage.
 
 use stonelog::internals::scan::Defect;
 
@@ -24,9 +25,10 @@ pub(crate) enum Severity {
 pub(crate) enum Certainty {
     /// No other explanation is possible.
     Certain,
-    /// One other explanation is possible. The finding names that explanation.
+    /// The finding is probably right, but there is one other possible explanation. The `because`
+    /// field describes it.
     Likely,
-    /// There are other explanations. Check again before you act on the finding.
+    /// The finding may be wrong. Run `check` again before you act on it.
     Possible,
 }
 
@@ -65,8 +67,8 @@ macro_rules! codes {
                 }
             }
 
-            /// The default text of the `effect` line. For damage with known offsets, the line lists
-            /// the unreadable records instead.
+            /// The default text for the `effect` line of the report. If the damaged offsets are
+            /// known, the report lists the unreadable records instead.
             pub(crate) const fn effect(self) -> &'static str {
                 match self {
                     $(Code::$variant => $effect,)*
@@ -210,8 +212,8 @@ mod tests {
         assert_eq!(Code::Unclean.severity(), Severity::Note);
     }
 
-    /// An interrupted write and damage to the last acknowledged records look the same.
-    /// docs/GUARANTEES.md explains this.
+    /// Damage to the last acknowledged records looks exactly like an interrupted write. See
+    /// docs/GUARANTEES.md.
     #[test]
     fn a_torn_write_is_never_certain() {
         for code in [Code::TailTorn, Code::ManifestTorn] {

@@ -9,7 +9,7 @@ use stonelog::internals::names;
 use super::code::{Certainty, Code, Severity};
 use crate::output;
 
-/// A fact about a log that an operator should know, for example that a record is damaged.
+/// Something that an operator should know about a log, such as a damaged record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) code: Code,
@@ -54,7 +54,8 @@ impl Finding {
     /// Whether `other` reports the same problem. `other` comes from another check of the same log.
     pub(crate) fn is(&self, other: &Finding) -> bool {
         let key = |it: &Finding| (it.code, it.segment, it.position, it.offsets.clone());
-        // A missing MANIFEST entry has no position. So compare the `proof` fields instead.
+        // A finding about a missing MANIFEST entry has no position to compare. Compare `proof`
+        // instead.
         let proven = self.code != Code::ManifestEdit || self.proof == other.proof;
         self.file == other.file && key(self) == key(other) && proven
     }

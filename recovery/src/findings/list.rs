@@ -28,7 +28,7 @@ pub(crate) struct Seen<'a> {
     pub(crate) findings: &'a Findings,
     /// The store files of this log that have a wrong name or are in a wrong directory.
     pub(crate) strays: &'a [Stray],
-    /// The stores of the log, if there is no usable MANIFEST.
+    /// The stores found in the directory. Used only when the MANIFEST is missing or damaged.
     pub(crate) orphans: &'a [OrphanStore],
     /// What will happen when the log is opened.
     pub(crate) opening: &'a NextOpening,
@@ -185,7 +185,7 @@ impl<'a> Lister<'a> {
         segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?)
     }
 
-    /// Turns damage that the library reported into a finding.
+    /// Converts a damage report from the library into a finding.
     fn damage(&mut self, damage: &DamageFound, assessment: &Assessment) {
         let id = damage.id;
         let segment = self.segment(id);
@@ -248,9 +248,8 @@ impl<'a> Lister<'a> {
         self.found.push(finding);
     }
 
-    /// A store that is too short already has a `SegmentShort` finding. This function merges
-    /// `damage` into that finding if both describe the missing end of the file. Returns true after
-    /// a merge.
+    /// Avoids two findings for one truncated store. If `damage` covers the store's last records,
+    /// merges `damage` into the existing `SegmentShort` finding. Returns `true` after a merge.
     fn is_told_with_the_length(&mut self, damage: &DamageFound, seal: Option<Seal>) -> bool {
         let short = self.short.get(&damage.id).and_then(|place| self.found.get_mut(*place));
         let (Some(short), Some(seal)) = (short, seal) else { return false };
@@ -305,9 +304,9 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Reports damaged base sectors. Stonelog writes the base sector together with the first
-    /// frames. So durable frames prove that the base sector was durable too. The MANIFEST contains
-    /// the same data as the base sector, so no record is lost.
+    /// Reports damaged base sectors. Stonelog writes the base sector together with the store's
+    /// first frames. If those frames were durable, a crash cannot explain an invalid base sector.
+    /// The damage loses no records, because the MANIFEST has a copy of the sector's data.
     fn bases(&mut self, state: &State, assessment: &Assessment) {
         for segment in &self.seen.findings.segments {
             let StoreFindings::Present { head: Some(head), base: written, .. } = &segment.store else {
@@ -335,16 +334,16 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Reports the records that the MANIFEST lists as damaged, unless another finding already
-    /// covers them.
+    /// Reports the records that the MANIFEST lists as damaged. Skips records that already have a
+    /// finding.
     fn declared(&mut self, state: &State) {
         let told = unreadable(&self.found);
         let mut left = state.damaged.clone();
         for range in told.iter() {
             left.remove(range);
         }
-        // Pairs of (first offset, segment id), in descending order. The list maps a damaged offset
-        // to its segment.
+        // A lookup table to find the segment of a damaged record. Each entry is (first offset,
+        // segment id), and the highest offset comes first.
         let mut later: Vec<(u64, u64)> = Vec::new();
         for segment in self.seen.findings.segments.iter().rev() {
             let Some(base) = segment.base else { continue };
@@ -464,7 +463,8 @@ impl<'a> Lister<'a> {
 
     fn unnamed(&mut self, state: &State) {
         if self.seen.is_live() {
-            // A running program creates each store before it adds the store to the MANIFEST.
+            // An unlisted store is normal while the log is in use. The program creates the file
+            // before it updates the MANIFEST.
             return;
         }
         let refuses = matches!(self.seen.opening, NextOpening::Refuses(_));

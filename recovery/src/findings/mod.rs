@@ -1,8 +1,8 @@
 //! Findings are facts that an operator should know about a log.
 //!
-//! [`list`] creates the findings from the library's inspection results. If there is no usable
-//! MANIFEST, [`scan_orphans`] and [`orphans`] create the findings. A [`Code`] never changes its
-//! meaning, because scripts rely on it.
+//! [`list`] converts the library's inspection results into findings. [`scan_orphans`] and
+//! [`orphans`] handle logs without a usable MANIFEST. Scripts rely on each [`Code`], so its meaning
+//! never changes.
 
 mod code;
 mod finding;

@@ -1,8 +1,8 @@
 //! Creates findings about store files that are not listed in a MANIFEST. All functions are pure.
 //!
-//! Without a MANIFEST, the end of the log is unknown. A gap counts as damage only if its records
-//! were durable. The proof must come from a later frame in the same store. Other gaps may be the
-//! result of a crash.
+//! Without a MANIFEST, the end of the log is unknown. A gap in a store may be just an interrupted
+//! write. The gap counts as damage only if a later frame in that store proves the missing records
+//! were durable.
 
 use std::ops::Range;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Reads store files that are not listed in a MANIFEST.
 //!
-//! A checksum depends on the log's uuid. If the head of a store is damaged, this module uses the
-//! uuid from the head of another store.
+//! Verifying a checksum requires the log's uuid, which is in the head of every store. If one head
+//! is damaged, this module takes the uuid from another store.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -48,7 +48,8 @@ pub(crate) fn scan_orphans(disk: &dyn Disk, findings: &Findings) -> Vec<OrphanSt
     stores
 }
 
-/// Reads the log's uuid from a store's head. `None` unless the head belongs to segment `id`.
+/// Reads the log's uuid from a store's head. Returns `None` if the store has no valid head for
+/// segment `id`.
 fn uuid_of(source: &StoreSource, id: u64) -> Option<[u8; 16]> {
     source.findings(&[0; 16], id).head().filter(|head| head.id == id).map(|head| head.uuid)
 }

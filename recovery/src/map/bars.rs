@@ -1,9 +1,9 @@
 //! Computes the state of every byte in every store. All functions are pure.
 //!
-//! The scanner says which frames are intact, and `check` says what is damaged. The map shows each
-//! store file as a bar. A bar is divided into spans (byte ranges), and each span has one state. If
-//! several states apply to a byte, the bar shows the worst state. The modules `terminal` and `page`
-//! fit the bars to the width of the output.
+//! The map shows each store file as a bar. A bar consists of spans (byte ranges), and each span has
+//! one state, such as `Clean` or `Damaged`. The states come from the scanner and from the findings
+//! of `check`. If several states apply to a byte, the worst state wins. The modules `terminal` and
+//! `page` scale the bars to the output width.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,8 +21,8 @@ use crate::findings::{Code, Finding, Severity};
 use crate::next_opening::NextOpening;
 use crate::output::Span as Offsets;
 
-/// The maximum number of spans in a bar. Above this limit, `bounded` merges neighbouring spans and
-/// keeps their worst state.
+/// The maximum number of spans in a bar. If there are more, `bounded` merges neighbouring spans. A
+/// merged span gets the worst state of its parts.
 const MOST_SPANS: usize = 2048;
 
 /// The state of a byte. The variants are ordered from best to worst.
@@ -40,7 +40,7 @@ pub(crate) enum State {
     Outside,
     /// Remains of an interrupted write, or bytes after the end of the log.
     Torn,
-    /// Lost records, which an operator gave up in a repair.
+    /// Records that an operator accepted as lost during a repair.
     Lost,
     /// Damaged data.
     Damaged,
@@ -103,8 +103,9 @@ pub(crate) struct Bar {
     /// The state of the segment: complete, active, spare, missing, unreadable, unlisted, or unknown
     /// (without a MANIFEST).
     pub(crate) kind: &'static str,
-    /// Why the store was created: "roll" for new records, or "copy" for records that a recovery
-    /// copied. `None` if the head of the store is damaged.
+    /// Why the store was created. "roll" means that the log needed a store for new records. "copy"
+    /// means that recovery copied records into the store. The value is `None` if the store's head
+    /// is damaged.
     pub(crate) origin: Option<&'static str>,
     pub(crate) created_millis: Option<u64>,
     /// The offsets of the store's records.
@@ -186,9 +187,10 @@ struct Limits<'a> {
     /// The position of the log's first record. `None` if another store contains that record.
     front_position: Option<u64>,
     lost: Option<&'a OffsetRanges>,
-    /// It is unknown whether records at or after this offset were acknowledged.
+    /// From this offset on, records may be unacknowledged.
     torn_from: Option<u64>,
-    /// For a sealed segment: the offset after its last record, and the length of its store file.
+    /// The offset after the segment's last record, and the length of the store file. Only a sealed
+    /// segment has these values.
     seal: Option<(u64, u64)>,
 }
 
@@ -252,7 +254,8 @@ impl Painter<'_> {
         };
         let mut layers = self.sectors(&segment.store);
         if let Some(scan) = &segment.scan {
-            // In a damaged log, the bytes after the damage do not count as an interrupted write.
+            // Set `torn_from` only if the log will open normally. In a damaged log, the map must
+            // not show the records after the damage as an interrupted write.
             let opens = matches!(self.report.opening, NextOpening::Opens(_));
             let limits = Limits {
                 front: state.front,
@@ -341,8 +344,8 @@ impl Painter<'_> {
         }
     }
 
-    /// The bytes that recovery will remove when the log is opened. If the log cannot be opened, no
-    /// bytes are removed.
+    /// The byte ranges that recovery will remove when the log is opened. The result is empty if
+    /// opening would fail.
     fn cut<'a>(&'a self, bar: &'a Bar) -> impl Iterator<Item = Layer> + 'a {
         let recovery = match &self.report.opening {
             NextOpening::Opens(recovery) if !self.report.is_advisory() => Some(recovery),
@@ -384,7 +387,7 @@ fn gap_state(missing: Option<Offsets>, limits: &Limits<'_>, unproven: State) -> 
 
 /// Converts a finding to a layer of the bar.
 fn painted(finding: &Finding, bar: &Bar, scan: Option<&Outcome>, base: Option<u64>) -> Option<Layer> {
-    /// The minimum size of a missing frame on the map: one frame header.
+    /// The map draws a missing frame at least as large as one frame header.
     const LEAST: u64 = 16;
     let state = match (finding.code.severity(), finding.code) {
         (Severity::Damage, _) => State::Damaged,
@@ -433,8 +436,8 @@ fn flatten(length: u64, mut layers: Vec<Layer>) -> Vec<Span> {
     edges.sort_unstable();
     edges.dedup();
     layers.sort_by_key(|(bytes, ..)| bytes.start);
-    // A heap of the layers that begin at or before the current position. The worst state is on top.
-    // The loop removes finished layers lazily, when they reach the top.
+    // A heap of the layers that have started so far, with the worst state on top. A layer that has
+    // ended stays in the heap until it reaches the top.
     let mut open: std::collections::BinaryHeap<(State, u64, usize)> = std::collections::BinaryHeap::new();
     let mut coming = layers.iter().enumerate().peekable();
     let mut spans: Vec<Span> = Vec::new();

@@ -1,5 +1,5 @@
-//! Collects facts that only the map needs: bytes after the end of a segment, and the position where
-//! the log begins.
+//! Collects extra facts for the map. Finds the position of the log's first record, and any leftover
+//! bytes after the end of each segment.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use stonelog::internals::store::FIRST_FRAME;
 
 use crate::read_only::StoreSource;
 
-/// Facts that the map needs and `check` does not collect.
+/// Extra facts for the map. `check` does not collect them.
 #[derive(Debug, Default)]
 pub(crate) struct Extra {
     /// The non-zero bytes after the end of each segment.

@@ -45,7 +45,8 @@ pub(crate) fn frames(disk: &dyn Disk, report: &Report, bar: &Bar, most: usize) -
     let end = bar.sealed_at.unwrap_or(u64::MAX).min(source.length());
     let extent = Extent { seed, start: FIRST_FRAME, end, base, ordinal_end: None };
     let wrong: Vec<&Span> = bar.spans.iter().filter(|span| span.state >= State::Torn).collect();
-    // A sliding window of the last `AROUND` records. The page shows them only if damage follows.
+    // A sliding window of the last `AROUND` records. When the scan reaches damage, these records
+    // are added to the result as context.
     let mut waiting: std::collections::VecDeque<Shown> = std::collections::VecDeque::new();
     let (mut shown, mut left_behind, mut passed) = (Vec::new(), 0u64, 0usize);
     let all = wrong.is_empty();

@@ -37,7 +37,7 @@ Examples:
 Every segment is one bar, drawn to the same scale. Each cell shows the worst state of its bytes.
 The exit code is 4 if there is damage.";
 
-/// Draws a map of the log, which shows where the damage is.
+/// Draws a map that shows where the log is damaged.
 ///
 /// This command reads every byte, like `check`, and changes nothing.
 #[derive(Debug, clap::Args)]
@@ -147,8 +147,8 @@ fn planned(report: &Report, disk: &ReadOnlyDisk, directory: &Path) -> Vec<Planne
     shown.collect()
 }
 
-/// Refuses to write the page into the log's directory, because the page could replace a file of the
-/// log.
+/// Returns an error if `file` is inside the log's directory. Saving the web page there could
+/// overwrite one of the log's files.
 fn refuse_inside(directory: &Path, file: &Path) -> Result<(), Failure> {
     let parent = match file.parent() {
         Some(parent) if parent.as_os_str().is_empty() => Path::new("."),

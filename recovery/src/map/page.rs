@@ -1,9 +1,8 @@
 //! Draws the map as a web page. The page is one file, and needs no network.
 //!
-//! One JSON element holds all the data of the page. The script shows this data only as text. So an
-//! attacker who writes to the log cannot add code to the page. The content security policy of the
-//! page forbids all network requests. The size of the page is limited, even if the log is very
-//! large.
+//! The page embeds all its data as JSON, and its script displays the data as text, never as HTML.
+//! So an attacker cannot inject code through the contents of a log. The page's content security
+//! policy blocks all network requests. The page has a size limit, even for a very large log.
 
 use serde::Serialize;
 use stonelog::disk::{Disk, OsDisk};
@@ -39,7 +38,7 @@ pub(crate) struct PlannedAction {
     pub(crate) segment: Option<u64>,
     pub(crate) position: Option<u64>,
     pub(crate) position_end: Option<u64>,
-    /// The records that this step gives up.
+    /// The records that will be lost in this step.
     pub(crate) loses: Option<Span>,
 }
 
@@ -144,7 +143,8 @@ pub(super) fn render(map: &Map<'_>, disk: &dyn Disk, plan: &[PlannedAction]) -> 
 /// Returns the rows of the page. The second value is the number of omitted rows.
 fn rows<'a>(map: &Map<'a>, disk: &dyn Disk) -> (Vec<Row<'a>>, usize) {
     let mut frames_left = MOST_FRAMES;
-    // Damaged segments have priority, because the page shows at most `MOST_FRAMES` records.
+    // The page shows at most `MOST_FRAMES` records, so take records from the damaged segments
+    // first.
     let mut frames: std::collections::BTreeMap<u64, Vec<Shown>> = std::collections::BTreeMap::new();
     let worth = |bar: &&Bar| bar.worst >= State::Torn;
     let order = map.bars.iter().filter(worth).chain(map.bars.iter().filter(|bar| !worth(bar)));
@@ -197,8 +197,7 @@ fn assemble(page: &Page<'_>) -> String {
     const FRAME: &str = include_str!("page.html");
     // Serialization cannot fail, because `Page` contains only numbers, strings and lists.
     let data = serde_json::to_string(page).unwrap_or_else(|_| "null".to_string());
-    // The character `<` could end the script element. So replace this character with a JSON escape
-    // sequence.
+    // Escape `<`, so that the text `</script>` in the data cannot end the script element.
     let data = data.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026");
     let mut html = String::with_capacity(data.len() + (64 << 10));
     let mut rest = FRAME;

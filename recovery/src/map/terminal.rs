@@ -1,7 +1,7 @@
 //! Draws the map in a terminal.
 //!
-//! Each state has its own colour and its own character. So users can read the map without colours.
-//! The output has a limited length, unless `--all` is given.
+//! Each state has its own character as well as a colour, so the map is readable without colours.
+//! Long output is shortened, unless the user passes `--all`.
 
 use std::io;
 
@@ -91,7 +91,8 @@ pub(super) fn draw(map: &Map<'_>, style: &Style, output: &mut Output) -> io::Res
         let mut line = String::new();
         for ((cell, width), column) in text.iter().zip(&widths).zip(0..) {
             let padding = " ".repeat(width.saturating_sub(cell.chars().count()));
-            // The second column contains words, and the other columns contain numbers.
+            // Align the second column (words) to the left, and the other columns (numbers) to the
+            // right.
             line += &if column == 1 { format!("{cell}{padding}  ") } else { format!("{padding}{cell}  ") };
         }
         line += &match row {

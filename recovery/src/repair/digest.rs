@@ -1,9 +1,10 @@
 //! Computes the digest of a log directory. Each repair plan contains this digest. A plan can be
 //! applied only if the log still has the same digest.
 //!
-//! The digest includes the name, length and bytes of the MANIFEST, the stores and the indexes. It
-//! does not include LOCK, `quarantine/`, `repair/`, or files that do not belong to the log. Another
-//! person may apply the plan days later, so the digest uses a cryptographic hash (BLAKE3).
+//! The digest covers the MANIFEST, the stores and the indexes, including each file's name and
+//! length. It ignores LOCK, `quarantine/`, `repair/` and unrelated files. Another person may apply
+//! the plan days later, and must be sure that the log is unchanged. So the digest uses a
+//! cryptographic hash (BLAKE3).
 
 use std::io;
 use std::path::Path;
@@ -52,8 +53,8 @@ fn counts(name: &str) -> bool {
         || name.ends_with(".index.next")
 }
 
-/// Adds the length of the file to the hash. Then adds the position and the bytes of each page, but
-/// skips all-zero pages. So a sparse file and its non-sparse copy have the same digest.
+/// Hashes the file's length, and the position and contents of each page. Skips all-zero pages, so
+/// that a sparse file and its non-sparse copy have the same digest.
 fn add(hasher: &mut blake3::Hasher, file: &dyn DiskFile) -> io::Result<()> {
     let length = disk::retry_interrupted(|| file.length())?;
     hasher.update(&length.to_le_bytes());

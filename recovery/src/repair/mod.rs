@@ -1,12 +1,12 @@
 //! `plan`, `repair` and `undo`: show, apply and undo a repair.
 //!
-//! The library decides what to do, and moves the files (`stonelog::repair`). This module reads the
-//! log and prints the plan. With `--apply`, this module locks the log before reading it. It then
-//! applies the plan and checks the result.
+//! The library module `stonelog::repair` plans the repair and moves the files. The commands here
+//! read the log and print the plan. With `--apply`, they lock the log, read it, apply the plan, and
+//! check the result.
 //!
-//! Without `--apply`, these commands change nothing. A repair gives up a record only if the
-//! operator names its offset. So the operator must read the plan. There is no `--force` flag,
-//! because people type it out of habit.
+//! Without `--apply`, these commands change nothing. A repair drops a record only if the operator
+//! explicitly lists its offset. This rule forces the operator to read the plan. There is no
+//! `--force` flag, because people would type it out of habit.
 
 mod digest;
 mod outlook;
@@ -64,8 +64,8 @@ The exit code is 0 if the log needs no repair, 1 if everything was repaired, and
 pub(crate) struct Choices {
     #[command(flatten)]
     directory: crate::Directory,
-    /// Gives up the records from offset A (inclusive) to offset B (exclusive). Copy each range from
-    /// the plan. You can repeat this option.
+    /// Accepts the loss of the records from offset A (inclusive) to offset B (exclusive). Copy each
+    /// range from the plan. You can repeat this option.
     #[arg(long, value_name = "A..B")]
     accept_loss: Vec<OffsetRange>,
     /// Gives up the records listed in FILE. The file is a JSON plan, or has one range A..B on each
@@ -197,8 +197,8 @@ impl<'a> Task<'a> {
     }
 
     fn planned(&self, disk: &dyn Disk, survey: &Survey) -> Result<Planned, Failure> {
-        // If the end of the log is unknown, the operator must set the end offset. Use the end of
-        // the highest `--accept-loss` range.
+        // If the end of the log is unknown, the operator sets it with `--accept-loss`. The log ends
+        // where the highest accepted range ends.
         let stated_end = self.accepted.iter().map(|range| range.end).max();
         let plan = repair::plan(survey, stated_end)?;
         self.planned_as(plan, disk, survey)
@@ -213,7 +213,8 @@ impl<'a> Task<'a> {
         Ok(planned)
     }
 
-    /// Repairs the log. Fails without changes if the plan file `wanted` no longer matches the log.
+    /// Repairs the log. If the plan file `wanted` is out of date, this function fails and changes
+    /// nothing.
     fn apply(&self, wanted: Option<&Path>, output: &mut Output) -> Result<Exit, Failure> {
         let progress = self.progress(output);
         let disk = progress.disk();

@@ -24,9 +24,9 @@ pub(crate) struct Outlook {
 }
 
 impl Outlook {
-    /// Searches for all missing records of the log in `directory`. Reuses the check results in
-    /// `seen`, to avoid reading intact stores again. Returns `None` if no plan is possible. The
-    /// operator can run `log-repair plan` to see why.
+    /// Searches for all missing records of the log in `directory`. `seen` contains the results of
+    /// an earlier check, so intact stores are not read twice. Returns `None` if planning fails. To
+    /// see the error, the operator can run `log-repair plan`.
     pub(crate) fn of(
         disk: &dyn Disk,
         directory: &Path,
@@ -69,7 +69,8 @@ impl Outlook {
         }
     }
 
-    /// Reports the records that the search found after the log's apparent end.
+    /// Reports misplaced records from the tail of the log. The search found them in the wrong file
+    /// or at the wrong position.
     pub(crate) fn later_records(&self, directory: &Path) -> Vec<Finding> {
         let found = self.plan.recovered.iter().filter(|it| words::is_elsewhere(it));
         let finding = |it: &Recovered| {
@@ -97,7 +98,7 @@ impl Outlook {
         findings.collect()
     }
 
-    /// How a repair restores the records in `offsets`.
+    /// Describes how a repair would restore the records in `offsets`.
     pub(crate) fn found(&self, offsets: &Range<u64>) -> Vec<String> {
         let touches = |range: &Range<u64>| range.start < offsets.end && offsets.start < range.end;
         let found = self.plan.recovered.iter().filter(|recovered| touches(&recovered.offsets));

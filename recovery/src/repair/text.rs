@@ -103,7 +103,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     Ok(())
 }
 
-/// Describes a loss whose size is unknown.
+/// Describes the loss of an unknown number of records, starting at offset `from`.
 fn open_loss(planned: &Planned, from: u64) -> String {
     if !planned.accepted.is_empty() {
         let end = planned.plan.offsets.end;
@@ -158,7 +158,8 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
         "To apply this plan now, run:"
     })?;
     output.command(&repair)?;
-    // Offer a second command that keeps the records after the gap. The operator must choose.
+    // If the plan leaves out records after a gap, offer a second command that keeps them. The
+    // operator chooses which command to run.
     match planned.plan.beyond.first().filter(|_| planned.plan.loss.open_from.is_none()) {
         Some(kept) => {
             output.line(format!(

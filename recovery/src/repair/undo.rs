@@ -1,4 +1,4 @@
-//! `undo`: reverses the last repair. The library moves the files, or returns an error.
+//! `undo`: reverses the last repair. The Stonelog library does the actual work of moving the files.
 
 use std::io;
 use std::path::Path;

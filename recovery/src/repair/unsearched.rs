@@ -1,7 +1,7 @@
 //! Tells the operator which files the search skipped, and how to unpack them.
 //!
-//! The printed commands unpack files into the log's directory, where the next search finds them.
-//! Invariant: these commands never change or delete the compressed file.
+//! The printed commands write the unpacked files to the log's directory. The next search finds them
+//! there. Invariant: the commands never change or delete the compressed file.
 
 use std::io;
 use std::path::Path;
@@ -24,7 +24,8 @@ pub(crate) struct Unsearched {
 
 /// Describes the skipped files, except those that the operator has already unpacked.
 pub(super) fn list(directory: &Path, plan: &Plan, survey: &Survey) -> Vec<Unsearched> {
-    // If the end of the log is unknown, records can be missing although the plan lists no loss.
+    // The plan cannot detect every loss if the end of the log is unknown. A compressed file may
+    // contain more records.
     let is_open = survey.state().is_none_or(|state| state.closed.is_none());
     let matters = |skipped: &&Skipped| {
         !plan.loss.is_nothing() || (is_open && matches!(skipped.obstacle, Obstacle::Packed(_)))
@@ -68,7 +69,7 @@ fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Un
         |path: &&Path| file.path().starts_with(path.join("objects")) && full(path).join("HEAD").exists();
     let repository = file.path().ancestors().find(is_repository);
     let name = repository.unwrap_or(file.path());
-    // Files in different directories can have the same name.
+    // Use a hash of the whole path, because files in different directories can have the same name.
     let target =
         directory.join(format!("unpacked-{:08x}", crc32fast::hash(name.as_os_str().as_encoded_bytes())));
     if has_content(&target) {
@@ -153,8 +154,8 @@ fn volumes(path: &Path) -> Option<String> {
     })
 }
 
-/// Whether `path` is a non-empty file or directory. If the unpacking program is not installed, the
-/// shell still creates an empty output file.
+/// Whether `path` is a non-empty file or directory. An empty file proves nothing: `gzip -d < a > b`
+/// creates `b` even if `gzip` is missing.
 fn has_content(path: &Path) -> bool {
     let length = || OsDisk.open(path, stonelog::disk::OpenMode::Read)?.length();
     OsDisk.list(path).is_ok_and(|entries| !entries.is_empty()) || length().is_ok_and(|length| length > 0)

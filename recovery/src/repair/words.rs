@@ -104,7 +104,8 @@ fn clause(cause: &Cause) -> String {
     }
 }
 
-/// Advice about other data and other logs on the same machine.
+/// Returns warnings about problems outside this log: faulty hardware, or a store that belongs to
+/// another log.
 pub(super) fn warnings(plan: &Plan) -> Vec<String> {
     let mut warnings = Vec::new();
     for cause in &plan.causes {

@@ -113,8 +113,8 @@ fn most_heads(stores: &[StoreFile]) -> Option<[u8; 16]> {
 
 fn missing_stores(found: &Found, stores: &[StoreFile]) -> Vec<String> {
     let Some(state) = found.manifest.state() else { return Vec::new() };
-    // Skip segments with a known end, because the report lists their missing records. The end is
-    // known if the segment is sealed or the log was closed.
+    // List a missing store only if the end of its segment is unknown. A Seal entry or a Close entry
+    // gives the end. For a segment with a known end, the report already lists the missing records.
     let unbounded = |seal: bool| !seal && state.closed.is_none();
     let named = state.segments.iter().filter(|(_, segment)| unbounded(segment.seal.is_some()));
     named
@@ -148,8 +148,8 @@ fn take(disk: &dyn Disk, store: &StoreFile, found: &mut Found) {
     let stranger = store.head.filter(|head| Some(head.uuid) != found.uuid);
     let mut taken = false;
     if let Some(uuid) = found.uuid {
-        // If the names of two stores were swapped, the file name and the head contain different
-        // segment ids.
+        // Try the segment id in the file name and the id in the head. The ids differ if someone
+        // swapped the names of two stores.
         let mut ids = vec![store.id];
         ids.extend(store.head.filter(|head| head.uuid == uuid && head.id != store.id).map(|head| head.id));
         for id in ids {
@@ -291,8 +291,8 @@ pub(super) fn is_likely_id(id: u64, found: &Found) -> bool {
     id > 0 && id <= highest.saturating_mul(4).max(1 << 16)
 }
 
-/// Lists the stores in quarantine/. These stores are not part of the log, and newer records may
-/// have the same offsets.
+/// Lists the stores in quarantine/. These stores are not part of the log. The log may have reused
+/// their offsets for newer records.
 fn quarantine(disk: &dyn Disk, directory: &Path, found: &mut Found) {
     let entries = match disk::retry_interrupted(|| disk.list(directory)) {
         Ok(entries) => entries,

@@ -1,5 +1,5 @@
-//! The files and the intact records that a salvage has found. This module keeps only the positions
-//! of the records, not their payloads. So it needs little memory.
+//! The files and the intact records that a salvage has found. To save memory, this module keeps
+//! only the positions of the records, not their payloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -42,7 +42,7 @@ impl Source for OpenFile {
     }
 
     fn next_data(&self, position: u64) -> u64 {
-        // The zeros after the end of the file count as data.
+        // `read` pads the end of the file with zeros. Treat this padding as data, not as a hole.
         if position >= self.file_length {
             position
         } else {

@@ -126,7 +126,8 @@ fn assign(disk: &dyn Disk, carved: &[(usize, Carved)], found: &mut Found) {
         })
         .chain(found.uuid)
         .collect();
-    // Add the segment ids from the store heads. `is_likely_id` needs these ids below.
+    // Add the segment ids from the store heads now. Below, `is_likely_id` compares each computed id
+    // with the highest known id.
     for (uuid, id) in names.values() {
         if Some(*uuid) == found.uuid {
             found.segments.entry(*id).or_default();
@@ -188,8 +189,9 @@ fn is_of_a_manifest(
     records.payload().is_ok_and(|payload| Edit::decode(&payload).is_ok())
 }
 
-/// Without store heads, the segment ids are unknown. This function assigns new ids in offset order.
-/// The segments count as one log if their offsets do not overlap.
+/// Assigns new segment ids in offset order. The original ids are unknown because no store head was
+/// found. If the offsets overlap, the segments may come from different logs, so all their records
+/// stay unplaced.
 fn number_by_base(nameless: BTreeMap<u32, Segment>, found: &mut Found) {
     let end =
         |segment: &Segment| segment.pieces.iter().map(|piece| piece.run.ordinals.end).max().unwrap_or(0);

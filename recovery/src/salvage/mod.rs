@@ -24,7 +24,7 @@ use crate::output::Output;
 use crate::progress::Progress;
 use crate::{Exit, Failure, lock};
 
-// Each paragraph is one line. clap adds line breaks for the width of the terminal.
+// Keep each paragraph on one line, because `clap` wraps the text to the terminal width.
 const HELP: &str = "\
 SRC is the directory of a log. A salvage works even without the MANIFEST, indexes and file headers. Every intact record is copied \
 into a new log in DEST, at its old offset. Reading a missing record returns Error::Lost. Records that \
@@ -67,12 +67,13 @@ pub(crate) struct Arguments {
     /// Also copies unfinished batches.
     #[arg(long)]
     include_unfinished: bool,
-    /// Guesses the first offset of a segment if its header is damaged and the MANIFEST is missing.
-    /// The guess is wrong if records are missing before or after this segment.
+    /// Guesses where a segment begins, based on a neighbouring segment. A guess is needed when both
+    /// the segment's header and the MANIFEST are lost. The guess is wrong if records are missing
+    /// between the two segments.
     #[arg(long)]
     guess_offsets: bool,
-    /// The uuid of the log to copy, if SRC contains several logs. By default: the log with the most
-    /// records.
+    /// The uuid of the log to copy, if SRC contains several logs. The default is the log with the
+    /// most records.
     #[arg(long, value_name = "UUID")]
     uuid: Option<Uuid>,
     /// Prints JSON instead of text.

@@ -120,7 +120,8 @@ pub(super) fn place(found: &Found, wishes: Wishes) -> Placement {
                 leave(why, limit.max(allowed.start)..end);
                 allowed.end = allowed.end.min(limit);
             }
-            // All records below `proven_end` were durable, even if their batch is unfinished.
+            // Keep all records below `proven_end`, even if their batch looks unfinished. These
+            // records were durable.
             let whole = (base + u64::from(piece.run.whole_ordinal)).max(placement.proven_end);
             if whole < allowed.end && !wishes.include_unfinished {
                 leave(PARTIAL_BATCH, whole.max(allowed.start)..allowed.end);
@@ -209,15 +210,16 @@ fn bases(found: &Found, wishes: Wishes, placement: &mut Placement) -> BTreeMap<u
     bases
 }
 
-/// The first offset of a segment, according to the MANIFEST. `None` if the Seal entry of the
-/// previous segment has an impossible record count.
+/// The first offset of a segment, according to the MANIFEST. Returns `None` if the previous
+/// segment's Seal entry claims more records than that segment can hold.
 fn said_base(id: u64, state: &State) -> Option<u64> {
     let before = state.segments.range(..id).next_back();
     let segment = state.segments.get(&id).filter(|_| before.is_none_or(|(_, before)| is_possible(before)))?;
     segment.base
 }
 
-/// Whether the segment's Seal entry is plausible: all its records must fit into the sealed length.
+/// Whether the segment's Seal entry is plausible. The number of records in the entry must fit into
+/// the entry's `length`.
 fn is_possible(segment: &SegmentState) -> bool {
     let (Some(base), Some(seal)) = (segment.base, segment.seal) else { return true };
     let most = seal.length.saturating_sub(FIRST_FRAME) / HEADER_BYTES;
@@ -226,10 +228,11 @@ fn is_possible(segment: &SegmentState) -> bool {
 
 /// Infers the unknown first offsets of segments from their neighbours.
 ///
-/// The result is certain if the records exactly fill the range between two known offsets. Lost
-/// records at the end of a segment can look like preallocated zeros. So an offset inferred from
-/// only one neighbour is a guess. This function uses a guess only if the MANIFEST lists both
-/// segments, or with `--guess-offsets`.
+/// The result is certain if the records exactly fill the range between two known offsets. With only
+/// one known offset, the result is a guess. A segment can lose its last records and still look
+/// complete, because zeroed records look like preallocated space. By default, this function uses a
+/// guess only if the MANIFEST lists the segment and its neighbour. `--guess-offsets` allows a guess
+/// without a MANIFEST.
 fn infer(found: &Found, wishes: Wishes, bases: &mut BTreeMap<u64, u64>, placement: &mut Placement) {
     if !found.ids_are_known {
         return;
@@ -268,8 +271,8 @@ fn next_segment(id: u64, found: &Found) -> Option<u64> {
     }
 }
 
-/// Infers where each segment after segment `first` begins. Does nothing unless the records exactly
-/// fill the range up to the next known offset.
+/// Counts records to infer where the segments after segment `first` begin. Keeps the result only if
+/// the count ends exactly at the next known offset.
 fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement: &mut Placement) {
     let Some(mut end) = bases.get(&first).copied() else { return };
     let mut fits = Vec::new();
@@ -294,8 +297,8 @@ fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement:
 }
 
 /// Computes the first offset of segment `id` from one neighbour. Returns that offset and the
-/// neighbour's id. The earlier of the two segments must look complete. The watermark of the later
-/// segment must prove that all records before that segment were durable.
+/// neighbour's id. The earlier of the two segments must look complete. The later segment must have
+/// a watermark at or above its own first offset.
 fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>) -> Option<(u64, u64)> {
     let segment = found.segments.get(&id)?;
     let before = found
@@ -337,8 +340,8 @@ fn chain_end(segment: &Segment) -> Option<u32> {
     Some(end).filter(|end| *end > 0)
 }
 
-/// Returns the end offset of a segment, and why the salvage skips records after that end. Returns
-/// `None` if all the segment's records belong to the log.
+/// Returns the offset where the salvage stops copying this segment, and the reason for stopping.
+/// Returns `None` if all the segment's records belong to the log.
 fn limit(
     id: u64,
     segment: &Segment,
@@ -348,15 +351,16 @@ fn limit(
     if let Some(state) = found.manifest.state() {
         let Some(named) = state.segments.get(&id) else {
             // The MANIFEST does not list this segment. If the id is at most `last_id`, the log has
-            // removed the segment. A higher id means a missing MANIFEST entry, or an unfinished
-            // copy from a recovery.
+            // removed the segment. Otherwise, either a MANIFEST entry is missing, or a recovery did
+            // not finish writing this store.
             return (id <= state.last_id).then_some((0, DROPPED));
         };
         if let Some(seal) = named.seal {
             return Some((seal.next_offset, BEYOND_SEAL));
         }
         let active = state.unsealed().next().is_some_and(|(first, _)| first == id);
-        // If the MANIFEST lacks entries, the log may have continued after this Close entry.
+        // Ignore the Close entry if later MANIFEST entries are missing. The log may have been
+        // reopened since that Close.
         let close = state.closed.filter(|close| active && close.length > 0 && !lacks_an_edit(found, state));
         return close.map(|close| (close.next_offset, BEYOND_SEAL));
     }
@@ -371,8 +375,8 @@ fn later_base(id: u64, bases: &BTreeMap<u64, u64>) -> Option<u64> {
     bases.range(id.saturating_add(1)..).map(|(_, base)| *base).min()
 }
 
-/// Whether the MANIFEST lacks an entry. An entry is missing if a store with an id above `last_id`
-/// contains records. Stores with `Origin::Copy` do not count, because they may be unfinished.
+/// Whether the MANIFEST lacks an entry. The evidence is a non-empty store whose id is above
+/// `last_id`. Stores with `Origin::Copy` are ignored, because they may be unfinished.
 pub(super) fn lacks_an_edit(found: &Found, state: &State) -> bool {
     let later = found.segments.range(state.last_id.saturating_add(1)..);
     later.into_iter().any(|(_, segment)| segment.origin != Some(Origin::Copy) && !segment.pieces.is_empty())

@@ -18,7 +18,7 @@ const BUFFER_BYTES: usize = 128 << 10;
 pub(super) struct Records {
     file: OpenFile,
     piece: Piece,
-    /// The current frame: its position and its expected ordinal.
+    /// The position and the expected ordinal of the current frame.
     position: u64,
     ordinal: u32,
     buffer: Vec<u8>,
@@ -118,7 +118,8 @@ impl Records {
             self.buffer.resize(length, 0);
             self.buffer_start = position;
             if self.file.read(position, &mut self.buffer).is_err() {
-                // Read only the current record, because later bytes may be unreadable.
+                // Filling the buffer failed, but the unreadable bytes may come after this record.
+                // Try again with only the requested bytes.
                 self.buffer.clear();
                 return self.file.read(position, into);
             }

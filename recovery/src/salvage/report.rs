@@ -1,7 +1,8 @@
 //! Prints the result of a salvage as text or as JSON.
 //!
-//! The report lists everything that is missing, left out, in conflict or unknown. A salvage can be
-//! complete even if it leaves out records on purpose.
+//! The report lists missing records, skipped records, conflicts, and anything that the salvage
+//! could not determine. Skipping records on purpose, such as truncated records, does not make a
+//! salvage incomplete.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Writes two new logs: the salvaged log for records with known offsets, and the unplaced log for
+//! Writes two new logs. The salvaged log gets the records with known offsets. The unplaced log gets
 //! all other records.
 //!
 //! This module writes each record once, even if the source has several copies. If the copies
@@ -66,8 +66,8 @@ impl Cursor<'_> {
     }
 }
 
-/// The options for a new log. Its files get the permissions of the source, so no extra user can
-/// read the records.
+/// The options for a new log. The new files get the same permissions as the source, so private
+/// records stay private.
 fn options(found: &Found) -> Options {
     let options = Options::new().disk(Arc::new(OsDisk));
     #[cfg(unix)]
@@ -220,7 +220,7 @@ impl<'a> Merge<'a> {
     }
 }
 
-/// One line of `DEST-unplaced.jsonl`: the source of a group of consecutive records.
+/// One line of `DEST-unplaced.jsonl`. The line says where a group of consecutive records was found.
 #[derive(Serialize)]
 struct UnplacedRun<'a> {
     schema_version: u32,
@@ -235,7 +235,7 @@ struct UnplacedRun<'a> {
     segment: Option<u64>,
 }
 
-/// The unplaced log, and the `.jsonl` file that lists the source of its records.
+/// The unplaced log and its `.jsonl` file. The file says where the records were found.
 #[derive(Debug)]
 pub(super) struct Unplaced {
     pub(super) directory: PathBuf,

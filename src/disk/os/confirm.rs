@@ -1,17 +1,17 @@
 //! Checks whether a successful sync really wrote its data.
 //!
-//! On ext4 and xfs, `fdatasync` can return 0 although the data is lost. Suppose that another thread
-//! or process starts a journal commit. If the disk fails to flush its cache during that commit, the
-//! filesystem aborts its journal. Without the journal, the filesystem cannot mark reserved blocks
-//! as written. The thread that wrote these blocks gets no error, but every later metadata change
-//! fails.
+//! On ext4 and xfs, `fdatasync` can return 0 although the data is lost. Data in preallocated blocks
+//! is durable only after the journal marks these blocks as written. Suppose that the disk's cache
+//! flush fails while another thread or process commits the journal. The filesystem aborts the
+//! journal and never marks our blocks, but our `fdatasync` reports no error. However, every later
+//! metadata change fails.
 //!
-//! So after each sync, the log tries to remove an extended attribute from the file LOCK. This
-//! attribute never exists, so the call changes nothing on the disk. But the call needs the journal,
-//! so it fails if the journal was aborted. The log uses LOCK because this file is always open.
+//! To detect an aborted journal, the log attempts a metadata change after each sync. It tries to
+//! remove a nonexistent extended attribute from LOCK. The call changes nothing, but it reports a
+//! disk error if the journal was aborted. The log uses LOCK because that file is always open.
 //!
-//! Invariant: only EIO and EROFS count as a disk failure. After any other error, the log shows a
-//! warning and stops checking, because the disk may be healthy.
+//! Invariant: only `EIO` and `EROFS` count as a disk failure. Other errors can occur on a healthy
+//! disk, so the log only warns and turns the check off.
 
 use std::fs::File;
 use std::io;
@@ -24,7 +24,8 @@ use rustix::io::Errno;
 use super::file::OsFile;
 use crate::disk::fork::Unshared;
 
-/// Checks syncs through the lock file. Works only as long as the log holds the lock.
+/// Uses the LOCK file to detect syncs that lost data. The check works only while the log holds the
+/// lock.
 #[derive(Debug, Default)]
 pub(super) struct Confirmation {
     lock: OnceLock<Weak<Unshared<OsFile>>>,
@@ -32,7 +33,7 @@ pub(super) struct Confirmation {
 }
 
 impl Confirmation {
-    /// After this call, `confirm` uses this lock file.
+    /// Sets the lock file that `confirm` will use.
     pub(super) fn begin(&self, lock: &Arc<Unshared<OsFile>>) {
         if is_needed(lock) {
             let _ = self.lock.set(Arc::downgrade(lock));
@@ -60,14 +61,14 @@ impl Confirmation {
     }
 }
 
-/// Makes the filesystem use its journal, but changes no data.
+/// Detects an aborted journal, without changing any data.
 fn change_nothing(lock: &File) -> Result<(), Errno> {
     match rustix::fs::fremovexattr(lock, c"user.stonelog.none") {
         Ok(()) | Err(Errno::NODATA) => Ok(()),
         Err(Errno::OPNOTSUPP) => {
-            // The filesystem has no extended attributes, so change the timestamp of the file twice.
-            // The first change makes ext4 notice the aborted journal. The second change returns the
-            // error.
+            // The filesystem has no extended attributes, so update the file's timestamps instead.
+            // Two updates are needed: ext4 notices an aborted journal during the first, but only
+            // the second returns the error.
             touch(lock)?;
             touch(lock)
         }
@@ -87,9 +88,9 @@ fn is_needed(lock: &OsFile) -> bool {
     // The `statfs` magic numbers of btrfs and tmpfs. Neither filesystem needs the check: btrfs
     // reports every lost write, and tmpfs has no disk.
     const UNAFFECTED: [u32; 2] = [0x9123_683e, 0x0102_1994];
-    // Network filesystems and FUSE. Their disks are usually remote. The check would cost a network
-    // round trip, and would prove nothing. The list has the magic numbers of NFS, SMB (three
-    // versions), AFS (two), Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
+    // The magic numbers of network filesystems and FUSE. Their disks are usually remote, so the
+    // check would cost a round trip and prove nothing. The order is NFS, SMB (three entries), AFS
+    // (two entries), Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
     const REMOTE: [u32; 13] = [
         0x6969,
         0x517b,

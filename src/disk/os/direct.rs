@@ -1,4 +1,4 @@
-//! Reads that bypass the page cache (`O_DIRECT`).
+//! Direct I/O (`O_DIRECT`): reading a file without the page cache.
 //!
 //! Invariant: direct reads are only an optimisation. If a direct read fails, the caller reads
 //! through the page cache.
@@ -41,7 +41,8 @@ impl Direct {
 }
 
 fn open(file: &File) -> Option<File> {
-    // Open the file through its descriptor, because another file may have its old name now.
+    // Reopen the file through its descriptor, because its original path may now point to another
+    // file.
     let itself = format!("/proc/self/fd/{}", file.as_raw_fd());
     let flags = rustix::fs::OFlags::DIRECT.bits().cast_signed();
     OpenOptions::new().read(true).custom_flags(flags).open(itself).ok()

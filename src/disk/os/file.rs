@@ -65,9 +65,9 @@ impl DiskFile for OsFile {
         self.file.seek_read(buffer, position)
     }
 
-    /// Uses `O_DIRECT`, because a normal read would keep every page in the page cache, even a page
-    /// of zeros. The kernel flushes dirty pages before a direct read, so direct and normal reads
-    /// return the same bytes.
+    /// Uses `O_DIRECT`, because normal reads would fill the page cache, even with pages of zeros. A
+    /// direct read still sees the latest bytes, because the kernel flushes dirty pages before the
+    /// read.
     #[cfg(target_os = "linux")]
     fn read_past_cache_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         match self.direct.read(&self.file, buffer, position) {
@@ -110,8 +110,8 @@ impl DiskFile for OsFile {
         reserve::reserve(&self.file, self, length)
     }
 
-    /// Returns maps only on unix. On other systems, a map cannot be longer than its file, and a
-    /// mapped file cannot be renamed, shortened, or removed.
+    /// Maps the file only on Unix. Other systems cannot map beyond the end of a file. They also
+    /// cannot rename, shorten, or remove a mapped file.
     fn map(&self, length: u64) -> io::Result<Option<Map>> {
         match usize::try_from(length) {
             Ok(length) if length > 0 && cfg!(unix) => {
@@ -124,8 +124,8 @@ impl DiskFile for OsFile {
 
     #[cfg(unix)]
     fn is_deleted(&self) -> io::Result<bool> {
-        // Do not query the file's timestamps. Since Linux 6.13, a timestamp query makes the next
-        // write update the inode. The update slows down the next sync.
+        // Ask only for the link count, not for timestamps. Since Linux 6.13, reading a timestamp
+        // forces an inode update on the next write. That update makes the next sync slower.
         #[cfg(target_os = "linux")]
         {
             use rustix::fs::{AtFlags, StatxFlags, statx};

@@ -33,8 +33,9 @@ impl OsDisk {
     /// limit, the logs close the least recently used files. The logs open these files again when
     /// they need them. The default is a quarter of `ulimit -n`, but at most 256.
     ///
-    /// In addition, each open log keeps its directory and its `LOCK` open. Busy files and files
-    /// with unsynced changes stay open, even above the limit.
+    /// Each open log keeps its directory and its `LOCK` open. These two handles do not count
+    /// towards the limit. Busy files and files with unsynced changes stay open, even above the
+    /// limit.
     pub fn set_max_open_files(files: usize) {
         LIMIT.store(files, Ordering::Relaxed);
         open_files().set_limit(files);
@@ -44,12 +45,11 @@ impl OsDisk {
     /// 4,096. A segment needs two maps. Above the limit, the logs close the least recently read
     /// segments.
     ///
-    /// Records and readers keep the maps that they use, even above the limit. At twice the limit,
-    /// the logs create no new maps, and use normal file reads.
+    /// A map stays open while a record or a reader uses it. So the number of maps can exceed the
+    /// limit. If it reaches twice the limit, the logs use normal file reads instead of new maps.
     ///
-    /// The operating system may also refuse to create a map. The logs then read the file without a
-    /// map, and close half of their maps. Closing maps frees address space for the rest of the
-    /// program.
+    /// If the operating system refuses to create a map, the log uses normal reads for that file.
+    /// The logs also close half of their maps, to free address space for the rest of the program.
     pub fn set_max_maps(maps: usize) {
         maps::set_limit(maps);
     }

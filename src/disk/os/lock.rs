@@ -1,12 +1,10 @@
 //! The advisory lock on a log. A writer locks the directory first, and then the file LOCK in it.
 //!
-//! It is not enough to lock only the file LOCK. If somebody deletes LOCK, a second writer can
-//! create a new file LOCK, and lock it. It is also not enough to lock only the directory, because
-//! NFS cannot lock directories. In addition, earlier versions of this crate lock only the file
-//! LOCK.
+//! Both locks are necessary. Without the directory lock, somebody could delete LOCK, and a second
+//! writer could create and lock a new one. LOCK is necessary because NFS cannot lock directories,
+//! and because older Stonelog versions use only LOCK.
 //!
-//! Invariant: only the locks decide who may write. The process id in LOCK is only information for
-//! people.
+//! Invariant: only the locks decide who may write. The process id in LOCK is just for diagnostics.
 //!
 //! This module uses the crate fs2, because the standard library's `File::try_lock` needs a newer
 //! compiler. The method names of fs2 clash with newer methods of the standard library. So this
@@ -26,8 +24,8 @@ use crate::disk::{DiskFile, DiskLock, LockAttempt, read_up_to, write_all_at};
 #[derive(Debug)]
 pub(super) struct LogDirectory {
     pub(super) file: Unshared<File>,
-    /// Whether this handle holds the lock. The operating system would let one handle lock twice.
-    /// This flag prevents the second lock.
+    /// Whether this handle holds the lock. The flag prevents locking twice through the same handle,
+    /// which the operating system would allow.
     is_locked: AtomicBool,
 }
 
@@ -41,7 +39,7 @@ impl LogDirectory {
         if self.is_locked.swap(true, Ordering::AcqRel) {
             return Err(fs2::lock_contended_error());
         }
-        // If a later step fails, dropping this value releases the lock.
+        // Create the guard now, so that its `drop` resets `is_locked` if locking fails.
         let lock = DirectoryLock(self.clone());
         match fs2::FileExt::try_lock_exclusive(&*self.file) {
             Ok(()) => Ok(Some(lock)),
@@ -99,8 +97,8 @@ pub(super) fn try_lock(
     let file = Arc::new(Unshared::open(|| open().map(OsFile::new))?);
     match fs2::FileExt::try_lock_exclusive(&file.file) {
         Ok(()) => {
-            // Locking must work on a full disk too. If writing the process id fails, empty the file
-            // to remove the stale id.
+            // Writing the process id can fail on a full disk, but locking must still succeed. After
+            // a failed write, empty the file, so that it does not show the previous holder's id.
             if is_only_lock(&file) && leave_process_id(&file).is_err() {
                 let _ = file.set_length(0);
             }
@@ -118,8 +116,8 @@ fn is_contended(error: &io::Error) -> bool {
     error.kind() == contended.kind() || error.raw_os_error() == contended.raw_os_error()
 }
 
-/// Whether the file has only one hard link. With more links, LOCK may be an unrelated user file,
-/// which must not change.
+/// Whether LOCK is the file's only name. If LOCK is a hard link to an unrelated file, writing the
+/// process id would damage that file.
 fn is_only_lock(file: &OsFile) -> bool {
     #[cfg(unix)]
     return file.file.metadata().is_ok_and(|status| std::os::unix::fs::MetadataExt::nlink(&status) <= 1);
@@ -127,9 +125,9 @@ fn is_only_lock(file: &OsFile) -> bool {
     return file.file.metadata().is_ok();
 }
 
-/// Writes the id of this process into LOCK. Writes the id first, and shortens the file afterwards.
-/// Emptying the file before the write would free its disk block. On a full disk, the file might not
-/// get a new block.
+/// Overwrites LOCK with the id of this process, and then truncates the rest of the file. Emptying
+/// the file before the write would free its disk block. On a full disk, the file might not get a
+/// new block.
 fn leave_process_id(file: &OsFile) -> io::Result<()> {
     let line = format!("{}\n", std::process::id());
     write_all_at(file, line.as_bytes(), 0)?;

@@ -1,11 +1,11 @@
 //! The [`Disk`] of an open log. This disk keeps the log's directory open.
 //!
-//! This disk resolves every path relative to the open directory. So the log still finds its files
-//! if the program changes its current directory, or if the directory is renamed.
+//! This disk resolves every path relative to the directory's handle. So the log still finds its
+//! files after the directory is renamed, or after a `chdir`.
 //!
-//! Invariants: this disk follows no symbolic link below the directory, and opens only regular
-//! files. These rules stop a service's user account from attacking root. For example, the user
-//! could replace a file of the log by a link to a system file. A repair run by root would then
+//! Invariants: inside the directory, this disk never follows a symbolic link, and opens only
+//! regular files. These rules prevent privilege escalation. Without them, the log's owner could
+//! replace a store with a link to a system file. If root later repaired the log, the repair would
 //! change the system file.
 #![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
 
@@ -40,7 +40,7 @@ pub(super) struct Directory {
     /// The absolute path that the directory had when it was opened. Stonelog shows this path in
     /// messages, and checks that requested paths begin with it. System calls do not use this path.
     path: PathBuf,
-    /// The owner of the directory. `None` if the process runs as that owner.
+    /// The user id of the directory's owner, or `None` if the current user owns the directory.
     stranger: Option<u32>,
     creation: Creation,
     /// Whether the log has warned that this filesystem cannot sync directories.
@@ -52,8 +52,8 @@ pub(super) struct Directory {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Creation {
     pub(super) permissions: Permissions,
-    /// The owner to set on new files. With `None`, the user of this process owns them. This field
-    /// lets root create files in a service's log without owning them.
+    /// The owner of new files. `None` means the current user. For example, when root repairs a
+    /// service's log, the new files must belong to the service's user.
     pub(super) owner: Option<(Uid, Gid)>,
 }
 
@@ -104,8 +104,8 @@ impl Directory {
         Ok(Entered { disk: Arc::new(Closing::new(Arc::new(disk), open_files)), directory })
     }
 
-    /// Opens the directory that contains `path`. Opens the path one component at a time. Returns
-    /// the open directory and the last component of `path`.
+    /// Opens the parent directory of `path`, one component at a time. Returns the directory's
+    /// handle and the last component of `path`.
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(Parent<'_>, &'a OsStr)> {
         let below = path.strip_prefix(&self.path).map_err(|_| outside(path))?;
         let mut parent = Parent::Log(self.handle.file.as_fd());
@@ -131,7 +131,8 @@ impl Directory {
     fn open_existing(&self, parent: impl AsFd, name: &OsStr, flags: OFlags) -> io::Result<File> {
         let file = open_file(parent, name, flags, 0)?;
         let status = rustix::fs::fstat(&file)?;
-        // This file can be a hard link to a file in another directory.
+        // The directory's owner could use a hard link to trick this process into opening another
+        // user's file.
         if status.st_nlink > 1 && self.stranger.is_some_and(|owner| owner != status.st_uid) {
             return Err(refused("it has a second name (a hard link), and another owner than the directory"));
         }
@@ -151,8 +152,8 @@ fn open_directory(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     Ok(rustix::fs::openat(parent, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty())?)
 }
 
-/// Opens a regular file. Uses the flag `NONBLOCK`, which has no effect on regular files. Without
-/// this flag, opening a named pipe could block.
+/// Opens a regular file. If `name` is a named pipe, `NONBLOCK` prevents the call from hanging. The
+/// flag has no effect on regular files.
 fn open_file(parent: impl AsFd, name: &OsStr, flags: OFlags, mode: u32) -> io::Result<File> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = match rustix::fs::openat(parent, name, flags, Mode::from_raw_mode(mode)) {
@@ -173,8 +174,8 @@ fn create_file(parent: impl AsFd, name: &OsStr, creation: Creation, mode: u32) -
     Ok(file)
 }
 
-/// Opens or creates a lock file. An existing file is not truncated, because it contains the id of
-/// the process that holds the lock.
+/// Opens or creates a lock file. Does not truncate the file, because it may contain the lock
+/// holder's process id.
 pub(super) fn open_lock(parent: impl AsFd, name: &OsStr, creation: Creation) -> io::Result<File> {
     loop {
         match open_file(&parent, name, OFlags::RDWR, 0) {
@@ -194,7 +195,8 @@ pub(super) fn sync(directory: impl AsFd) -> io::Result<bool> {
     match rustix::fs::fsync(&directory) {
         Ok(()) => Ok(true),
         Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
-        // `EBADF` means "unsupported" only if the handle is open. `fstat` checks the handle.
+        // `EBADF` can mean either an invalid handle or an unsupported directory sync. If `fstat`
+        // succeeds, the handle is valid.
         Err(Errno::BADF) if rustix::fs::fstat(&directory).is_ok() => Ok(false),
         Err(error) => Err(error.into()),
     }
@@ -223,9 +225,9 @@ impl Disk for Directory {
         rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(mode))?;
         if self.creation.owner.is_some() {
             let created = open_directory(parent.as_fd(), name)?;
-            // Another process may have replaced the new directory with an unrelated one. An
-            // unrelated directory must keep its owner. So change the owner only if the opened
-            // directory is empty.
+            // Change the owner only if the directory is empty (just `.` and `..`). After `mkdirat`,
+            // another process may have moved an unrelated directory to this path. That directory
+            // must keep its owner.
             if Dir::read_from(&created)?.filter_map(Result::ok).count() <= 2 {
                 self.creation.give_away(&created, mode)?;
             }

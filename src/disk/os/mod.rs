@@ -4,9 +4,9 @@
 //! accesses files by path only until it has opened its directory. After that, the log uses
 //! [`log_disk`].
 //!
-//! Invariants: this disk never repeats a failed call, and adds no explanation to errors. The lock
-//! file is never deleted. If it were deleted, two processes could lock two different files with the
-//! same name.
+//! Invariants: this disk never retries a failed call, and adds no context to errors. The lock file
+//! is never deleted. Otherwise, one process could lock the deleted file while another process locks
+//! a new one.
 //!
 //! This module is tested only on Linux. On systems other than Unix, it uses the functions of the
 //! standard library.
@@ -70,7 +70,7 @@ impl OsDisk {
         {
             use std::os::unix::fs::OpenOptionsExt;
             options.mode(self.permissions.file());
-            // Without this flag, opening a pipe for reading would wait for a writer.
+            // Without `NONBLOCK`, opening a named pipe would block until a writer opens it too.
             if mode == OpenMode::Read {
                 options.custom_flags(rustix::fs::OFlags::NONBLOCK.bits().cast_signed());
             }
@@ -100,8 +100,8 @@ impl Disk for OsDisk {
         let mut entries = Vec::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
-            // For a symbolic link, use the metadata of its target, because `open` follows links
-            // too. A broken link must still be listed, so use the link's own metadata.
+            // Follow symbolic links, as `open` does. If a link is broken, use the link's own
+            // metadata, so that it still appears in the list.
             let metadata = match fs::metadata(entry.path()).or_else(|_| entry.metadata()) {
                 Ok(metadata) => metadata,
                 // The file was deleted after the directory was read.
@@ -128,8 +128,8 @@ impl Disk for OsDisk {
         })
     }
 
-    /// This function is not tested. Windows cannot sync a directory. NTFS journals directory
-    /// changes, and a program cannot control their order.
+    /// Does nothing, because Windows cannot sync a directory. NTFS writes directory changes to its
+    /// journal, in an order that programs cannot control. This function is not tested.
     #[cfg(not(unix))]
     fn sync_dir(&self, _path: &Path) -> io::Result<()> {
         Ok(())
@@ -203,9 +203,9 @@ impl Disk for OsDisk {
     }
 
     fn random(&self) -> u64 {
-        // The standard library's hasher gets a random seed from the system, once for each thread.
-        // The counter gives each call in a thread a different number. The process id and the time
-        // make the numbers differ between a forked child and its parent.
+        // `RandomState` gets a random seed from the system only once per thread. Hash a counter, so
+        // that each call returns a different number. A forked child inherits the seed and the
+        // counter, so hash the process id and the time too.
         static COUNTER: AtomicU64 = AtomicU64::new(0);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut hasher = RandomState::new().build_hasher();

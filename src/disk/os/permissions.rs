@@ -1,8 +1,7 @@
 //! The modes of new files and directories.
 //!
-//! Invariant: by default, only the log's own user has access. A user who can open LOCK or the
-//! directory can also lock it. While another user holds the lock, nobody else can open the log for
-//! writing.
+//! Invariant: by default, only the log's owner has access. Even read access to LOCK or the
+//! directory is enough to take the lock. With that access, another user could block all writers.
 
 /// The mode of new files. The modes of directories and of LOCK are derived from this mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

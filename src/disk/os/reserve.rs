@@ -1,12 +1,13 @@
 //! Reserves space in a file, so that later writes cannot run out of space.
 //!
-//! Invariant: reserving space never writes below the old file length, because other threads may
-//! write there. `posix_fallocate` breaks this rule on filesystems without fallocate: ext2, ext3,
-//! NFS, and some FUSE filesystems. On these filesystems, glibc reads a byte of every block and
-//! writes it back. The write-back can overwrite new records.
+//! Invariant: reserving space never writes to the existing part of the file, because other threads
+//! may be writing there. glibc's `posix_fallocate` breaks this rule if the filesystem lacks
+//! `fallocate` (ext2, ext3, NFS, some FUSE filesystems). In that case, glibc reads one byte of
+//! every block and writes it back. If another thread writes a record between these two steps, the
+//! old byte corrupts the record.
 //!
-//! So this module calls fallocate directly, without glibc's emulation. If the filesystem does not
-//! support fallocate, the module appends zeros to the file.
+//! This module calls `fallocate` directly, to avoid glibc's emulation. If the filesystem does not
+//! support `fallocate`, the module appends zeros to the file.
 #![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
 
 use std::fs::File;
@@ -19,9 +20,9 @@ const ZERO_BYTES: usize = 64 * 1024;
 
 /// Makes the file at least `length` bytes long, and reserves space for all these bytes.
 ///
-/// During the call, other threads may write below the old length, but must not change the length.
-/// After an error, the file has its old length. But the failed call may have allocated space for
-/// some existing holes.
+/// During the call, other threads may write to the existing part of the file. They must not change
+/// its length. A failed call restores the old length, but does not free blocks that it allocated
+/// for existing holes.
 pub(super) fn reserve(handle: &File, file: &dyn DiskFile, length: u64) -> io::Result<()> {
     if length == 0 {
         return Ok(());
@@ -51,8 +52,9 @@ fn allocate(handle: &File, length: u64) -> io::Result<()> {
     })
 }
 
-/// Not tested. fs2 can return a stale error code, so report every failure as `Unsupported`. The
-/// caller then writes zeros. On a full disk, that write returns the right error.
+/// Reports every failure as `Unsupported`, because `fs2` can return a stale error code. The caller
+/// falls back to writing zeros, and gets the correct error if the disk is full. This function is
+/// not tested.
 #[cfg(not(target_os = "linux"))]
 fn allocate(handle: &File, length: u64) -> io::Result<()> {
     fs2::FileExt::allocate(handle, length).map_err(|_| io::ErrorKind::Unsupported.into())
@@ -65,9 +67,8 @@ fn extend_with_zeros(file: &dyn DiskFile, old: u64, length: u64) -> io::Result<(
     if length <= old {
         return Ok(());
     }
-    // Set the length before writing the zeros. If the filesystem does not allow this length, the
-    // call fails at once. Without `set_length`, the zeros could fill the disk before the error
-    // occurs.
+    // Set the length before writing the zeros, to fail early if `length` exceeds the maximum file
+    // size. Otherwise, the zeros could fill the disk before the error occurs.
     file.set_length(length)?;
     let zeros = [0; ZERO_BYTES];
     let mut position = old;

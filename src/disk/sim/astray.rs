@@ -42,7 +42,8 @@ impl Medium {
         Ok(count)
     }
 
-    /// Chooses a random sector of durable bytes, in this file or in another file.
+    /// Chooses a random durable sector for a misdirected write to overwrite. The sector can be in
+    /// any file.
     fn place_elsewhere(&self, file: u64, position: u64, chance: &mut Chance) -> Option<(u64, u64)> {
         let sector = self.sector();
         let own = position / sector;

@@ -1,9 +1,8 @@
 //! The guarantees of the simulated device and its filesystem.
 //!
-//! Invariant: by default, the simulated disk gives only the weakest guarantees of real disks. There
-//! is one exception. Appended bytes that are lost in a power failure read as zeros. Most
-//! filesystems behave this way. This default must not change, because tests with saved seeds depend
-//! on it.
+//! Invariant: the defaults model the worst behavior of real disks, except for `unwritten_bytes`. By
+//! default, a power failure leaves zeros in place of lost appends, as on most filesystems. Do not
+//! change that default: tests with saved seeds depend on it.
 
 use crate::disk::SECTOR_BYTES;
 
@@ -19,13 +18,12 @@ pub struct Capabilities {
     pub directory_operations_in_order: bool,
     /// Whether syncing a file also makes its name durable. Default: no.
     pub file_sync_persists_entry: bool,
-    /// Whether the filesystem has `fallocate`. Without `fallocate`, reserving space takes several
-    /// calls, like on `OsDisk`. The first call sets the new length of the file. The next calls
-    /// write zeros into the new part of the file. Default: yes.
+    /// Whether the filesystem has `fallocate`. Without it, `reserve` extends the file and then
+    /// writes zeros in separate calls, as `OsDisk` does. Default: yes.
     pub fallocate: bool,
     /// Whether the filesystem supports hard links. Default: yes.
     pub hard_links: bool,
-    /// What a read returns for appended bytes that were lost in a power failure. Default: zeros.
+    /// What a file contains after an append is lost in a power failure. Default: zeros.
     pub unwritten_bytes: UnwrittenBytes,
 }
 
@@ -42,9 +40,10 @@ impl Default for Capabilities {
     }
 }
 
-/// What a read returns for appended bytes that were lost in a power failure.
+/// What a file contains after an append is lost in a power failure.
 ///
-/// After a sync, unwritten space from `reserve` or `set_length` always reads as zeros.
+/// This setting does not affect synced space from `reserve` or `set_length`. That space contains
+/// zeros until you write to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum UnwrittenBytes {
@@ -54,8 +53,8 @@ pub enum UnwrittenBytes {
     /// The new length may survive even if the bytes are lost. The lost bytes read as zeros.
     #[default]
     Zeros,
-    /// The new length may survive even if the bytes are lost. This setting models ext4 with
-    /// `data=writeback`. The file then contains old bytes of deleted files, random bytes, or zeros.
+    /// The new length may survive even if the bytes are lost, as on ext4 with `data=writeback`. The
+    /// lost bytes are replaced by zeros, random bytes, or data from deleted files.
     /// [`Loss::Everything`](super::Loss::Everything) ignores this setting.
     Stale,
 }

@@ -1,8 +1,8 @@
 //! Seeded random numbers (splitmix64), and a fast hash to compare disk states.
 //!
 //! Invariant: a seed gives the same numbers on every platform and in every version. Tests rely on
-//! saved seeds to replay old failures. So this module uses no external generator, whose output
-//! could change in an update.
+//! saved seeds to replay old failures. Do not use a generator from another crate: an update could
+//! change its output.
 
 /// A splitmix64 generator.
 #[derive(Debug, Clone)]

@@ -1,7 +1,7 @@
 //! One change in the cache that is not durable yet.
 //!
-//! Invariant: a directory change stores the new target of each name. So the disk can apply the
-//! change without the earlier changes.
+//! Invariant: each directory change can be applied without the earlier changes. For example, a
+//! rename stores the file's id, so it does not need to look up the old name.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// Whether this change affects names. All other changes affect bytes.
+    /// Whether this change creates, renames, or removes a directory entry.
     pub(super) const fn is_naming(&self) -> bool {
         matches!(self, Self::Create { .. } | Self::Rename { .. } | Self::Remove { .. })
     }

@@ -1,8 +1,8 @@
 //! The bytes of one simulated file. Each file has a cached version and a durable version.
 //!
-//! Invariants: no page lies completely after the end of the file. The unused part of the last page
-//! contains only zeros. So a file that grows never shows old bytes. A missing page is a hole: it
-//! takes no space and reads as zeros.
+//! Invariants: every page starts before the end of the file. In the last page, all bytes after the
+//! end are zero, so extending the file never exposes old data. A missing page is a hole: it takes
+//! no space and reads as zeros.
 //!
 //! Pages are shared through `Arc`, because tests copy the disk for millions of crash states.
 
@@ -34,7 +34,7 @@ impl Content {
         self.pages.len() as u64
     }
 
-    /// The number of pages in this range that take no space yet.
+    /// The number of unallocated pages in `start..end`.
     pub(super) fn missing(&self, start: u64, end: u64) -> u64 {
         let (first, beyond) = (start / PAGE, end.div_ceil(PAGE));
         if first >= beyond {

@@ -35,7 +35,7 @@ impl SimDisk {
     /// needed.
     ///
     /// # Errors
-    /// Returns an error if a directory has this name, or if a part of the path is a file.
+    /// Returns an error if `path` is a directory, or if one of its parents is a file.
     pub fn write_file(&self, path: impl AsRef<Path>, bytes: impl AsRef<[u8]>) -> io::Result<()> {
         let mut content = Content::default();
         content.write(0, bytes.as_ref());
@@ -45,7 +45,8 @@ impl SimDisk {
     /// Writes bytes directly into a file. The file grows if needed.
     ///
     /// # Errors
-    /// `NotFound`, or `InvalidInput` if the position is after the end of the file.
+    /// Returns `NotFound` if the file is missing. Returns `InvalidInput` if `position` is past the
+    /// end of the file.
     pub fn overwrite(
         &self,
         path: impl AsRef<Path>,
@@ -58,7 +59,8 @@ impl SimDisk {
     /// Flips one bit (0 to 7) of the byte at `position`.
     ///
     /// # Errors
-    /// `NotFound`, or `InvalidInput` if the file has no such byte.
+    /// Returns `NotFound` if the file is missing. Returns `InvalidInput` if `position` is outside
+    /// the file.
     pub fn flip_bit(&self, path: impl AsRef<Path>, position: u64, bit: u8) -> io::Result<()> {
         self.damage(path.as_ref(), position.saturating_add(1), |content| {
             let mut byte = [0];
@@ -74,7 +76,8 @@ impl SimDisk {
     /// change.
     ///
     /// # Errors
-    /// `NotFound`, or `InvalidInput` if the range begins after the end of the file.
+    /// Returns `NotFound` if the file is missing. Returns `InvalidInput` if `range` starts past the
+    /// end of the file.
     pub fn zero(&self, path: impl AsRef<Path>, range: Range<u64>) -> io::Result<()> {
         self.damage(path.as_ref(), range.start, |content| {
             let end = range.end.min(content.length());

@@ -1,8 +1,9 @@
 //! Faults of a running disk: errors, interruptions, short writes, and syncs that return success but
 //! lose data.
 //!
-//! This module decides which call fails. `medium` decides what happens to the file. Invariant: a
-//! fault for the n-th call counts only calls of the same operation.
+//! This module decides which call fails. `medium` decides what happens to the file. Invariant: each
+//! fault counts only one kind of call. For example, a fault on the third write does not count reads
+//! or syncs.
 
 use std::io;
 
@@ -15,10 +16,9 @@ pub enum Fault {
     /// The n-th call of this operation fails, and changes nothing. The count starts when the fault
     /// is added.
     ///
-    /// A failed [`Operation::Sync`] also loses data, like a failed sync on Linux. The disk forgets
-    /// the file's unsynced changes. Reads still see these changes, but no later sync writes them. A
-    /// power loss removes these changes. There is one exception: a sync that fails with
-    /// [`FaultError::Interrupted`] loses nothing.
+    /// A failed [`Operation::Sync`] also loses data, as on Linux. The file's unsynced changes stay
+    /// readable in the cache, but no later sync writes them to disk. They disappear at the next
+    /// power loss. Exception: a sync that fails with [`FaultError::Interrupted`] loses nothing.
     Error {
         /// The operation to count.
         operation: Operation,
@@ -27,9 +27,9 @@ pub enum Fault {
         /// The error to return.
         error: FaultError,
     },
-    /// The n-th sync of a file returns success, but the disk forgets the file's unsynced changes.
-    /// On ext4, a failed flush of another file causes this fault. After the false sync, every
-    /// [`Operation::ConfirmSync`] fails until the next boot or
+    /// The n-th file sync returns success, but the file's unsynced changes never reach the disk.
+    /// Real ext4 can behave this way if another file's sync fails at the same time. After the false
+    /// sync, every [`Operation::ConfirmSync`] fails until the next boot or
     /// [`SimDisk::clear_faults`](super::SimDisk::clear_faults).
     FalseSync {
         /// Which sync is affected. 1 is the next sync.
@@ -40,20 +40,20 @@ pub enum Fault {
         /// Which write is affected. 1 is the next write.
         nth: u64,
     },
-    /// Half of all later writes accept only a part of their bytes.
+    /// Each later write has a 50% chance of being a short write.
     ShortWrites,
-    /// The disk acknowledges the n-th write, but never writes its bytes. Reads see the write,
-    /// because it is in the cache. A power loss removes the write, even if the file was synced. The
-    /// file keeps its new length. A later write to the same sector replaces the wrong bytes.
+    /// The n-th write returns success, but its bytes reach only the cache. They are readable, but a
+    /// power loss removes them, even if the file was synced. The file keeps its new length. A later
+    /// write to the same sector repairs that sector.
     ///
     /// The disk reports no error, so only a checksum can detect the lost write.
     LostWrite {
         /// Which write is affected. 1 is the next write.
         nth: u64,
     },
-    /// The disk acknowledges the n-th write, but writes its sectors to the wrong position. These
-    /// sectors replace other durable bytes, in the same file or in another file. The damage is
-    /// visible after a power loss. If the disk has no other durable bytes, the write is lost.
+    /// The n-th write returns success, but goes to the wrong position on the disk. It overwrites
+    /// durable data in the same file or in another file. The cache hides the damage until the next
+    /// power loss. If there is no data to overwrite, the write is simply lost.
     MisdirectedWrite {
         /// Which write is affected. 1 is the next write.
         nth: u64,
@@ -138,7 +138,7 @@ pub(super) enum Fate {
 }
 
 impl Fate {
-    /// Returns the result for a call that can only succeed or fail.
+    /// Converts this `Fate` to a plain success or error.
     pub(super) fn plain(self) -> io::Result<()> {
         match self {
             Self::Proceed | Self::False | Self::Short | Self::Lost | Self::Misdirected => Ok(()),
@@ -186,7 +186,8 @@ impl Faults {
         *self = Self::default();
     }
 
-    /// Counts one call. If several faults are due, the oldest fault wins.
+    /// Counts one call and decides its outcome. If several faults hit the same call, only the
+    /// oldest one applies.
     pub(super) fn strike(&mut self, operation: Operation, coin: impl FnOnce() -> bool) -> Fate {
         let mut due = None;
         self.armed.retain_mut(|armed| {

@@ -1,12 +1,12 @@
-//! Decides what a file contains if it grows and then the power fails. The file contains the
-//! surviving writes. Between these writes, the file can contain old bytes.
+//! Decides what the newly appended part of a file contains after a power loss. Some writes survive,
+//! and the gaps between them can contain stale bytes.
 //!
-//! [`UnwrittenBytes`] selects which old bytes can appear. Invariant: synced data never changes. Old
-//! bytes appear only beyond the file's previous durable length. Old bytes never appear in a sector
-//! whose write survived.
+//! [`UnwrittenBytes`] selects which stale bytes can appear. Invariant: synced data never changes.
+//! Stale bytes appear only beyond the file's previous durable length. They never overwrite a sector
+//! that was written successfully.
 //!
-//! Old bytes can come from deleted files of the same disk. Deleted files contain frames with valid
-//! checksums, so they are a harder test than random bytes.
+//! Stale bytes can come from deleted files on the same disk. Deleted files contain frames with
+//! valid checksums, which are harder to reject than random bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use super::change::Change;
 use super::content::Content;
 use super::loss::{Keep, Loss};
 
-/// The disk remembers the content of this many deleted files.
+/// The maximum number of deleted files to keep as a source of stale bytes.
 const MOST_RECYCLED: usize = 8;
 
-/// Makes one change of a file's bytes durable.
+/// Applies a write or a length change to the durable version of a file.
 pub(super) fn apply(durable: &mut Content, change: &Change) {
     match change {
         Change::Write { position, image, length, .. } => lay(durable, *position, image, *length),
@@ -72,7 +72,8 @@ pub(super) struct Growth {
 /// Tracks one file's surviving changes during a simulated power loss.
 #[derive(Debug)]
 struct Grown {
-    /// The durable length before the power loss. A surviving truncation can lower this value.
+    /// The file's durable length before the power loss. A truncation that survives the power loss
+    /// can lower this value.
     from: u64,
     /// The byte ranges of the surviving writes.
     written: Vec<(u64, u64)>,
@@ -139,8 +140,8 @@ impl Growth {
         }
     }
 
-    /// The highest position at which a surviving write may begin. Applies only to
-    /// `UnwrittenBytes::Never`, where length and bytes become durable together.
+    /// Returns a file position. A write that starts after this position cannot survive. Applies
+    /// only to `UnwrittenBytes::Never`, where length and bytes become durable together.
     fn reach(durable: &Content, position: u64, before: u64) -> u64 {
         if durable.length() >= before { durable.length().max(position) } else { durable.length() }
     }
@@ -159,8 +160,8 @@ impl Growth {
     pub(super) fn fill(&self, file: u64, durable: &mut Content, recycled: &Recycled) {
         let Some(grown) = self.files.get(&file) else { return };
         let mut chance = Chance::new(scramble(self.seed ^ scramble(file)));
-        // In a quarter of the files, the new parts contain only zeros. In another quarter, the new
-        // parts contain the bytes of one deleted file, in the original order.
+        // `way` selects the stale bytes. 0 leaves zeros. 1 copies from a single deleted file, at
+        // the same positions. 2 and 3 choose a random source for each sector.
         let way = chance.below(4);
         let whole = if way == 1 { recycled.any(&mut chance) } else { None };
         let mut at = grown.from.div_ceil(self.sector).saturating_mul(self.sector);

@@ -31,8 +31,8 @@ impl SimFile {
         self.disk.step(Some(self.boot), call, body)
     }
 
-    /// Reserves space like `OsDisk` on a filesystem without `fallocate`. Each call is a separate
-    /// step. So a crash, or another thread's call, can happen between two steps.
+    /// Reserves space by writing zeros, as `OsDisk` does without `fallocate`. The operation is not
+    /// atomic: a crash or another thread can interrupt it between two I/O calls.
     fn reserve_by_writing(&self, length: u64) -> io::Result<()> {
         const PIECE: usize = 16 << 10;
         static ZEROS: [u8; PIECE] = [0; PIECE];
@@ -117,8 +117,9 @@ impl DiskFile for SimFile {
         Ok(None)
     }
 
-    /// The identity includes the boot counter. So a handle that was opened before a crash cannot
-    /// open the file again.
+    /// Includes the boot counter, so a file's identity changes at each crash. The log compares
+    /// identities when it reopens a file. The mismatch stops a crashed log from reopening its
+    /// files.
     fn identity(&self) -> io::Result<Option<FileIdentity>> {
         Ok(Some(FileIdentity { device: u64::from(self.boot), inode: self.file }))
     }
@@ -139,7 +140,7 @@ impl fmt::Debug for SimFile {
     }
 }
 
-/// A lock. The lock ends when this value is dropped, or when its process ends.
+/// A file lock. It is released on drop, or when the simulated process ends.
 pub(super) struct SimLock {
     pub(super) disk: SimDisk,
     pub(super) file: u64,

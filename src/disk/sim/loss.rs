@@ -1,8 +1,8 @@
 //! Decides which unsynced changes survive a power loss.
 //!
 //! Invariants: a directory change survives only if all earlier changes to the same name survive. If
-//! a rename survives, its target directory survives too. So the renamed file always has a name. All
-//! other changes are independent, because real disks guarantee no order for them.
+//! a rename survives, its target directory survives too. Otherwise the renamed file would be
+//! unreachable. All other changes survive independently, because real disks can reorder them.
 
 use std::collections::BTreeSet;
 
@@ -28,10 +28,9 @@ pub enum Loss {
     /// Keeps only some sectors of change n. Keeps all other changes. If change n is not a write,
     /// acts like `DropOne`.
     TearOne(usize),
-    /// Uses this seed to keep or lose each change at random. A write may lose only some of its
-    /// sectors. If a directory change survives, its dependencies survive too.
-    /// [`UnwrittenBytes`](super::UnwrittenBytes) decides what replaces appended bytes that were
-    /// lost.
+    /// Uses this seed to keep or lose each change at random. A write may be torn: some sectors
+    /// survive, and others are lost. If a directory change survives, its dependencies survive too.
+    /// [`UnwrittenBytes`](super::UnwrittenBytes) decides what a file contains after a lost append.
     Seeded(u64),
 }
 
@@ -79,8 +78,8 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
         .map(|change| match (change, chance.below(4)) {
             (_, 0) => Keep::No,
             (_, 1) => Keep::Whole,
-            // Sometimes keep or lose the whole write. A random choice for each sector is not
-            // enough: it almost always keeps only a part of a large write.
+            // Decide sector by sector for only half of the writes. Otherwise a large write would
+            // almost always be torn, and rarely kept or lost as a whole.
             (Change::Write { .. }, _) => Keep::Sectors { seed: chance.next(), spoilt: false },
             (_, 2) => Keep::No,
             _ => Keep::Whole,
@@ -100,7 +99,8 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
     decisions
 }
 
-/// Extends `kept` with all directory changes that the surviving changes need.
+/// Adds dependencies to `kept`. For example, keeping a file's rename requires keeping the file's
+/// creation.
 pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabilities: Capabilities) {
     let mut names = BTreeSet::new();
     let mut directories = BTreeSet::new();

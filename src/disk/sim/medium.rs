@@ -1,6 +1,6 @@
-//! The names and bytes of the simulated disk. Both exist in two versions. Reads see the cached
-//! version. The durable version survives a power loss. The disk also has a list of the changes that
-//! are not durable yet.
+//! Stores the files and directories of the simulated disk. Each has a cached version and a durable
+//! version. A read returns the cached version, and the durable version survives a power loss. A
+//! list tracks the pending changes, which are not durable yet.
 //!
 //! `loss` decides which changes survive a power loss. `growth` decides what replaces appended bytes
 //! that were lost.
@@ -8,9 +8,8 @@
 //! Invariants:
 //!
 //! - After a power loss, a renamed file has either its old name or its new name.
-//! - If all pending changes are applied in order, the durable version equals the cached version.
-//!   There are two exceptions. A failed sync forgets changes, and a faulty device loses or
-//!   misplaces writes.
+//! - Applying all pending changes in order turns the durable version into the cached version. Only
+//!   a failed sync, a lost write, or a misdirected write breaks this rule.
 //! - A pending write contains whole sectors.
 //! - After a power loss, no change is pending.
 //!
@@ -488,7 +487,8 @@ impl Medium {
         }
         self.directories.retain(|id, _| directories.contains(id));
         for node in self.files.values_mut() {
-            // Do not write to unchanged files, so that all copies of this disk still share them.
+            // Skip unchanged files. Copies of the disk share them, and `Arc::make_mut` would clone
+            // them.
             let renamed = node.names != node.durable_names;
             if renamed || node.handles > 0 || !Arc::ptr_eq(&node.cache, &node.durable) {
                 let node = Arc::make_mut(node);
@@ -505,8 +505,8 @@ impl Medium {
         }
     }
 
-    /// Removes the files that `keep` rejects. The bytes of removed files may appear again in files
-    /// that grow.
+    /// Removes the files for which `keep` returns `false`. After a power loss, their data may
+    /// reappear as stale bytes in other files.
     fn retain_files(&mut self, keep: impl Fn(&u64, &Arc<File>) -> bool) {
         let recycled = &mut self.recycled;
         let remember = self.capabilities.unwritten_bytes == UnwrittenBytes::Stale;
@@ -576,7 +576,8 @@ impl Medium {
     }
 
     fn digest_directory(&self, directory: u64, durable: bool, digest: &mut Digest) {
-        // Directories are never moved. So the recursion is at most as deep as the longest path.
+        // Directories cannot be moved, so the tree is no deeper than the longest path used to
+        // create one. That depth limits the recursion.
         let Some(directory) = self.directories.get(&directory) else { return };
         let entries = if durable { &directory.durable } else { &directory.cache };
         digest.word(entries.len() as u64);

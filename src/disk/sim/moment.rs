@@ -1,7 +1,7 @@
 //! Copies the disk before each change during a test.
 //!
-//! Invariant: each copy shows what a crash at the next change would leave. So one test run can
-//! check a crash at every change.
+//! Invariant: each copy equals the disk after a crash at that point. A test can therefore check
+//! every crash point in a single run.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,8 +12,8 @@ use super::{SimDisk, State};
 pub struct Moment {
     /// The copy of the disk. The copy has no open handles.
     pub disk: SimDisk,
-    /// The sequence number of the next change, counted from 1. If `mid_write` is set, this number
-    /// identifies the partial write.
+    /// The sequence number of the next change, counted from 1. If `mid_write` is set, it is the
+    /// sequence number of the write in progress.
     pub mutation: u64,
     /// Whether the disk was copied in the middle of a write.
     pub mid_write: bool,
@@ -45,7 +45,8 @@ impl State {
         let mutation = self.mutations;
         self.keep_moment(mutation, true, |state| {
             let count = state.chance.below_length(bytes.len().saturating_add(1));
-            // Ignore the result, because no caller sees this copy of the disk.
+            // Ignore the result: this write affects only the copy. The caller gets the result of
+            // the real write.
             drop(state.medium.write(file, bytes.get(..count).unwrap_or(bytes), position));
         });
     }

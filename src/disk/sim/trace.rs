@@ -46,8 +46,9 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether the call can change the disk. A test needs to simulate crashes only at these calls.
-    /// Locking a file also counts as a change, even if another process holds the lock.
+    /// Whether this operation can change the disk. Tests need to simulate crashes only at
+    /// operations that can. An attempt to lock a file counts as a change, even if the file is
+    /// already locked.
     #[must_use]
     pub const fn is_mutation(self) -> bool {
         !matches!(
@@ -108,16 +109,16 @@ pub struct TraceEntry {
     pub process: u32,
     /// The operation.
     pub operation: Operation,
-    /// The path. A call on an open file records the path passed to `open`. A rename or a link
-    /// records the source path.
+    /// The path of the file or directory. For a file handle, it is the path that was passed to
+    /// `open`. For a rename or a link, it is the source path.
     pub path: String,
     /// The new path of a rename or a link.
     pub to: Option<String>,
-    /// The position in the file, or 0.
+    /// The file position of a read or write. It is 0 for other calls.
     pub position: u64,
     /// The byte count or file length that the call requested. 0 if the call has neither.
     pub length: u64,
-    /// A hash of the bytes, or 0.
+    /// A hash of the bytes read or written. It is 0 for other calls.
     pub hash: u64,
     /// The result.
     pub outcome: Outcome,

@@ -5,9 +5,8 @@
 use crate::error::{Error, Result};
 use crate::segment::store::{FIRST_FRAME, Store};
 
-/// The number of empty buffers that the tail keeps. The write stage keeps the same number of
-/// buffers. Reusing buffers saves memory, because allocators keep separate free memory for each
-/// thread.
+/// The tail and the write stage each keep up to this many empty buffers for reuse. Freeing the
+/// buffers would waste memory, because allocators cache freed memory separately for each thread.
 const MOST_RECYCLED: usize = 2;
 /// The maximum capacity of a reusable buffer.
 const MOST_RECYCLED_BYTES: usize = 2 << 20;
@@ -45,8 +44,8 @@ impl Buffers {
     }
 }
 
-/// Makes room for `more` bytes in this buffer. The size of a small buffer is a power of two, so
-/// that the buffer can be used again.
+/// Makes room for `more` bytes in `buffer`. Rounds a small capacity up to a power of two. Plain
+/// doubling could exceed `MOST_RECYCLED_BYTES`, which would prevent reuse of the buffer.
 #[inline]
 pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
     let more = usize::try_from(more).unwrap_or(usize::MAX);
@@ -57,9 +56,9 @@ pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
     }
 }
 
-/// Zeroes the buffer space for the next frames, to load it into this CPU's cache. After a file
-/// write, the buffer may still be in another CPU's cache. Fetching all cache lines at once is
-/// faster than fetching them one by one. Writing the zeros halves the time of a small append.
+/// Prefetches the next part of the buffer by filling it with zeros. After the buffer was written to
+/// a file, it may still be in another CPU's cache. Fetching many cache lines at once is faster than
+/// fetching them one by one. The prefetch halves the time of a small append.
 #[inline]
 pub(super) fn touch_ahead(buffer: &mut Vec<u8>, more: u64) {
     const STEP: usize = 16 << 10;

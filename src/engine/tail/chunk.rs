@@ -1,4 +1,4 @@
-//! A chunk: encoded records that one call writes to a store.
+//! A chunk contains the encoded records for a single write to a store.
 //!
 //! Just before the write, the log sets the timestamp and the durable end in the frames. Invariant:
 //! each change to a frame updates its checksum.

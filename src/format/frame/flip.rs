@@ -1,9 +1,9 @@
 //! Finds the flipped bit in a damaged frame. The search works only if exactly one bit was flipped.
 //!
-//! CRC-32 is linear. So only the position of a flipped bit, counted from the end, decides how the
-//! checksum changes. Each bit has a different effect. So the difference between the stored checksum
-//! and the computed checksum identifies the bit. The search needs one table lookup for each byte of
-//! the frame.
+//! CRC-32 is linear: flipping one input bit flips a fixed pattern of checksum bits. The pattern
+//! depends only on the bit's distance from the end of the input. Each distance has its own pattern,
+//! so `stored_checksum ^ computed_checksum` identifies the bit. The search needs one table lookup
+//! per byte of the frame.
 //!
 //! Other damage can look like one flipped bit. [`odds`] tells how rare a false match is.
 
@@ -24,8 +24,8 @@ pub(crate) struct Flip {
     pub(crate) mask: u8,
 }
 
-/// A table for undoing one byte of a CRC-32. The highest byte of the checksum selects the entry. An
-/// entry contains the shifted-out byte and its value in the standard CRC table.
+/// A table for running a CRC-32 backwards by one byte. Each entry is an (index, value) pair from
+/// the standard CRC table. The highest byte of the checksum selects the entry.
 static UNDO: [(u32, u32); 256] = undo();
 
 #[expect(clippy::indexing_slicing, reason = "evaluated when it is compiled, where a wrong index is an error")]
@@ -45,14 +45,14 @@ const fn undo() -> [(u32, u32); 256] {
     table
 }
 
-/// `difference` is the XOR of two checksums. Returns the value that this XOR had one input byte
-/// earlier.
+/// Runs the CRC backwards by one byte on `difference`, which is the XOR of two checksums.
 fn earlier(difference: u32) -> u32 {
     let (byte, entry) = UNDO.get((difference >> 24) as usize).copied().unwrap_or((0, 0));
     ((difference ^ entry) << 8) | byte
 }
 
-/// Returns `difference` as a byte mask if it fits into a `u8` and has exactly one bit set.
+/// Converts `difference` to a single-bit `u8` mask. Returns `None` for any value other than 1, 2,
+/// 4, ..., 128.
 fn bit(difference: u32) -> Option<u8> {
     u8::try_from(difference).ok().filter(|mask| mask.is_power_of_two())
 }
@@ -60,8 +60,8 @@ fn bit(difference: u32) -> Option<u8> {
 /// Finds the single flipped bit that caused a frame's checksum mismatch. `payload` is the checksum
 /// of the payload. The length of the payload is taken from the header.
 ///
-/// This function cannot find a flipped bit in the length field. With a wrong length, `payload`
-/// covers the wrong bytes.
+/// This function cannot find a flipped bit in the length field. A wrong length makes the caller
+/// compute the payload checksum over the wrong bytes.
 pub(crate) fn flipped_bit(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum, seed: Seed) -> Option<Flip> {
     let fields = [word_at(bytes, 4), word_at(bytes, 8), word_at(bytes, 12)];
     let mut difference = payload.seal(fields, seed) ^ word_at(bytes, 0);
@@ -83,8 +83,8 @@ pub(crate) fn flipped_bit(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum,
     None
 }
 
-/// Other damage can look like one flipped bit. The chance of a false match is 1 in N. Returns N for
-/// frames with a payload of `length` bytes.
+/// Returns the odds of mistaking other damage for one flipped bit. For example, 1000 means a chance
+/// of 1 in 1000. `length` is the payload length in bytes.
 pub(crate) fn odds(length: u32) -> u64 {
     (1 << 32) / (8 * frame_bytes(length))
 }

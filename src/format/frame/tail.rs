@@ -3,13 +3,14 @@
 //!
 //! Invariant: this module computes the same checksum as [`crc32fast`]. A test compares the two.
 //!
-//! The library crc32fast is made for long inputs. A 16-byte input takes as long as a 100-byte
-//! input. With crc32fast, a scan of small records spent half of its time on these 16 bytes. This
-//! module is faster, because its table lookups do not depend on each other.
+//! `crc32fast` is optimized for long inputs: it needs as much time for 16 bytes as for 100. With
+//! `crc32fast`, hashing the header and the seed took half the time of a scan over small records.
+//! This module is faster, because the CPU can do its table lookups in parallel.
 
 const POLYNOMIAL: u32 = 0xEDB8_8320;
 
-/// Table `n` contains a byte's effect on the checksum when `n` more bytes follow.
+/// Lookup tables for slicing-by-16 CRC-32. Use table `n` for a byte that has `n` more bytes after
+/// it.
 static BEHIND: [[u32; 256]; 16] = tables();
 
 #[expect(clippy::indexing_slicing, reason = "evaluated when it is compiled, where a wrong index is an error")]

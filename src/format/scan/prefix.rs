@@ -1,9 +1,9 @@
-//! Computes checksums of the prefixes of a file. A prefix is a part that begins at the start of the
-//! file. The scanner combines the checksums of `..a` and `..b` to get the checksum of `a..b`.
+//! Computes prefix checksums. A prefix checksum covers the first `n` bytes of a file. The scanner
+//! combines the checksums of `..a` and `..b` to get the checksum of `a..b`.
 //!
-//! So the time for checking a payload does not depend on its length. An attacker can write bytes
-//! that look like many long frames. Without prefix checksums, the scanner would hash the same bytes
-//! again for each of these frames. Invariant: a file has at most [`MOST_PREFIXES`] prefix
+//! With prefix checksums, the time to check a payload does not depend on its length. They protect
+//! against malicious files with many long, overlapping frames. Without them, the scanner would hash
+//! the same bytes again for each frame. Invariant: a file has at most [`MOST_PREFIXES`] prefix
 //! checksums.
 
 use std::ops::Range;
@@ -13,8 +13,8 @@ use super::window::Window;
 use super::{MOST_PREFIXES, PROBE_BYTES, Source};
 use crate::format::frame;
 
-/// Lookup tables that shift a checksum. A shift computes how a prefix affects the checksum of
-/// longer data.
+/// Lookup tables for `shifted`, which helps to combine checksums. If `ab` is the bytes `a` followed
+/// by the bytes `b`, then `crc(ab) == shifted(crc(a), b.len()) ^ crc(b)`.
 ///
 /// Table `n` shifts by 2^n bytes. `combine` in crc32fast does the same job, but is ten times
 /// slower.

@@ -1,7 +1,7 @@
 //! The part of a source that the scanner keeps in memory.
 //!
-//! Invariants: a window contains at most `size` bytes. The window replaces unreadable bytes with
-//! zeros, which are never a frame. `unreadable` lists the replaced ranges.
+//! Invariant: a window contains at most `size` bytes. The window replaces unreadable bytes with
+//! zeros, and lists their ranges in `unreadable`. The scanner never mistakes zeros for a frame.
 
 use std::ops::Range;
 
@@ -62,8 +62,8 @@ impl<'a, S: Source + ?Sized> Window<'a, S> {
         (data - data % frame::ALIGNMENT).clamp(position, self.end.max(position))
     }
 
-    /// Returns the `length` bytes at `position`. Returns `None` if these bytes are not all in the
-    /// source, or if `length` exceeds `size`.
+    /// Returns the `length` bytes at `position`. Returns `None` if the source is too short or the
+    /// window is too small.
     #[inline]
     pub(crate) fn bytes(&mut self, position: u64, length: usize) -> Option<&[u8]> {
         let end = position.checked_add(length as u64)?;

@@ -3,15 +3,14 @@
 //!
 //! Invariant: a reader finds every record whose ordinal is below `count`.
 //!
-//! A *unit* is a frame's position divided by 8. The index has three encodings for units, called
-//! *forms*. When a record does not fit the current form, the index continues in the next form of
-//! this list:
+//! The index stores each frame's position divided by 8, called a *unit*. There are three encodings,
+//! called *forms*. When a record does not fit the current form, the index switches to the next one:
 //!
 //! - *Fixed*: for frames that all have the same size. The index stores only the first unit and the
-//!   distance between two units. So the records need no memory.
+//!   stride, so it needs no memory per record.
 //! - *Narrow*: the index stores a `u32` for each block of 64 records, and a `u16` for each record.
-//! - *Wide*: the index stores a `u32` for each record. This form is necessary for damaged frames,
-//!   and for blocks of records that use more than 512 KiB.
+//! - *Wide*: the index stores a `u32` for each record. This form can represent damaged frames, and
+//!   blocks that span more than 512 KiB of the store.
 
 mod chunks;
 
@@ -21,8 +20,8 @@ use super::{NO_FRAME, UNIT_BYTES, unit_of};
 use crate::sync;
 use chunks::Chunks;
 
-/// The value of `fixed` or `narrow` until the index switches to a wider encoding. No record has
-/// this ordinal.
+/// In the fields `fixed` and `narrow`, this value means "the encoding has not ended yet". It is
+/// never a valid ordinal.
 const ENDLESS: u32 = u32::MAX;
 const BLOCK: usize = super::BLOCK_RECORDS as usize;
 
@@ -39,11 +38,12 @@ pub(crate) struct MemoryIndex {
     first: AtomicU32,
     /// The distance from one unit to the next, modulo 2^32.
     stride: AtomicU32,
-    /// The number of records that `first` and `stride` describe. Later records start at index 0 of
-    /// `blocks`.
+    /// The number of records in the fixed encoding. The records after them are stored in `blocks`,
+    /// starting at index 0.
     fixed: AtomicU32,
     blocks: Chunks<Block, BLOCK>,
-    /// The number of records in `blocks`. Later records start at index 0 of `wide`.
+    /// The number of records in `blocks`. The records after them are stored in `wide`, starting at
+    /// index 0.
     narrow: AtomicU32,
     wide: Chunks<AtomicU32, 1>,
     /// The total record count. New records become visible when this number increases.
@@ -102,13 +102,13 @@ impl MemoryIndex {
             Kept::Narrow(record) => self.push_narrow(record, unit)?,
             Kept::Wide(record) => self.push_wide(record, unit)?,
         }
-        // `Release` ensures that a thread that sees the new count also sees the entry.
+        // `Release`: if a thread sees the new count, it must also see the entry.
         self.count.store(next, Ordering::Release);
         Some(ordinal)
     }
 
-    /// The first two records set `first` and `stride`. When a record has a different stride, the
-    /// index switches to the narrow encoding.
+    /// Handles a record that does not match `first` and `stride`. Records 0 and 1 initialize these
+    /// two fields. Any later mismatch switches the index to the narrow encoding.
     #[cold]
     fn leave_fixed(&self, ordinal: u32, unit: u32) -> Option<()> {
         match ordinal {
@@ -165,9 +165,9 @@ impl MemoryIndex {
     /// Returns the position of a record's frame. Returns `None` if there is no such record, or if
     /// the record is damaged.
     ///
-    /// If [`MemoryIndex::truncate`] removes a record during this call, the result may be a wrong
-    /// position. The reader detects a wrong position by checking the frame's ordinal. Records that
-    /// are not removed are always found.
+    /// If [`MemoryIndex::truncate`] removes the record during this call, the position may be wrong.
+    /// The reader detects a wrong position by checking the frame's ordinal. Truncation never
+    /// affects lookups of the remaining records.
     #[inline]
     pub(crate) fn get(&self, ordinal: u32) -> Option<u64> {
         if ordinal >= self.len() {

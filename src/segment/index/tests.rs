@@ -88,8 +88,7 @@ fn the_smallest_form_is_chosen() {
     assert_eq!(round_trip(&[1024, 1040, 1056, 1080], 2048), Form::Blocked);
     assert_eq!(round_trip(&[0, 0, 0, 0, 0], 2048), Form::Wide);
     assert_eq!(round_trip(&[1024, 1040, 0, 1072, 1088], 2048), Form::Wide);
-    // Some of these positions are equal, or are not in ascending order. No store has such
-    // positions, but the index can encode them.
+    // The index can encode unsorted and duplicate positions, although a real store never has them.
     assert_eq!(round_trip(&[2040, 1040, 1024, 1080], 2048), Form::Blocked);
     assert_eq!(round_trip(&[1024, 1024, 1024, 1024], 2048), Form::Blocked);
 
@@ -99,7 +98,7 @@ fn the_smallest_form_is_chosen() {
     assert_eq!(round_trip(&positions, 1 << 20), Form::Blocked);
     positions[63] += 8;
     assert_eq!(round_trip(&positions, 1 << 20), Form::Wide);
-    // The distance between two blocks can have any size.
+    // Two blocks can be any distance apart.
     positions[63] = 1024 + 64 * 8;
     positions.push((1 << 35) - 8);
     assert_eq!(round_trip(&positions, 1 << 35), Form::Blocked);

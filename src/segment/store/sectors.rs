@@ -110,8 +110,8 @@ pub(crate) fn parse_base(bytes: &[u8], seed: Seed) -> Option<Base> {
     (holds && offset <= names::LARGEST_END).then_some(Base { offset, epoch })
 }
 
-/// Reads the base sector of a store whose segment is unknown. Returns the `Base`, and a seed
-/// computed from the checksum. The seed is unverified: check it against the store's frames.
+/// Parses a base sector without knowing the segment's seed. Returns the `Base`, and a seed computed
+/// from the checksum. The seed is unverified: check it against the store's frames.
 pub(crate) fn parse_base_unseeded(bytes: &[u8]) -> Option<(Base, Seed)> {
     let (body, checksum) = bytes.first_chunk::<BASE_BYTES>()?.split_last_chunk::<4>()?;
     let seed = Seed::of_checksum(body, u32::from_le_bytes(*checksum));

@@ -121,7 +121,8 @@ impl World {
                 disk.set_capacity(Some(disk.used_bytes() + random() % (64 << 10)));
                 sleep(between(500, 3000)).await;
             }
-            // A majority of the disks must survive.
+            // Losing a disk now could leave the data on fewer than a majority of the nodes. Cut the
+            // power instead.
             LostDisk | Leave if !self.all_vote() => self.crash(id, true),
             LostDisk => self.replace_disk(id),
             Leave => {
@@ -145,7 +146,8 @@ impl World {
         self.repair(true);
     }
 
-    /// Replaces a disk with an empty one. The node joins the cluster again while the fault lasts.
+    /// Replaces a node's disk with an empty one. Restarts the node immediately, without waiting for
+    /// `repair`.
     fn replace_disk(&mut self, id: usize) {
         self.crash(id, true);
         self.machine(id).replace_disk();

@@ -24,11 +24,12 @@ struct State {
     appends: Vec<Append>,
     /// Linearizable reads of the log's end offset.
     ends: Vec<Call>,
-    /// Linearizable reads and changes of a consumer's position.
+    /// The linearizable calls that read or changed the consumer's position.
     positions: Vec<Call>,
     /// The consumer's moves, as a map from old position to new position.
     moves: BTreeMap<Option<u64>, u64>,
-    /// The most recently shared position token, and the end offset that its sender had seen.
+    /// The last position token that a client shared. The `u64` is the log's end offset as that
+    /// client saw it.
     passed_on: Option<(Position, u64)>,
     /// The highest offset that was passed to `truncate_front`.
     truncated: u64,
@@ -200,7 +201,8 @@ impl History {
         for append in &state.appends {
             if let Some(range) = place(append, &offsets, end)? {
                 inside.extend(range.start + 1..range.end);
-                // An unanswered append has no known end time.
+                // An unanswered append may take effect at any later time, so treat the call as
+                // never ending.
                 let end = if append.outcome == Outcome::Unknown { u64::MAX } else { append.end };
                 calls.push(Call { start: append.start, end, before: range.start, after: range.end });
             }
@@ -226,8 +228,8 @@ fn offsets(log: &BTreeMap<u64, String>, end: u64) -> Result<BTreeMap<&str, u64>,
     Ok(offsets)
 }
 
-/// The offsets of an append's records, if they are in the log. Fails if these offsets do not match
-/// the outcome of the append.
+/// Finds the records of `append` in the log, and returns their offsets, if any. Fails if the log
+/// contradicts the outcome that the client saw.
 fn place(
     append: &Append,
     offsets: &BTreeMap<&str, u64>,
@@ -239,7 +241,8 @@ fn place(
     let range = first.map(|first| first..first + found.len() as u64);
     let whole = range.clone().is_none_or(|range| found.iter().copied().eq(range.map(Some)));
     let matches = match append.outcome {
-        // The records were appended after the test had read `end`.
+        // This append happened after the test's final read, so `offsets` must not contain its
+        // records.
         Outcome::Appended(first) if first >= end => range.is_none(),
         Outcome::Appended(offset) => first == Some(offset),
         Outcome::Refused => first.is_none(),

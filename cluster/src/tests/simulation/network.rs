@@ -31,7 +31,7 @@ pub(super) struct Network {
 struct State {
     /// The blocked directions. Each direction is a pair of a sender and a receiver.
     blocked: BTreeSet<(usize, usize)>,
-    /// The maximum delay of a message while the network is slow. Otherwise `None`.
+    /// The maximum delay of a message while the network is slow. `None` means normal speed.
     latency: Option<Duration>,
     /// The loss rate per 1,000 messages. TCP never skips data, so a lost message breaks its
     /// connection.
@@ -83,8 +83,8 @@ impl Network {
         Duration::from_micros(random() % most)
     }
 
-    /// Transfers bytes in one direction. If the direction is blocked, the bytes wait. Like TCP, the
-    /// connection does not drop them. If the wait is long, the connection may break.
+    /// Transfers bytes in one direction. While that direction is blocked, the bytes are delayed but
+    /// not dropped, as in TCP. A long delay may break the connection.
     async fn carry(
         self: Arc<Network>,
         from: usize,

@@ -1,4 +1,4 @@
-//! The machines of a simulated cluster. A machine keeps its disk when its node ends.
+//! The machines of a simulated cluster. A machine keeps its disk when its node stops or crashes.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -189,8 +189,8 @@ impl World {
         leaders.max().map(|(_, id)| id)
     }
 
-    /// Whether every node is a voter in every log under its current raft id. Otherwise, the test
-    /// must not destroy another disk.
+    /// Whether every node's current Raft id is a voter in every log. The test may destroy a disk
+    /// only when this function returns `true`.
     pub(super) fn all_vote(&self) -> bool {
         let nodes: Vec<Arc<Node>> = self.machines.iter().filter_map(Machine::node).collect();
         let wanted: BTreeSet<u64> = nodes.iter().map(|node| node.host.shared.peers.raft()).collect();

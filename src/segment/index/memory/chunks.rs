@@ -4,8 +4,8 @@
 
 use std::sync::OnceLock;
 
-/// The length of new chunks doubles after every four chunks. So a new chunk makes the array larger
-/// by at most a quarter.
+/// The chunk size doubles after every four chunks. Beyond the first four, each new chunk grows the
+/// array by at most a quarter.
 const CHUNKS_OF_A_LENGTH_BITS: u32 = 2;
 /// Each of the first four chunks has room for `1 << FIRST_CHUNK_BITS` records.
 const FIRST_CHUNK_BITS: u32 = 8;
@@ -19,8 +19,8 @@ pub(super) fn place_of(record: u32) -> (usize, usize) {
     // chunk.
     let number = u64::from(record) + (1 << (FIRST_CHUNK_BITS + CHUNKS_OF_A_LENGTH_BITS));
     let bits = number.ilog2() - CHUNKS_OF_A_LENGTH_BITS;
-    // There are four chunks of each length. The two bits below the highest set bit select the
-    // chunk.
+    // Four chunks share each size. To choose among them, use the two bits after the leading 1 in
+    // `number`.
     let doublings = u64::from(bits - FIRST_CHUNK_BITS);
     let chunk = (doublings << CHUNKS_OF_A_LENGTH_BITS) + (number >> bits) - (1 << CHUNKS_OF_A_LENGTH_BITS);
     let place = number & ((1 << bits) - 1);

@@ -200,8 +200,8 @@ fn memory_is_little_more_than_the_records_need() {
     }
 }
 
-/// Returns the unit of a record. In the first third of the test, all records have the same length.
-/// In the last third, the records are long.
+/// Returns a record's position divided by 8. The record size grows after each third of the test, so
+/// that the index uses all three encodings.
 fn unit_of_record(ordinal: u32) -> u32 {
     const THIRD: u32 = 70_000;
     let (second, last) = (ordinal.saturating_sub(THIRD), ordinal.saturating_sub(2 * THIRD));
@@ -249,7 +249,7 @@ fn readers_below_a_cut_notice_nothing() {
             });
         }
         for round in 0..20_000 {
-            // In each round, the fixed encoding ends at a different record.
+            // Vary the record at which the index switches from the narrow to the wide encoding.
             for ordinal in KEPT..KEPT + round % 5 {
                 index.push(at(128 + 4 * ordinal)).unwrap();
             }
