@@ -2,7 +2,7 @@
 //! opens the log again, and checks it.
 //!
 //! ```text
-//! cargo run --release --example crash -- [--keep] [FILE]
+//! cargo run --example crash -- [--keep] [FILE]
 //! ```
 //!
 //! A child process appends every line of FILE. By default, these are the lines of this repository's
@@ -38,7 +38,7 @@ const THREADS: usize = 4;
 /// The segments are small, so that the default input fills several of them.
 const SEGMENT_BYTES: u64 = 128 << 10;
 
-const USAGE: &str = "usage: cargo run --release --example crash -- [--keep] [FILE]
+const USAGE: &str = "usage: cargo run --example crash -- [--keep] [FILE]
 Appends FILE line by line (default: this repository's README, sources and docs), kills the writer,
 tears and damages the log, and checks what is left. --keep leaves the log directory in place.";
 

@@ -41,7 +41,7 @@ impl fmt::Display for Ended {
 /// The command that a user would type.
 pub(crate) fn command_line(verb: &str, directory: &Path, more: &[&str]) -> String {
     let more: String = more.iter().map(|word| format!(" {word}")).collect();
-    format!("cargo run --release -p log-repair -- {verb} {}{more}", directory.display())
+    format!("cargo run -p log-repair -- {verb} {}{more}", directory.display())
 }
 
 /// Runs `log-repair`. Returns the exit code and the output.
@@ -89,7 +89,7 @@ fn find() -> Outcome<PathBuf> {
         Some(cargo) => Some(build(Path::new(&cargo))?),
         None => beside_this_example().filter(|binary| binary.is_file()),
     };
-    let missing = "log-repair is missing: run `cargo build --release -p log-repair` first";
+    let missing = "log-repair is missing: run `cargo build -p log-repair` first";
     Ok(binary.ok_or(missing)?)
 }
 

@@ -330,7 +330,7 @@ impl Report {
                 "Damaged: no record can be read until the MANIFEST is repaired".to_string()
             }
             ("damaged", 0) if self.has(Code::ManifestEdit) => {
-                "Damaged: the MANIFEST is incomplete, so the log cannot be opened".to_string()
+                "Damaged: the MANIFEST is outdated, so the log cannot be opened".to_string()
             }
             ("damaged", 0) if !self.loss_is_known() => {
                 "Damaged: a store is missing or unreadable, and it is unknown how many records are lost"
@@ -521,12 +521,16 @@ fn show_finding(
     output.field(plain, "  problem", &finding.what)?;
     output.field(plain, "  effect", &finding.effect())?;
     if let Some(proof) = &finding.proof {
-        output.field(plain, "  proof", proof)?;
+        output.field(plain, "  evidence", proof)?;
     }
     for text in found.iter().take(MOST_FOUND) {
         output.field(GOOD, "  repair", text)?;
     }
-    output.field(plain, &format!("  {}", finding.sure.word()), finding.because)?;
+    let certainty = match finding.sure {
+        Certainty::Certain => format!("certain, because {}", finding.because),
+        other => format!("{}. {}", other.word(), output::capital(finding.because)),
+    };
+    output.field(plain, "  certainty", &certainty)?;
     next.map_or(Ok(()), |next| output.field(plain, "  to do", next))
 }
 

@@ -100,6 +100,6 @@ fn steps(recovery: &Recovery) -> String {
     if steps.is_empty() {
         return format!("the {next}");
     }
-    let steps = steps.join(". It also ");
+    let steps = steps.join(". Stonelog also ");
     format!("when a program opens the log, Stonelog {steps}. The {next}")
 }

@@ -298,12 +298,21 @@ fn broken(line: &str) -> String {
     text
 }
 
-/// Splits a long command into lines that can be copied. Breaks the command only before an option.
-/// Every line except the last ends with a backslash.
+/// Splits a long command into lines that can be copied. Breaks only before an option or an
+/// operator. Every line except the last ends with a backslash.
 fn command_lines(command: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
-    for (number, option) in command.split(" --").enumerate() {
-        let part = if number == 0 { option.to_string() } else { format!("--{option}") };
+    let mut parts: Vec<String> = Vec::new();
+    let mut is_quoted = false;
+    for word in command.split(' ') {
+        let may_break = !is_quoted && (word.starts_with("--") || ["&&", "||", "<"].contains(&word));
+        is_quoted ^= word.replace("'\\''", "").matches('\'').count() % 2 == 1;
+        match parts.last_mut().filter(|_| !may_break) {
+            Some(part) => *part += &format!(" {word}"),
+            None => parts.push(word.to_string()),
+        }
+    }
+    for part in parts {
         match lines.last_mut() {
             // Leave two columns for the backslash.
             Some(line) if line.chars().count() + 1 + part.chars().count() + 2 <= TEXT_COLUMNS => {
@@ -399,6 +408,12 @@ pub(crate) fn records(offsets: &Range<u64>) -> String {
     } else {
         format!("records {}..{}", offsets.start, offsets.end)
     }
+}
+
+/// Says which records are durable, and why. Some proofs already say which records are durable.
+pub(crate) fn durable(end: u64, proof: &str) -> String {
+    let records = format!("all records below offset {end}");
+    if proof.contains(&records) { proof.to_string() } else { format!("{records}, because {proof}") }
 }
 
 /// Formats a size, for example "512 B" or "1.5 MiB".

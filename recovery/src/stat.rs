@@ -305,7 +305,7 @@ fn show(json: &Json, output: &mut Output) -> io::Result<()> {
 
 /// Describes which records were durable, and gives the proof.
 fn durable(json: &Json) -> String {
-    let proven = format!("all records below offset {}. Proof: {}", json.proven_end, json.proof);
+    let proven = output::durable(json.proven_end, &json.proof);
     match json.valid_end.saturating_sub(json.proven_end) {
         0 => proven,
         1 => format!("{proven}. One more record is intact, but may never have been acknowledged"),
@@ -315,15 +315,11 @@ fn durable(json: &Json) -> String {
 
 fn show_sizes(json: &Json, output: &mut Output) -> io::Result<()> {
     let (plain, bytes, written) = (Style::new(), &json.bytes, &json.written);
-    let sizes = format!(
-        "payload at most {}, stores {} (including {} of reserved space), indexes {}, MANIFEST {}",
-        output::bytes(bytes.payload_at_most),
-        output::bytes(bytes.stores),
-        output::bytes(bytes.reserved),
-        output::bytes(bytes.indexes),
-        output::bytes(bytes.manifest)
-    );
-    output.field(plain, "size", &sizes)?;
+    output.field(plain, "payload", &format!("at most {}", output::bytes(bytes.payload_at_most)))?;
+    let (stores, reserved) = (output::bytes(bytes.stores), output::bytes(bytes.reserved));
+    output.field(plain, "stores", &format!("{stores}, including {reserved} of reserved space"))?;
+    output.field(plain, "indexes", &output::bytes(bytes.indexes))?;
+    output.field(plain, "MANIFEST", &output::bytes(bytes.manifest))?;
     let overhead = (bytes.overhead_permille / 10, bytes.overhead_permille % 10);
     output.field(
         plain,

@@ -20,7 +20,7 @@ use crate::engine::view::View;
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest::file::{Failure, remove_if_present};
-use crate::manifest::{Born, Edit, Epoch};
+use crate::manifest::{Born, Edit, Epoch, History};
 use crate::mutant::{self, Mutant};
 use crate::options::MAX_OFFSET;
 use crate::recovery::{CopyPiece, copy_piece};
@@ -252,19 +252,7 @@ impl Core {
             appended.map_err(|failure| Failure::Unknown(failure.into_error()))?;
         }
         let history = Arc::new(manifest.state().history.clone());
-        self.change_view(|view| {
-            let mut view = View { history: history.clone(), ..view.clone() };
-            view.segments.retain(|segment| !dropped.contains(&segment.id));
-            for fresh in &sealed {
-                for segment in view.segments.iter_mut().filter(|segment| segment.id == fresh.id) {
-                    *segment = fresh.clone();
-                }
-            }
-            view.segments.extend(copy.iter().map(|copy| copy.segment.clone()));
-            view.damaged.remove(end..u64::MAX);
-            view.lost.remove(end..u64::MAX);
-            view
-        });
+        self.publish_cut(end, &history, &dropped, &sealed, copy.as_ref().map(|copy| &copy.segment));
         lock(&self.tail).restart(epoch, end, copy);
         for reached in [&self.written_end, &self.next_offset, &self.durable_end] {
             reached.store(end, Ordering::Release);
@@ -272,6 +260,30 @@ impl Core {
         // Call `note` again, because a reader may have loaded an old segment after `readers_leave`.
         self.truncations.note(end);
         Ok(dropped)
+    }
+
+    /// Shows the truncated log to readers. `sealed` replaces the segments with the same ids.
+    fn publish_cut(
+        &self,
+        end: u64,
+        history: &Arc<History>,
+        dropped: &[u64],
+        sealed: &[Arc<Segment>],
+        copy: Option<&Arc<Segment>>,
+    ) {
+        self.change_view(|view| {
+            let mut view = View { history: history.clone(), ..view.clone() };
+            view.segments.retain(|segment| !dropped.contains(&segment.id));
+            for fresh in sealed {
+                for segment in view.segments.iter_mut().filter(|segment| segment.id == fresh.id) {
+                    *segment = fresh.clone();
+                }
+            }
+            view.segments.extend(copy.cloned());
+            view.damaged.remove(end..u64::MAX);
+            view.lost.remove(end..u64::MAX);
+            view
+        });
     }
 
     fn sync_kept(&self, stage: &WriteStage, kept: impl Fn(&Store) -> bool) -> Result<(), Failure> {

@@ -176,9 +176,7 @@ fn begin(findings: &Findings) -> Result<Planned> {
         position: None,
         offsets: None,
         what: "the MANIFEST is missing, but there are other files of a log".to_string(),
-        proof: Some(format!(
-            "{file} exists, and Stonelog writes the MANIFEST to disk before it creates this file"
-        )),
+        proof: Some(format!("{file} exists, so the log had a MANIFEST")),
     }
     .into())
 }
@@ -205,7 +203,7 @@ pub(crate) fn lost_edit(findings: &Findings, state: &State) -> Option<Damage> {
         file: findings.directory.join(manifest::FILE_NAME),
         position: None,
         offsets: None,
-        what: "the MANIFEST is incomplete: an acknowledged entry is missing".to_string(),
+        what: "the MANIFEST is outdated: its latest entries are missing".to_string(),
         proof: Some(format!(
             "{} contains records, but the MANIFEST does not list this store",
             names::store(store.id)

@@ -133,6 +133,8 @@ pub(super) fn causes(
         let is_missing = matches!(segment.store, StoreFindings::Missing);
         causes.extend(is_missing.then_some(Cause::Missing { id: segment.id }));
     }
+    let is_unlisted = |id: &&u64| scanned.binary_search_by_key(*id, |segment| segment.id).is_err();
+    causes.extend(arranged.patched.keys().filter(is_unlisted).map(|id| Cause::Missing { id: *id }));
     let misnamed = arranged.misnamed.iter();
     causes.extend(misnamed.map(|(id, path)| Cause::Misnamed { id: *id, path: path.clone() }));
     let flipped = recovered.iter().filter(|recovered| matches!(recovered.how, How::Corrected { .. }));

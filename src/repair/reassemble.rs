@@ -46,7 +46,7 @@ pub(super) struct Reassembler<'a> {
 impl<'a> Reassembler<'a> {
     pub(super) fn new(fragments: &'a Fragments) -> Self {
         let bytes: u64 = fragments.all.iter().map(|it| it.bytes.len() as u64).sum();
-        Reassembler { fragments, work: (bytes << 13).min(16 << 30), failed: 0, bytes: 0 }
+        Reassembler { fragments, work: (bytes << 13).min(8 << 30), failed: 0, bytes: 0 }
     }
 
     /// Tries to reassemble the record `ordinal` of the store with `seed`.
@@ -94,7 +94,7 @@ struct Attempt<'a> {
 impl Attempt<'_> {
     /// Counts trials and work. Returns `None` if they would exceed a limit.
     fn spend(&mut self, trials: usize, bytes: usize) -> Option<()> {
-        self.work = self.work.checked_sub((bytes + 64 * (trials + 1)) as u64)?;
+        self.work = self.work.checked_sub((bytes + 128 * (trials + 1)) as u64)?;
         self.trials = Some(self.trials + trials as u64).filter(|trials| *trials <= self.limit)?;
         Some(())
     }
@@ -160,7 +160,7 @@ impl Attempt<'_> {
         let kept = fragments.rest(start).len();
         others.extend(fragments.cursors().take_while(|_| kept <= HEADER_LENGTH).map(|at| at.minus(kept)));
         for other in others {
-            self.spend(0, 256)?;
+            self.spend(0, 1024)?;
             let mut joined = fragments.copy(other, HEADER_LENGTH);
             for (at, byte) in header.iter().enumerate() {
                 let is_new = std::mem::replace(joined.get_mut(at)?, *byte) != *byte;

@@ -20,6 +20,7 @@ use super::record::{
 };
 use super::stage::{Room, stage, sync_dir, write_file};
 use super::survey::{Basis, Survey, survey_with};
+use super::traces::traces;
 use crate::disk::{self, Disk, DiskLock, Entered, LockAttempt, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
@@ -132,6 +133,14 @@ impl Session {
     /// [`Error::RepairRefused`] if the directory does not exist or contains no log. A refused call
     /// creates no lock file.
     pub fn lock(disk: Arc<dyn Disk>, directory: &Path) -> Result<Session> {
+        Session::lock_with(disk, directory, Places::default())
+    }
+
+    /// Like [`Session::lock`], but the repair also searches `places` for missing records.
+    ///
+    /// # Errors
+    /// The same errors as [`Session::lock`].
+    pub fn lock_with(disk: Arc<dyn Disk>, directory: &Path, places: Places) -> Result<Session> {
         if !exists(disk.as_ref(), directory)? {
             let why = format!(
                 "the directory {} does not exist. Choose the directory that contains MANIFEST",
@@ -142,7 +151,10 @@ impl Session {
         refuse_occupied(disk.as_ref(), directory)?;
         let Entered { disk, directory } = manifest::log_directory::enter(&disk, directory)?;
         let listing = recovery::list(disk.as_ref(), &directory)?;
-        let is_elsewhere = || strays(disk.as_ref(), &directory).iter().any(|stray| !stray.is_in_log);
+        let is_elsewhere = || match strays(disk.as_ref(), &directory).as_slice() {
+            [] => traces(disk.as_ref(), &directory, &places).uuid().is_some(),
+            strays => strays.iter().any(|stray| !stray.is_in_log),
+        };
         if !listing.manifest && listing.stores.is_empty() && listing.repairs.is_empty() && !is_elsewhere() {
             return Err(Error::RepairRefused {
                 why: format!(
@@ -156,17 +168,9 @@ impl Session {
         let attempt = disk::retry_interrupted(|| disk.lock(&path))
             .map_err(|error| Error::io_or_no_space("locking", &path, 1, error))?;
         match attempt {
-            LockAttempt::Acquired(lock) => {
-                Ok(Session { disk, directory, places: Places::default(), old_lock, _lock: lock })
-            }
+            LockAttempt::Acquired(lock) => Ok(Session { disk, directory, places, old_lock, _lock: lock }),
             LockAttempt::Held { pid } => Err(Error::Locked { path, pid }),
         }
-    }
-
-    /// Makes this session search `places` for missing records, in addition to the log's directory.
-    #[must_use]
-    pub fn search_in(self, places: Places) -> Session {
-        Session { places, ..self }
     }
 
     /// Returns the unfinished repair or the unfinished undo, if there is one.

@@ -323,9 +323,7 @@ fn survey_as_named(
         Reading::Absent => Some(("it is missing".to_string(), 0)),
         Reading::Damaged(damage) => Some((damage.what.clone(), 0)),
         Reading::Whole { state, generation, .. } => match (lost_edit(&findings, state), basis) {
-            (Some(_), _) => {
-                Some(("it is incomplete: an acknowledged entry is missing".to_string(), *generation))
-            }
+            (Some(_), _) => Some(("it is outdated: its latest entries are missing".to_string(), *generation)),
             (None, Basis::Stores) => Some(("it is ignored, as requested".to_string(), *generation)),
             (None, Basis::Manifest) => None,
         },

@@ -350,7 +350,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
     fn may_guess(&mut self, position: u64, cost: u64) -> bool {
         const FREE: u64 = 512;
         let advance = (self.end - self.start).saturating_mul(64).min(FRAME_REACH);
-        let left = (position - self.start).saturating_add(advance).saturating_sub(self.guessed);
+        let left = ((position - self.start) / 8).saturating_add(advance).saturating_sub(self.guessed);
         // One long candidate must not use up the budget of many short ones.
         let is_allowed = cost <= left / 4;
         self.guessed += if is_allowed { cost } else { 0 };

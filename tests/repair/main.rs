@@ -7,6 +7,7 @@
 #[allow(unused, reason = "shared with the invariants")]
 mod common;
 mod crash;
+mod fragments;
 mod full_disk;
 mod golden;
 mod life;

@@ -8,7 +8,7 @@ use stonelog::Error;
 use stonelog::disk::Disk;
 use stonelog::disk::sim::{Fault, FaultError, Loss, Operation, SimDisk};
 use stonelog::internals::names;
-use stonelog::repair::{Basis, Cause, How, Places, Plan, pending, plan};
+use stonelog::repair::{Basis, Cause, How, Places, Plan, Session, pending, plan};
 
 use crate::common::{StoreAt, after, append, content, open, path, take_apart};
 use crate::golden::load;
@@ -187,7 +187,7 @@ fn another_place_is_searched_on_request() {
     let mut places = Places::default();
     places.add(Arc::new(backup), "/backup");
     let before = contents(&disk);
-    let session = session(&disk).search_in(places);
+    let session = Session::lock_with(Arc::new(disk.clone()), Path::new("/log"), places).unwrap();
     let found = plan(&session.survey(Basis::Manifest).unwrap(), None).unwrap();
     assert!(found.loss.is_nothing(), "{found:#?}");
     session.apply(&found, &[]).unwrap();

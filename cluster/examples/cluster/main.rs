@@ -2,7 +2,7 @@
 //! network. Then checks that no acknowledged record is lost.
 //!
 //! ```text
-//! cargo run --release --example cluster
+//! cargo run --example cluster
 //! ```
 //!
 //! This process only starts and kills the nodes, and compares their records. `node.rs` shows how an

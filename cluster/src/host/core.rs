@@ -78,6 +78,7 @@ impl Host {
         }
         let mut tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.shutdown().await;
+        self.shared.peers.stop_saving().await;
         self.stop();
     }
 

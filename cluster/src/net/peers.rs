@@ -56,6 +56,8 @@ pub(crate) struct Peers {
     identity: Arc<Mutex<Identity>>,
     file: Sidecar,
     io: Io,
+    /// Whether the node has shut down. A background save holds this lock.
+    is_shut_down: Arc<tokio::sync::Mutex<bool>>,
     gone: Mutex<BTreeSet<u64>>,
     links: Mutex<BTreeMap<(u64, Lane), Slot>>,
     /// The nodes whose last reply reported a full disk. The value is the time of the reply.
@@ -86,6 +88,7 @@ impl Peers {
             identity: Arc::new(Mutex::new(identity)),
             file,
             io,
+            is_shut_down: Arc::default(),
             gone: Mutex::default(),
             links: Mutex::default(),
             full: Mutex::default(),
@@ -248,12 +251,23 @@ impl Peers {
             return;
         }
         let (file, identity, io) = (self.file.clone(), self.identity.clone(), self.io);
+        let is_shut_down = self.is_shut_down.clone();
         crate::runtime::spawn(async move {
+            let is_shut_down = is_shut_down.lock().await;
+            if *is_shut_down {
+                return;
+            }
             let saved = io.run(move || file.save_newest(|| lock(&identity).encode()));
             if let Err(error) = saved.await {
                 tracing::warn!(%error, "the data about the other nodes could not be saved");
             }
         });
+    }
+
+    /// Waits for a background save, and prevents further saves. A late save could overwrite the
+    /// identity file of the node's next run.
+    pub(crate) async fn stop_saving(&self) {
+        *self.is_shut_down.lock().await = true;
     }
 
     /// The last known addresses of the other nodes.

@@ -90,6 +90,8 @@ kinds! {
     OlderStore "older-store" "a store was replaced by an older copy" ["E-FRAME-ZEROS"],
     TwoAccidents "two-accidents" "a store was renamed, and another store was replaced by a store of another log"
         ["E-SEG-MISSING", "E-HEAD", "E-FRAME-CRC", "W-UNNAMED"],
+    SplitStore "split-store" "a store was split into several files" ["E-SEG-MISSING", "W-UNNAMED", "N-STRANGE"],
+    TextCopy "text-copy" "a store was saved as text" ["E-HEAD", "E-FRAME-HEADER"],
     Many "many" "damage in several places"
         ["E-FRAME-CRC", "E-SEG-MISSING", "W-INDEX-MISSING", "N-STRANGE"],
     Large "large" "hundreds of segments, and two damaged records" ["E-FRAME-CRC"],
@@ -110,157 +112,48 @@ impl Kind {
     pub(super) fn make(self, builder: &mut Builder) -> Result<(), Failure> {
         match self {
             Kind::Clean => builder.closed(RECORDS),
-            Kind::Truncated => {
-                let log = builder.open(DamagePolicy::Refuse)?;
-                builder.append(&log, RECORDS)?;
-                log.truncate_front(35)?;
-                builder.close(&log)
-            }
+            Kind::Truncated => truncated(builder),
             Kind::Killed => builder.killed(RECORDS),
             Kind::TornTail => torn_tail(builder),
             Kind::PowerCut => power_cut(builder),
-            Kind::FlippedByte => {
-                builder.closed(RECORDS)?;
-                builder.flip_record(17)
-            }
-            Kind::DamagedTail => {
-                builder.killed(RECORDS)?;
-                builder.flip_record(66)
-            }
-            Kind::Declared => {
-                builder.killed(RECORDS)?;
-                builder.flip_record(66)?;
-                let log = builder.open(DamagePolicy::Serve)?;
-                builder.append(&log, RECORDS + 10)?;
-                builder.close(&log)
-            }
-            Kind::ZeroedBlock => {
-                builder.closed(RECORDS)?;
-                zeroed_sector(builder, 1)
-            }
-            Kind::Overwritten => {
-                builder.closed(RECORDS)?;
-                overwritten(builder, 1)
-            }
-            Kind::ShortStore => {
-                builder.closed(RECORDS)?;
-                short(builder, 17)
-            }
-            Kind::MissingStore => {
-                builder.closed(RECORDS)?;
-                let name = names::store(builder.id(1)?);
-                builder.remove(&name, "the file was removed")
-            }
-            Kind::MissingActiveStore => {
-                builder.killed(RECORDS)?;
-                let name = names::store(builder.id(2)?);
-                builder.remove(&name, "the file was removed")
-            }
-            Kind::SwappedStores => {
-                builder.closed(RECORDS)?;
-                let (one, other) = (names::store(builder.id(0)?), names::store(builder.id(1)?));
-                builder.rename(&one, "swapped")?;
-                builder.rename(&other, &one)?;
-                builder.rename("swapped", &other)?;
-                builder.note(&one, None, None, format!("this file was swapped with {other}"));
-                Ok(())
-            }
-            Kind::HeadGone => {
-                builder.closed(RECORDS)?;
-                let name = names::store(builder.id(1)?);
-                builder.zero(&name, 0..BASE_POSITION, None, "the first 512 bytes were overwritten with zeros")
-            }
-            Kind::BaseGone => {
-                builder.closed(RECORDS)?;
-                let name = names::store(builder.id(1)?);
-                let what = "these bytes were overwritten with zeros";
-                builder.zero(&name, BASE_POSITION..FIRST_FRAME, None, what)
-            }
-            Kind::IndexWrong => {
-                builder.closed(RECORDS)?;
-                let name = names::index(builder.id(0)?);
-                builder.flip(&name, 70, None, "in an entry")
-            }
-            Kind::IndexMissing => {
-                builder.closed(RECORDS)?;
-                let name = names::index(builder.id(0)?);
-                builder.remove(&name, "the file was removed")
-            }
-            Kind::ManifestMissing => {
-                builder.closed(RECORDS)?;
-                builder.remove(manifest::FILE_NAME, "the file was removed")
-            }
-            Kind::ManifestDamaged => {
-                builder.closed(RECORDS)?;
-                builder.flip(manifest::FILE_NAME, 512 + 20, None, "in the first entry")
-            }
-            Kind::ManifestEditLost => {
-                builder.closed(RECORDS)?;
-                let old = builder.read(manifest::FILE_NAME)?;
-                let log = builder.open(DamagePolicy::Refuse)?;
-                builder.append(&log, 2 * RECORDS)?;
-                builder.close(&log)?;
-                builder.write(manifest::FILE_NAME, &old)?;
-                builder.note(manifest::FILE_NAME, None, None, "this file was replaced by an older MANIFEST");
-                Ok(())
-            }
-            Kind::StrayFile => {
-                builder.closed(RECORDS)?;
-                builder.write("shopping-list.txt", b"apples, pears, a cake\n")?;
-                builder.note(
-                    "shopping-list.txt",
-                    None,
-                    None,
-                    "this file was added, and does not belong to the log",
-                );
-                Ok(())
-            }
-            Kind::MovedStore => {
-                builder.closed(RECORDS)?;
-                let name = names::store(builder.id(1)?);
-                builder.relocate(&name, &format!("old-disk/{name}"))
-            }
-            Kind::MovedAway => {
-                builder.closed(RECORDS)?;
-                builder.remove(manifest::FILE_NAME, "the file was removed")?;
-                for id in builder.stores()? {
-                    builder.relocate(&names::store(id), &format!("moved/S{id}.BAK"))?;
-                    builder.remove(&names::index(id), "the file was removed")?;
-                }
-                Ok(())
-            }
-            Kind::ExchangedBlocks => {
-                builder.closed(RECORDS)?;
-                let (one, other) = (names::store(builder.id(0)?), names::store(builder.id(1)?));
-                builder.exchange((&one, 2048), (&other, 2560), 512)
-            }
+            Kind::FlippedByte => builder.closed(RECORDS).and_then(|()| builder.flip_record(17)),
+            Kind::DamagedTail => builder.killed(RECORDS).and_then(|()| builder.flip_record(66)),
+            Kind::Declared => declared(builder),
+            Kind::ZeroedBlock => builder.closed(RECORDS).and_then(|()| zeroed_sector(builder, 1)),
+            Kind::Overwritten => builder.closed(RECORDS).and_then(|()| overwritten(builder, 1)),
+            Kind::ShortStore => builder.closed(RECORDS).and_then(|()| short(builder, 17)),
+            Kind::MissingStore => missing_store(builder),
+            Kind::MissingActiveStore => missing_active_store(builder),
+            Kind::SwappedStores => swapped_stores(builder),
+            Kind::HeadGone => head_gone(builder),
+            Kind::BaseGone => base_gone(builder),
+            Kind::IndexWrong => index_wrong(builder),
+            Kind::IndexMissing => index_missing(builder),
+            Kind::ManifestMissing => builder
+                .closed(RECORDS)
+                .and_then(|()| builder.remove(manifest::FILE_NAME, "the file was removed")),
+            Kind::ManifestDamaged => builder
+                .closed(RECORDS)
+                .and_then(|()| builder.flip(manifest::FILE_NAME, 512 + 20, None, "in the first entry")),
+            Kind::ManifestEditLost => manifest_edit_lost(builder),
+            Kind::StrayFile => stray_file(builder),
+            Kind::MovedStore => moved_store(builder),
+            Kind::MovedAway => moved_away(builder),
+            Kind::ExchangedBlocks => exchanged_blocks(builder),
             Kind::FlippedBits => {
                 builder.closed(RECORDS)?;
                 [3, 17, 18, 41, 66].into_iter().try_for_each(|offset| builder.flip_record(offset))
             }
-            Kind::ForeignStore => {
-                builder.closed(RECORDS)?;
-                let name = names::store(builder.id(1)?);
-                builder.take_from_another_log(&name, RECORDS)
-            }
-            Kind::ForeignManifest => {
-                builder.closed(RECORDS)?;
-                builder.take_from_another_log(manifest::FILE_NAME, RECORDS)
-            }
+            Kind::ForeignStore => foreign_store(builder),
+            Kind::ForeignManifest => builder
+                .closed(RECORDS)
+                .and_then(|()| builder.take_from_another_log(manifest::FILE_NAME, RECORDS)),
             Kind::OlderStore => older_store(builder),
-            Kind::TwoAccidents => {
-                builder.closed(RECORDS)?;
-                let (one, other) = (names::store(builder.id(0)?), names::store(builder.id(1)?));
-                builder.relocate(&one, "orders.old")?;
-                builder.write("backup.tmp", &builder.read(&other)?)?;
-                builder.take_from_another_log(&other, RECORDS)
-            }
+            Kind::TwoAccidents => two_accidents(builder),
+            Kind::SplitStore => split_store(builder),
+            Kind::TextCopy => text_copy(builder),
             Kind::Many => many(builder),
-            Kind::Large => {
-                builder.closed(MANY_RECORDS)?;
-                builder.flip_record(1_717)?;
-                builder.flip_record(9_090)
-            }
+            Kind::Large => large(builder),
         }
     }
 }
@@ -346,5 +239,145 @@ fn many(builder: &mut Builder) -> Result<(), Failure> {
     overwritten(builder, 2)?;
     builder.write("shopping-list.txt", b"apples, pears, a cake\n")?;
     builder.note("shopping-list.txt", None, None, "this file was added, and does not belong to the log");
+    Ok(())
+}
+
+fn truncated(builder: &mut Builder) -> Result<(), Failure> {
+    let log = builder.open(DamagePolicy::Refuse)?;
+    builder.append(&log, RECORDS)?;
+    log.truncate_front(35)?;
+    builder.close(&log)
+}
+
+fn declared(builder: &mut Builder) -> Result<(), Failure> {
+    builder.killed(RECORDS)?;
+    builder.flip_record(66)?;
+    let log = builder.open(DamagePolicy::Serve)?;
+    builder.append(&log, RECORDS + 10)?;
+    builder.close(&log)
+}
+
+fn missing_store(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let name = names::store(builder.id(1)?);
+    builder.remove(&name, "the file was removed")
+}
+
+fn missing_active_store(builder: &mut Builder) -> Result<(), Failure> {
+    builder.killed(RECORDS)?;
+    let name = names::store(builder.id(2)?);
+    builder.remove(&name, "the file was removed")
+}
+
+fn swapped_stores(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let (one, other) = (names::store(builder.id(0)?), names::store(builder.id(1)?));
+    builder.rename(&one, "swapped")?;
+    builder.rename(&other, &one)?;
+    builder.rename("swapped", &other)?;
+    builder.note(&one, None, None, format!("this file was swapped with {other}"));
+    Ok(())
+}
+
+fn head_gone(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let name = names::store(builder.id(1)?);
+    builder.zero(&name, 0..BASE_POSITION, None, "the first 512 bytes were overwritten with zeros")
+}
+
+fn base_gone(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let name = names::store(builder.id(1)?);
+    let what = "these bytes were overwritten with zeros";
+    builder.zero(&name, BASE_POSITION..FIRST_FRAME, None, what)
+}
+
+fn index_wrong(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let name = names::index(builder.id(0)?);
+    builder.flip(&name, 70, None, "in an entry")
+}
+
+fn index_missing(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let name = names::index(builder.id(0)?);
+    builder.remove(&name, "the file was removed")
+}
+
+fn manifest_edit_lost(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let old = builder.read(manifest::FILE_NAME)?;
+    let log = builder.open(DamagePolicy::Refuse)?;
+    builder.append(&log, 2 * RECORDS)?;
+    builder.close(&log)?;
+    builder.write(manifest::FILE_NAME, &old)?;
+    builder.note(manifest::FILE_NAME, None, None, "this file was replaced by an older MANIFEST");
+    Ok(())
+}
+
+fn stray_file(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    builder.write("shopping-list.txt", b"apples, pears, a cake\n")?;
+    builder.note("shopping-list.txt", None, None, "this file was added, and does not belong to the log");
+    Ok(())
+}
+
+fn moved_store(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let name = names::store(builder.id(1)?);
+    builder.relocate(&name, &format!("old-disk/{name}"))
+}
+
+fn moved_away(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    builder.remove(manifest::FILE_NAME, "the file was removed")?;
+    for id in builder.stores()? {
+        builder.relocate(&names::store(id), &format!("moved/S{id}.BAK"))?;
+        builder.remove(&names::index(id), "the file was removed")?;
+    }
+    Ok(())
+}
+
+fn exchanged_blocks(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let (one, other) = (names::store(builder.id(0)?), names::store(builder.id(1)?));
+    builder.exchange((&one, 2048), (&other, 2560), 512)
+}
+
+fn foreign_store(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let name = names::store(builder.id(1)?);
+    builder.take_from_another_log(&name, RECORDS)
+}
+
+fn two_accidents(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let (one, other) = (names::store(builder.id(0)?), names::store(builder.id(1)?));
+    builder.relocate(&one, "orders.old")?;
+    builder.write("backup.tmp", &builder.read(&other)?)?;
+    builder.take_from_another_log(&other, RECORDS)
+}
+
+fn large(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(MANY_RECORDS)?;
+    builder.flip_record(1_717)?;
+    builder.flip_record(9_090)
+}
+
+fn split_store(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let name = names::store(builder.id(1)?);
+    for (number, part) in builder.read(&name)?.chunks(1001).enumerate() {
+        builder.write(&format!("upload.part{number}"), part)?;
+    }
+    builder.remove(&name, "the file was split into upload.part0, upload.part1, and so on")
+}
+
+fn text_copy(builder: &mut Builder) -> Result<(), Failure> {
+    builder.closed(RECORDS)?;
+    let name = names::store(builder.id(1)?);
+    let text: String = builder.read(&name)?.into_iter().map(char::from).collect();
+    builder.write(&name, text.as_bytes())?;
+    builder.note(&name, None, None, "an editor saved this file as UTF-8");
     Ok(())
 }

@@ -28,7 +28,7 @@ DIR must be new or empty. The same KIND and seed always make the same log.";
 
 /// Makes a small log with damage, so that you can practise.
 ///
-/// The command prints what is damaged, and which commands you can try.
+/// The output describes the damage, and suggests commands to try.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

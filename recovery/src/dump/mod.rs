@@ -216,7 +216,7 @@ impl Printer<'_> {
 
     fn note(&mut self, offset: u64, error: &Error) -> io::Result<()> {
         let (lost, file, what) = match error {
-            Error::Lost { .. } => (true, None, "given up by a repair".to_string()),
+            Error::Lost { .. } => (true, None, "a repair could not recover the data".to_string()),
             Error::Damaged(damage) => (false, Some(damage.file.clone()), damage.what.clone()),
             Error::Io { path, source, .. } => {
                 (false, Some(path.clone()), format!("the disk cannot read it: {source}"))

@@ -244,9 +244,7 @@ fn take_apart(around: &Around<'_>, told: &mut Explained, position: u64, wanted: 
                 raw.lag == u32::MAX || u64::from(raw.lag) <= most,
                 match raw.lag {
                     u32::MAX => "the lag is not set".to_string(),
-                    lag => format!(
-                        "the lag (earlier records not yet durable) is {lag} (expected: at most {most})"
-                    ),
+                    lag => format!("the lag is {lag} (expected: at most {most})"),
                 },
             );
         }
@@ -330,7 +328,7 @@ pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option
     match store.state.as_ref().and_then(|state| state.seal) {
         Some(seal) => {
             let side = if position < seal.length {
-                "inside the segment"
+                "these bytes are part of the segment"
             } else {
                 "after the segment's end, so not part of the log"
             };
@@ -364,7 +362,7 @@ pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option
     }
     let mark = told.kind == "frame" && told.offset.is_none();
     if offset < proven || (mark && offset <= proven) {
-        told.fact("durable", format!("yes, the record was acknowledged. Proof: {proof}"));
+        told.fact("durable", format!("yes, because {proof}"));
     } else {
         told.fact(
             "durable",
@@ -451,10 +449,7 @@ fn behind(around: &Around<'_>, told: &mut Explained, hole: &Range<u64>) {
             let missing = output::count(u64::from(missed), "record");
             told.fact(
                 "next",
-                format!(
-                    "{name} is intact and begins at byte {}. The gap before it covers {missing}",
-                    hole.end
-                ),
+                format!("{name} is intact and begins at byte {}. The damage affects {missing}", hole.end),
             );
         }
         None => told.fact("next", "this file contains no later record"),
@@ -510,16 +505,12 @@ fn head(store: &Store, bytes: &[u8]) -> Explained {
     if let Some(head) = parsed {
         told.holds(
             head.id == store.id,
-            format!("the store belongs to segment {:x}, and the file name says {:x}", head.id, store.id),
+            format!("the segment id is {:x} (expected: {:x})", head.id, store.id),
         );
         if let Some(uuid) = store.uuid {
             told.holds(
                 head.uuid == uuid,
-                format!(
-                    "the store belongs to log {}, and this log is {}",
-                    output::uuid(&head.uuid),
-                    output::uuid(&uuid)
-                ),
+                format!("the uuid is {} (expected: {})", output::uuid(&head.uuid), output::uuid(&uuid)),
             );
         }
     } else {

@@ -108,10 +108,7 @@ fn of_head(
         body == head.body_sum,
         format!("checksum of the entries: computed 0x{body:08x}, stored 0x{:08x}", head.body_sum),
     );
-    told.holds(
-        head.id == id,
-        format!("the index belongs to segment {:x}, and the file name says {id:x}", head.id),
-    );
+    told.holds(head.id == id, format!("the segment id is {:x} (expected: {id:x})", head.id));
     if let Some(seed) = store.and_then(Store::seed) {
         told.holds(
             seed.value() == head.seed,

@@ -38,9 +38,9 @@ Examples:
   log-repair explain DIR MANIFEST:512                  the first entry of the MANIFEST
   log-repair explain DIR 0000000000000003.index:64     an entry of an index
 
-The exit code is 4 if the explained bytes are damaged.";
+The exit code is 4 if PLACE is damaged.";
 
-/// Explains every byte of one record, and why the record is valid or damaged.
+/// Explains the bytes of one record. Shows why the record is valid or damaged.
 ///
 /// PLACE is the offset of a record, or FILE:POSITION. FILE is a file name in DIR, or a hexadecimal
 /// segment id. POSITION is a byte position in that file. This command reads only one segment.
@@ -221,7 +221,7 @@ fn without_frame(context: &Context, offset: u64, id: Option<u64>, log: Range<u64
     }
     if let Some(assessment) = context.assessment() {
         let (end, proof) = (assessment.proven_end, &assessment.proof);
-        told.fact("durable", format!("all records below offset {end}. Proof: {}", proof.describe(end)));
+        told.fact("durable", output::durable(end, &proof.describe(end)));
     }
     told
 }

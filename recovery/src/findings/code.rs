@@ -91,40 +91,40 @@ codes! {
         Certain "a crash does not damage the durable part of the MANIFEST",
     ManifestMissing "E-MANIFEST-MISSING" "the MANIFEST is missing, but there are stores"
         "no record can be read until the MANIFEST is repaired"
-        Certain "Stonelog writes the MANIFEST to disk before it creates the first store",
-    ManifestEdit "E-MANIFEST-EDIT" "the MANIFEST is incomplete: an acknowledged entry is missing"
+        Certain "a crash cannot remove the MANIFEST",
+    ManifestEdit "E-MANIFEST-EDIT" "the MANIFEST is outdated: its latest entries are missing"
         "the log cannot be opened until the MANIFEST is repaired"
-        Likely "if somebody copied a store from a newer backup, the log would look the same",
+        Likely "it is also possible that a store was copied here from a newer backup",
     SegmentMissing "E-SEG-MISSING" "a store of the log is missing"
         "it is unknown how many records are lost"
-        Certain "Stonelog writes each store to disk before it adds the store to the MANIFEST",
+        Certain "a crash cannot remove a store",
     SegmentShort "E-SEG-SHORT" "a store is too short"
         "every known record can still be read"
-        Certain "the store was complete, and Stonelog never shortens a complete store",
+        Certain "the MANIFEST states the exact length of this store",
     Head "E-HEAD" "the first 512 bytes of a store are damaged, or belong to another store"
-        "if records cannot be read, a separate finding lists them"
+        "none, unless another finding lists unreadable records"
         Certain "these bytes have a wrong checksum, or belong to another store",
     Base "E-BASE" "bytes 512..1024 of a store are damaged"
         "no record is lost"
         Certain "these bytes have a wrong checksum, or contradict the MANIFEST",
     FrameChecksum "E-FRAME-CRC" "the checksum of a record does not match"
         "records are lost here"
-        Certain "the record was durable, and a crash does not damage durable records",
+        Certain "a crash cannot damage a record that was already on disk",
     FrameHeader "E-FRAME-HEADER" "the header of a record is damaged"
         "records are lost here"
-        Certain "the record was durable, and a crash does not damage durable records",
+        Certain "a crash cannot damage a record that was already on disk",
     FrameZeros "E-FRAME-ZEROS" "there are zeros where a record should be"
         "records are lost here"
-        Certain "the record was durable, and a crash does not damage durable records",
+        Certain "a crash cannot damage a record that was already on disk",
     FrameOrdinal "E-FRAME-ORDINAL" "a record has the wrong ordinal"
         "records are lost here"
-        Certain "the record was durable, and a crash does not damage durable records",
+        Certain "a crash cannot damage a record that was already on disk",
     Gap "E-GAP" "acknowledged records are missing from all stores"
         "records are lost here"
         Certain "later records were durable, and every store was read",
     TailMoved "E-TAIL-MOVED" "the log's last records are in the wrong file or position"
         "the log would be opened without these records"
-        Likely "if a program appended records to a copy of this log, the files would look the same",
+        Likely "it is also possible that these records were appended to a copy of this log",
     Unreadable "E-UNREADABLE" "the disk cannot read some bytes"
         "no known record is in these bytes"
         Likely "the read may succeed later, or on another machine",
@@ -133,24 +133,24 @@ codes! {
         Likely "this check did not find the damage again",
     TailTorn "W-TAIL-TORN" "a crash interrupted the last write"
         "no acknowledged record is missing"
-        Likely "the cause is probably a crash. But damaged records at the end of the log look the same",
+        Likely "the other possible cause is disk damage in the last records",
     TailStray "W-TAIL-STRAY" "there are bytes after the end of the log"
         "no record is missing"
         Certain "the MANIFEST says where the log ends",
     ManifestTorn "W-MANIFEST-TORN" "a crash interrupted the last write to the MANIFEST"
         "no acknowledged change is missing"
-        Likely "damage to the last acknowledged entry would look the same",
+        Likely "the other possible cause is disk damage in the last entry",
     Index "W-INDEX" "an index does not match its store"
         "no record is affected"
         Certain "the index was compared with its store",
     IndexMissing "W-INDEX-MISSING" "an index is missing"
         "no record is affected"
-        Certain "Stonelog syncs an index before it marks the segment complete",
+        Certain "every complete segment must have an index",
     Unnamed "W-UNNAMED" "the MANIFEST does not list a file of the log"
         "the file is not part of the log"
         Certain "the MANIFEST is intact, and does not list the file",
     Unclean "N-UNCLEAN" "the log was not closed"
-        "a crash alone does not lose acknowledged records"
+        "none. Acknowledged records survive a crash"
         Certain "the MANIFEST does not end with a 'log closed' entry",
     InUse "N-IN-USE" "a program has the log open for writing"
         "this result may already be outdated"
@@ -160,8 +160,8 @@ codes! {
         Certain "the check read the log twice, and got different results",
     Unfinished "N-UNFINISHED" "a crash interrupted the creation of the log"
         "there are no records yet"
-        Likely "if somebody deleted all files of a log, the directory would look the same",
-    Lost "N-LOST" "a repair gave up some records"
+        Likely "it is also possible that somebody deleted the log's files",
+    Lost "N-LOST" "a repair marked some records as lost"
         "reading these records returns Error::Lost"
         Certain "the MANIFEST lists these records as lost",
     Quarantine "N-QUARANTINE" "Stonelog moved files out of the log, into quarantine/"

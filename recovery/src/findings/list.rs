@@ -73,7 +73,7 @@ pub(crate) fn list(seen: &Seen<'_>) -> Vec<Finding> {
             lister.found.push(finding.about(Some(unreached).filter(|offsets| !offsets.is_empty())));
         }
         for offsets in state.lost.iter() {
-            let what = format!("a repair or a salvage gave up {}", records(&offsets));
+            let what = format!("log-repair marked {} as lost", records(&offsets));
             lister.found.push(Finding::new(Code::Lost, what, NOTHING_TO_DO).about(Some(offsets)));
         }
     }
@@ -119,40 +119,7 @@ impl<'a> Lister<'a> {
                 finding.proof = damage.proof.clone();
                 self.found.push(finding);
             }
-            Reading::Absent => {
-                let listing = &self.seen.findings.listing;
-                let stores = listing.stores.keys().map(|id| names::store(*id));
-                let evidence = stores.chain(listing.indexes.keys().map(|id| names::index(*id)));
-                let evidence =
-                    evidence.chain(listing.quarantined.iter().map(|name| format!("quarantine/{name}")));
-                let evidence = evidence.chain(self.seen.strays.iter().map(|stray| stray.path.clone()));
-                match evidence.into_iter().next() {
-                    Some(file) => {
-                        let next =
-                            "if this directory is a copy, look for MANIFEST in the original directory. \
-                                    Then "
-                                .to_string()
-                                + &self.see_the_plan();
-                        self.found.push(
-                            Finding::new(
-                                Code::ManifestMissing,
-                                "the MANIFEST is missing, but there are other files of a log",
-                                next,
-                            )
-                            .in_file(name)
-                            .proven(format!(
-                                "{file} exists, and Stonelog creates it only after the MANIFEST is on disk"
-                            )),
-                        );
-                    }
-                    None => self.found.push(Finding::new(
-                        Code::Unfinished,
-                        "the directory contains no MANIFEST and no store",
-                        "if the log had records, do not start the program. Look for the missing files. If \
-                         the log is new, start the program again",
-                    )),
-                }
-            }
+            Reading::Absent => self.missing_manifest(),
             Reading::Whole { tail: manifest::Tail::Torn(range), state, .. } if !self.seen.is_live() => {
                 let what = match state.closed {
                     Some(_) => "the log was closed cleanly, but there are bytes after the last entry",
@@ -162,7 +129,7 @@ impl<'a> Lister<'a> {
                     Finding::new(
                         Code::ManifestTorn,
                         what,
-                        "nothing: when a program opens the log, Stonelog rewrites the MANIFEST without these bytes",
+                        "nothing. When a program opens the log, Stonelog rewrites the MANIFEST without these bytes",
                     )
                     .in_file(name)
                     .at(range.start, Some(range.end)),
@@ -177,6 +144,37 @@ impl<'a> Lister<'a> {
                 Finding::new(Code::ManifestEdit, &damage.what, self.see_the_plan()).in_file(name);
             finding.proof = damage.proof.clone();
             self.found.push(finding);
+        }
+    }
+
+    fn missing_manifest(&mut self) {
+        let listing = &self.seen.findings.listing;
+        let stores = listing.stores.keys().map(|id| names::store(*id));
+        let evidence = stores.chain(listing.indexes.keys().map(|id| names::index(*id)));
+        let evidence = evidence.chain(listing.quarantined.iter().map(|name| format!("quarantine/{name}")));
+        let evidence = evidence.chain(self.seen.strays.iter().map(|stray| stray.path.clone()));
+        match evidence.into_iter().next() {
+            Some(file) => {
+                let next = "if this directory is a copy, look for MANIFEST in the original directory. \
+                                    Then "
+                    .to_string()
+                    + &self.see_the_plan();
+                self.found.push(
+                    Finding::new(
+                        Code::ManifestMissing,
+                        "the MANIFEST is missing, but there are other files of a log",
+                        next,
+                    )
+                    .in_file(manifest::FILE_NAME)
+                    .proven(format!("{file} exists, so the log had a MANIFEST")),
+                );
+            }
+            None => self.found.push(Finding::new(
+                Code::Unfinished,
+                "the directory contains no MANIFEST and no store",
+                "if the log had records, do not start the program. Look for the missing files. If \
+                         the log is new, start the program again",
+            )),
         }
     }
 
@@ -209,7 +207,7 @@ impl<'a> Lister<'a> {
             }
             DamageKind::StoreShort => new(Code::SegmentShort, self.see_the_plan()).proven(proven_end),
             DamageKind::Head => {
-                let proof = "Stonelog writes these bytes to disk before it adds the store to the MANIFEST";
+                let proof = "the MANIFEST lists this store, so its header was once intact";
                 new(Code::Head, self.see_the_plan()).at(0, Some(BASE_POSITION)).proven(proof)
             }
             DamageKind::Base => new(Code::Base, self.see_the_plan()).proven(proven_end),
@@ -324,7 +322,7 @@ impl<'a> Lister<'a> {
                 _ => continue,
             };
             let next = format!("test the disk, because it corrupted data. Then {}", self.see_the_plan());
-            let proof = "Stonelog wrote these bytes together with durable records";
+            let proof = "the store contains durable records, so its header was once intact";
             self.found.push(
                 Finding::new(Code::Base, what, next)
                     .in_store(segment.id)
@@ -399,8 +397,7 @@ impl<'a> Lister<'a> {
                  contains later records",
                 close.next_offset
             );
-            let next = "if you restored an old MANIFEST, look for the newest MANIFEST before you open the log. Otherwise do nothing: \
-                        Stonelog adds these records to the log when a program opens it";
+            let next = "if you restored an old MANIFEST, look for the newest MANIFEST before you open the log. In any case, Stonelog keeps the later records";
             let finding = Finding::new(Code::TailStray, what, next).in_store(place.id);
             self.found.push(finding.at(close.length, None).about(Some(beyond)));
         }
@@ -415,11 +412,11 @@ impl<'a> Lister<'a> {
             .and_then(|recovery| recovery.cut.iter().find(|cut| cut.file == name));
         let next = match cut {
             Some(cut) if cut.quarantined => {
-                "nothing: when a program opens the log, Stonelog removes these bytes, and keeps the old file in \
+                "nothing. When a program opens the log, Stonelog removes these bytes, and keeps the old file in \
                  quarantine/".to_string()
             }
-            Some(_) => "nothing: Stonelog ignores these bytes when a program opens the log".to_string(),
-            None => "nothing: Stonelog removes these bytes when a program opens the log".to_string(),
+            Some(_) => "nothing. Stonelog ignores these bytes when a program opens the log".to_string(),
+            None => "nothing. Stonelog removes these bytes when a program opens the log".to_string(),
         };
         Finding::new(
             Code::TailTorn,
@@ -427,7 +424,7 @@ impl<'a> Lister<'a> {
             next,
         )
         .proven(format!(
-            "{}. The intact records end at offset {}. Nothing proves that later records were durable",
+            "{}. The intact records end at offset {}. There is no sign of later acknowledged records",
             assessment.proof.describe(assessment.proven_end),
             assessment.valid_end
         ))
@@ -446,7 +443,7 @@ impl<'a> Lister<'a> {
             } else {
                 (Code::Index, defect.clone())
             };
-            let mut finding = Finding::new(code, what, "nothing: Stonelog builds a new index when necessary")
+            let mut finding = Finding::new(code, what, "nothing. Stonelog builds a new index when necessary")
                 .in_file(names::index(segment.id));
             finding.segment = Some(segment.id);
             self.found.push(finding);
@@ -456,7 +453,7 @@ impl<'a> Lister<'a> {
         }
         for id in listing.indexes.keys().filter(|id| !state.segments.contains_key(id)) {
             let what = "this index belongs to no segment of the log";
-            let next = "nothing: Stonelog deletes the file when a program opens the log";
+            let next = "nothing. Stonelog deletes the file when a program opens the log";
             self.found.push(Finding::new(Code::Unnamed, what, next).in_file(names::index(*id)));
         }
     }
@@ -484,19 +481,19 @@ impl<'a> Lister<'a> {
             let next = match () {
                 () if refuses && (store.id > state.last_id || others.is_some()) => self.see_the_plan(),
                 () if others.is_some() => {
-                    "nothing: Stonelog moves the store to quarantine/ when a program opens the log"
+                    "nothing. Stonelog moves the store to quarantine/ when a program opens the log"
                         .to_string()
                 }
                 () if state.quarantined.contains(&store.id) => {
-                    "nothing: Stonelog moves the store to quarantine/ when a program opens the log"
+                    "nothing. Stonelog moves the store to quarantine/ when a program opens the log"
                         .to_string()
                 }
-                () => "nothing: Stonelog deletes the file when a program opens the log".to_string(),
+                () => "nothing. Stonelog deletes the file when a program opens the log".to_string(),
             };
             self.found.push(Finding::new(Code::Unnamed, what, next).in_store(store.id));
         }
         for name in self.seen.findings.listing.temporary.iter().filter(|name| *name != manifest::NEXT_NAME) {
-            let next = "nothing: Stonelog deletes the file when a program opens the log";
+            let next = "nothing. Stonelog deletes the file when a program opens the log";
             self.found.push(Finding::new(Code::Unnamed, "this index is incomplete", next).in_file(name));
         }
     }
@@ -526,7 +523,9 @@ impl<'a> Lister<'a> {
                 what += &format!(". The last {last} may never have been acknowledged");
             }
             let next = match self.seen.opening {
-                NextOpening::Opens(_) => format!("nothing: {}", self.seen.opening.describe()),
+                NextOpening::Opens(_) => {
+                    format!("nothing. {}", output::capital(&self.seen.opening.describe()))
+                }
                 _ => "see the damage above".to_string(),
             };
             let finding = Finding::new(Code::Unclean, what, next)
@@ -559,14 +558,16 @@ impl<'a> Lister<'a> {
         }
         for stray in self.seen.strays {
             let id = stray.head.id;
-            let is_needed = !listing.stores.contains_key(&id)
+            let is_removed = matches!(&self.seen.findings.manifest, Reading::Whole { state, .. }
+                if id <= state.last_id && !state.segments.contains_key(&id));
+            let is_needed = !(is_removed || listing.stores.contains_key(&id))
                 || self.found.iter().any(|found| found.is_damage() && found.segment == Some(id));
             let what = format!(
                 "this file is the store of segment {id:x}, but has a wrong name or is in a wrong directory"
             );
             let next = match is_needed {
                 true => self.see_the_plan(),
-                false => "nothing: the log has its own store for this segment".to_string(),
+                false => "nothing. The log does not use this file".to_string(),
             };
             let finding = Finding::new(Code::Unnamed, what, next).in_file(shown(stray));
             self.found.push(

@@ -34,7 +34,7 @@ Examples:
   log-repair map DIR --all | less
   log-repair map DIR --html map.html     then open map.html in a browser
 
-Every segment is one bar, drawn to the same scale. Each cell shows the worst state of its bytes.
+Every segment is one bar, drawn to the same scale. A cell is drawn as damaged if any of its bytes is damaged.
 The exit code is 4 if there is damage.";
 
 /// Draws a map that shows where the log is damaged.

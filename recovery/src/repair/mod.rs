@@ -220,7 +220,7 @@ impl<'a> Task<'a> {
         let disk = progress.disk();
         check_directory(disk.as_ref(), self.directory())?;
         let places = self.choices.search.places(&progress)?;
-        let session = Session::lock(disk.clone(), self.directory())?.search_in(places);
+        let session = Session::lock_with(disk.clone(), self.directory(), places)?;
         match session.pending()? {
             Some(Pending::Repair { .. }) => {
                 let done = session.resume()?;

@@ -81,7 +81,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     output.field(GOOD, "kept", &kept)?;
     let left_out = plan.beyond.iter().map(|range| {
         format!(
-            "{}: intact, but after a gap. This data was probably never acknowledged. The repair keeps the \
+            "{}. The data is intact, but earlier records are missing. The data was probably never acknowledged. The repair keeps the \
              old store file",
             output::records(range)
         )
@@ -108,14 +108,13 @@ fn open_loss(planned: &Planned, from: u64) -> String {
     if !planned.accepted.is_empty() {
         let end = planned.plan.offsets.end;
         return format!(
-            "all records from offset {from} on, if there were any. You set the end of the log to offset {end}"
+            "any records with offset {from} or higher. You set the end of the log to offset {end}"
         );
     }
     format!(
-        "an unknown number of records, from offset {from} on. Find the offset of the last written record. \
+        "an unknown number of records, starting at offset {from}. Find the offset of the last written record. \
          Check consumer positions, replicas, and the output of your programs. In the command below, replace B \
-         with the offset after the last record. If you are not sure, choose a higher B. If B is too high, \
-         the log only skips some offsets. If B is too low, new records reuse old offsets"
+         with the offset after the last record. If you are not sure, choose a higher B. A high B is harmless: the log skips the unused offsets. If B is too low, new records reuse old offsets"
     )
 }
 
@@ -158,12 +157,16 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
         "To apply this plan now, run:"
     })?;
     output.command(&repair)?;
+    if let Some(from) = open_from.filter(|from| *from > 0) {
+        output
+            .line(format!("If record {} was the last record of the log, replace B with {from}.", from - 1))?;
+    }
     // If the plan leaves out records after a gap, offer a second command that keeps them. The
     // operator chooses which command to run.
     match planned.plan.beyond.first().filter(|_| planned.plan.loss.open_from.is_none()) {
         Some(kept) => {
             output.line(format!(
-                "To keep {} too, give up the records in the gap. Run this command instead:",
+                "To keep {}, you must accept the loss of the missing records. In that case, run:",
                 output::records(kept)
             ))?;
             output.command(&format!("{repair} --accept-loss {}..{}", planned.plan.offsets.end, kept.start))

@@ -126,9 +126,9 @@ fn unpack(format: &str, path: &Path, to: &str) -> Option<String> {
         }
         "zip" if path.ends_with("fixed.zip") => format!("unzip -qB {from} -d {to}"),
         // `unzip` needs the table at the end of the file. `zip -FF` can rebuild this table.
-        "zip" => format!(
-            "mkdir -p {to} && unzip -qB {from} -d {to} || echo y | zip -qFF {from} --out {to}/fixed.zip"
-        ),
+        "zip" => {
+            format!("mkdir -p {to} && unzip -qB {from} -d {to} || echo y | zip -FF {from} -O {to}/fixed.zip")
+        }
         "tar" => format!("mkdir -p {to} && tar -xf {from} -C {to}"),
         "7z" | "rar" => format!("7z x -o{to} {from}"),
         "squashfs" => format!("unsquashfs -d {to} {from}"),

@@ -41,7 +41,7 @@ fn manifest(rebuilt: &Rebuilt) -> String {
     match (&rebuilt.found_in, rebuilt.why.strip_prefix("it ")) {
         (Some(path), _) => format!("the MANIFEST was moved to {}", output::escaped(path.as_bytes())),
         (None, Some(why)) => format!("the MANIFEST {why}"),
-        (None, None) => format!("the MANIFEST is damaged: {}", rebuilt.why),
+        (None, None) => format!("the MANIFEST cannot be used ({})", rebuilt.why),
     }
 }
 

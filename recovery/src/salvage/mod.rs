@@ -33,7 +33,7 @@ values \
 are lost.
 
 With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the result of an \
-undelete tool. The search recognises records by their content. A record must be contiguous and near other records of its segment, or the search misses it.
+undelete tool. The search recognises records by their content. The search misses split records and isolated records. `repair` can find those too.
 
 Records with unknown offsets go into a second log, DEST-unplaced (the unplaced log). The file DEST-unplaced.jsonl lists where each \
 record was found.

@@ -247,7 +247,7 @@ fn infer(found: &Found, wishes: Wishes, bases: &mut BTreeMap<u64, u64>, placemen
         if guessed.contains_key(id) {
             continue;
         }
-        let Some(told) = from_one_side(*id, found, &guessed) else { continue };
+        let Some(told) = from_one_side(*id, found, &guessed, wishes) else { continue };
         guessed.insert(*id, told.0);
         if found.manifest.state().is_some() || wishes.guess_offsets {
             bases.insert(*id, told.0);
@@ -299,23 +299,28 @@ fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement:
 /// Computes the first offset of segment `id` from one neighbour. Returns that offset and the
 /// neighbour's id. The earlier of the two segments must look complete. The later segment must have
 /// a watermark at or above its own first offset.
-fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>) -> Option<(u64, u64)> {
+fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>, wishes: Wishes) -> Option<(u64, u64)> {
+    // `--guess-offsets` assumes that a segment ends with its last intact record.
+    let end = |segment: &Segment| {
+        let last = segment.pieces.iter().map(|piece| piece.run.whole_ordinal).max();
+        segment.whole_end.or(last.filter(|_| wishes.guess_offsets))
+    };
     let segment = found.segments.get(&id)?;
     let before = found
         .segments
         .range(..id)
         .next_back()
         .filter(|(before, _)| next_segment(**before, found) == Some(id));
-    let before = before.filter(|_| attests(segment)).and_then(|(before, other)| {
-        Some((bases.get(before)?.checked_add(u64::from(other.whole_end?))?, *before))
-    });
+    let before = before
+        .filter(|_| attests(segment))
+        .and_then(|(before, other)| Some((bases.get(before)?.checked_add(u64::from(end(other)?))?, *before)));
     let behind = next_segment(id, found).and_then(|behind| {
-        let base = bases.get(&behind)?.checked_sub(u64::from(segment.whole_end?))?;
+        let base = bases.get(&behind)?.checked_sub(u64::from(end(segment)?))?;
         Some((base, behind)).filter(|_| found.segments.get(&behind).is_some_and(attests))
     });
     let told = match (before, behind) {
         // The neighbours contradict each other.
-        (Some(_), Some(_)) => None,
+        (Some(one), Some(other)) if one.0 != other.0 => None,
         (one, other) => one.or(other),
     };
     told.filter(|(base, _)| *base <= LARGEST_END / 2)

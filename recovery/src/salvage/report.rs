@@ -102,6 +102,34 @@ struct Unreadable {
     end: u64,
 }
 
+impl Log {
+    fn of(directory: &Path, written: &Written, placement: &Placement) -> Log {
+        Log {
+            directory: directory.display().to_string(),
+            uuid: output::uuid(&written.built.uuid),
+            offsets: Span::from(&written.built.offsets),
+            records: written.built.records,
+            bytes: written.built.bytes,
+            segments: written.built.segments,
+            records_not_proven: written.not_proven,
+            proven_end: placement.proven_end,
+            declared_lost: placement.declared_lost.iter().map(|range| Span::from(&range)).collect(),
+        }
+    }
+}
+
+impl UnplacedLog {
+    fn of(unplaced: Unplaced) -> UnplacedLog {
+        UnplacedLog {
+            directory: unplaced.directory.display().to_string(),
+            list: unplaced.list.display().to_string(),
+            records: unplaced.built.records,
+            bytes: unplaced.built.bytes,
+            runs: unplaced.runs,
+        }
+    }
+}
+
 impl Report {
     pub(super) fn of(
         arguments: &Arguments,
@@ -125,17 +153,7 @@ impl Report {
              the salvage again"
                 .to_string()
         }));
-        let log = written.as_ref().map(|written| Log {
-            directory: arguments.out.display().to_string(),
-            uuid: output::uuid(&written.built.uuid),
-            offsets: Span::from(&written.built.offsets),
-            records: written.built.records,
-            bytes: written.built.bytes,
-            segments: written.built.segments,
-            records_not_proven: written.not_proven,
-            proven_end: placement.proven_end,
-            declared_lost: placement.declared_lost.iter().map(|range| Span::from(&range)).collect(),
-        });
+        let log = written.as_ref().map(|written| Log::of(&arguments.out, written, placement));
         let next =
             log.as_ref().map(|log| format!("log-repair check {}", names::shell(Path::new(&log.directory))));
         let left_out = write::left_out(placement).into_iter().map(|(file, why, records, offsets)| LeftOut {
@@ -167,13 +185,7 @@ impl Report {
             advisory: in_use,
             manifest: found.manifest.word(),
             source_uuid: found.uuid.map(|uuid| output::uuid(&uuid)),
-            unplaced: unplaced.map(|unplaced| UnplacedLog {
-                directory: unplaced.directory.display().to_string(),
-                list: unplaced.list.display().to_string(),
-                records: unplaced.built.records,
-                bytes: unplaced.built.bytes,
-                runs: unplaced.runs,
-            }),
+            unplaced: unplaced.map(UnplacedLog::of),
             records_missing: missing.iter().map(|range| range.end - range.start).fold(0, u64::saturating_add),
             missing: missing.iter().map(|range| Span::from(&range)).collect(),
             conflict_count: written.as_ref().map_or(0, |written| written.conflict_count),
@@ -218,7 +230,15 @@ impl Report {
         }
         self.show_losses(output)?;
         self.show_leftovers(output)?;
-        list(output, ODD, "unknown", self.unknown.iter().cloned(), 2 * MOST_SHOWN)?;
+        list(output, ODD, "warning", self.unknown.iter().cloned(), 2 * MOST_SHOWN)?;
+        if !self.missing.is_empty() && Path::new(&self.source).is_dir() {
+            let source = names::shell(Path::new(&self.source));
+            output.field(
+                plain,
+                "to do",
+                &format!("a repair may recover more records. To find out, run: log-repair plan {source}"),
+            )?;
+        }
         list(output, plain, "note", self.notes.iter().cloned(), 2 * MOST_SHOWN)?;
         output.line("")?;
         output.line(styled(FAINT, "The source was not changed."))?;
@@ -333,12 +353,11 @@ fn unknown_without_manifest(manifest: &Manifest, carved: bool) -> Option<String>
     let Manifest::Unusable { why, .. } = manifest else { return None };
     let manifest = stonelog::internals::manifest::FILE_NAME;
     let begin = if carved {
-        format!("with --carve, the {manifest} is ignored")
+        format!("the option --carve ignores the {manifest}")
     } else {
         format!("the {manifest} cannot be used: {why}")
     };
     Some(format!(
-        "{begin}. The new log has no named values. Truncated records may appear again. If an earlier \
-         repair gave up records, this report lists them as missing"
+        "{begin}. The new log has no named values. Truncated records may appear again. This report may list losses that you accepted in an earlier repair"
     ))
 }

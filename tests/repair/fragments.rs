@@ -1,0 +1,197 @@
+//! A repair reassembles large records from their parts, and finds segments that no MANIFEST lists.
+//! Testers found each of these accidents.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use stonelog::Options;
+use stonelog::disk::sim::SimDisk;
+use stonelog::internals::names;
+use stonelog::repair::Basis;
+
+use crate::common::{path, take_apart};
+use crate::mended::{check, contents, repair, undo};
+
+const RECORDS: u64 = 60;
+
+fn numbers(seed: u64) -> impl FnMut() -> usize {
+    let mut state = seed;
+    move || {
+        state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+        (state >> 33) as usize
+    }
+}
+
+/// A record that covers several sectors.
+fn large(offset: u64) -> Vec<u8> {
+    let mut next = numbers(offset);
+    (0..1500 + next() % 2000).map(|_| next() as u8).collect()
+}
+
+fn append(disk: &SimDisk, records: impl Iterator<Item = Vec<u8>>) {
+    let log = Options::new().disk(Arc::new(disk.clone())).segment_bytes(32 << 10).open("/log").unwrap();
+    for record in records {
+        log.append(record).unwrap();
+    }
+    log.close().unwrap();
+}
+
+fn log(offsets: Range<u64>) -> SimDisk {
+    let disk = SimDisk::new(1);
+    append(&disk, offsets.map(large));
+    disk
+}
+
+/// Removes a file, and returns its content.
+fn take(disk: &SimDisk, name: &str) -> Vec<u8> {
+    let bytes = disk.read_file(path(name)).unwrap();
+    disk.remove_file(path(name)).unwrap();
+    bytes
+}
+
+/// Repairs the log, checks that no record is wrong, and undoes the repair.
+fn recovered(disk: &SimDisk, name: &str) -> BTreeMap<u64, Vec<u8>> {
+    let before = contents(disk);
+    let plan = repair(disk, Basis::Manifest, None).unwrap_or_else(|error| panic!("{name}: {error}"));
+    let records = check(disk, &plan, name);
+    assert!(records.iter().all(|(offset, bytes)| *bytes == large(*offset)), "{name}: a wrong record");
+    undo(disk, &before, name);
+    records
+}
+
+fn assert_complete(disk: &SimDisk, name: &str) {
+    assert_eq!(Vec::from_iter(recovered(disk, name).into_keys()), Vec::from_iter(0..RECORDS), "{name}");
+}
+
+#[test]
+fn records_are_joined_from_many_small_files() {
+    for length in [100, 777, 1024] {
+        let disk = log(0..RECORDS);
+        for (number, part) in take(&disk, &names::store(2)).chunks(length).enumerate() {
+            disk.write_file(path(&format!("part{number:04}")), part).unwrap();
+        }
+        assert_complete(&disk, &format!("parts of {length} bytes"));
+    }
+}
+
+#[test]
+fn a_store_can_be_cut_at_every_byte_of_a_header() {
+    for byte in 0..=17 {
+        let disk = log(0..RECORDS);
+        let cut = take_apart(&disk).stores[1].frames[3].position as usize + byte;
+        let bytes = take(&disk, &names::store(2));
+        disk.write_file(path("b"), &bytes[..cut]).unwrap();
+        disk.write_file(path("a"), &bytes[cut..]).unwrap();
+        assert_complete(&disk, &format!("byte {byte}"));
+    }
+}
+
+#[test]
+fn sectors_inside_records_can_be_exchanged() {
+    for seed in 0..40 {
+        let (disk, mut next) = (log(0..RECORDS), numbers(seed));
+        let [mut one, mut other] = [1, 2].map(|id| take(&disk, &names::store(id)));
+        let [a, b] = [(); 2].map(|()| 512 * (2 + next() % 50));
+        one[a..a + 512].swap_with_slice(&mut other[b..b + 512]);
+        disk.write_file(path(&names::store(1)), one).unwrap();
+        disk.write_file(path(&names::store(2)), other).unwrap();
+        assert_complete(&disk, &format!("seed {seed}"));
+    }
+}
+
+#[test]
+fn copies_with_different_bad_sectors_are_merged() {
+    let disk = log(0..RECORDS);
+    let bytes = take(&disk, &names::store(2));
+    for pass in 0..3 {
+        let mut copy = bytes.clone();
+        copy.chunks_mut(512).skip(pass).step_by(3).for_each(|sector| sector.fill(0));
+        disk.write_file(path(&format!("rescue{pass}")), copy).unwrap();
+    }
+    assert_complete(&disk, "three copies");
+}
+
+#[test]
+fn headers_between_pages_are_removed() {
+    let disk = log(0..RECORDS);
+    let pages = Vec::from_iter(take(&disk, &names::store(2)).chunks(1024)).join(&b"\r\n400\r\n"[..]);
+    disk.write_file(path(&names::store(2)), pages).unwrap();
+    assert_complete(&disk, "HTTP chunks");
+}
+
+/// An earlier repair moved intact frames beyond the end of the store, and so lost them.
+#[test]
+fn shuffled_parts_never_cost_an_intact_record() {
+    for seed in 0..20 {
+        let (disk, mut next) = (log(0..RECORDS), numbers(seed));
+        let frames = take_apart(&disk).stores.remove(1).frames;
+        let mut bytes = take(&disk, &names::store(2));
+        bytes[frames[1 + next() % 6].position as usize + 100..][..50].fill(0);
+        let mut parts = Vec::from_iter(bytes.chunks(6000));
+        parts[1..].sort_by_cached_key(|_| next());
+        disk.write_file(path(&names::store(2)), parts.concat()).unwrap();
+        let lost = RECORDS as usize - recovered(&disk, "shuffled").len();
+        assert!((1..=2).contains(&lost), "seed {seed}: {lost}");
+    }
+}
+
+#[test]
+fn stores_are_found_in_an_image_without_a_manifest() {
+    for kept in [None, Some(1), Some(3)] {
+        let disk = log(0..RECORDS);
+        let mut image = Vec::new();
+        for name in
+            disk.file_names("/log").iter().filter(|name| Some(*name) != kept.map(names::store).as_ref())
+        {
+            image.extend([b"odd".to_vec(), take(&disk, name)].concat());
+        }
+        disk.write_file(path("image"), image).unwrap();
+        assert_complete(&disk, &format!("{kept:?}"));
+    }
+}
+
+#[test]
+fn an_old_backup_gets_the_newer_records_from_an_archive() {
+    let disk = log(0..20);
+    let newer = disk.fork();
+    append(&newer, (20..RECORDS).map(large));
+    let archive = newer.file_names("/log").into_iter().flat_map(|name| take(&newer, &name));
+    disk.write_file(path("archive"), Vec::from_iter(archive)).unwrap();
+    assert_complete(&disk, "an old backup");
+}
+
+#[test]
+fn the_manifest_decides_between_a_store_and_its_fork() {
+    for fork_is_in_place in [false, true] {
+        let disk = log(0..3);
+        let other = disk.fork();
+        append(&disk, (3..RECORDS).map(large));
+        append(&other, (0..5).map(|_| b"written to the copy".to_vec()));
+        let name = names::store(1);
+        let cut = take_apart(&disk).stores[0].frames[5].position as usize;
+        let (original, fork) = (take(&disk, &name), take(&other, &name));
+        if fork_is_in_place {
+            disk.write_file(path(&name), fork).unwrap();
+            disk.write_file(path("copy"), original).unwrap();
+            assert_complete(&disk, "the fork has replaced the store");
+        } else {
+            disk.write_file(path(&name), &original[..cut]).unwrap();
+            disk.write_file(path("copy"), fork).unwrap();
+            assert!(!recovered(&disk, "the fork is beside a short store").contains_key(&5));
+        }
+    }
+}
+
+#[test]
+fn a_backup_does_not_bring_back_truncated_records() {
+    let disk = log(0..RECORDS);
+    let archive = disk.file_names("/log").into_iter().flat_map(|name| disk.read_file(path(&name)).unwrap());
+    disk.write_file(path("archive"), Vec::from_iter(archive)).unwrap();
+    let log = Options::new().disk(Arc::new(disk.clone())).open("/log").unwrap();
+    log.truncate_front(15).unwrap();
+    log.truncate_back(40).unwrap();
+    log.close().unwrap();
+    take(&disk, &names::store(3));
+    assert!(recovered(&disk, "truncated").into_keys().eq(15..40));
+}
