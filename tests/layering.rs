@@ -318,7 +318,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("retention", &["error"]),
     ("salvage", &[]),
-    ("salvage::carve", &["format::frame", "format::scan", "segment::store"]),
+    ("salvage::candidates", &["format::frame"]),
+    ("salvage::carve", &["format::frame", "format::scan", "salvage::candidates", "segment::store"]),
     (
         "salvage::importer",
         &[

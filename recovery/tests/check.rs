@@ -88,7 +88,7 @@ fn every_finding_says_how_sure_it_is() {
     let bench = Bench::closed(300);
     let (store, _) = bench.damage_record(42);
     let ran = bench.check();
-    assert!(ran.stdout.contains("  certain  the record was durable"), "{ran:?}");
+    assert!(ran.stdout.contains("certain, because a crash cannot damage"), "{ran:?}");
     let sure = |check: &serde_json::Value, code: &str| {
         let found = finding(check, code);
         assert!(!found["because"].as_str().unwrap().is_empty(), "{found:#}");

@@ -77,7 +77,7 @@ fn a_record_and_any_byte_of_its_frame_are_the_same_frame() {
     assert_eq!(field(&told, "payload")["start"], at);
     assert_eq!(field(&told, "payload")["end"], at + payload(42).len() as u64);
     assert!(broken(&told).is_empty(), "{told:#}");
-    assert!(fact(&told, "durable").contains("acknowledged"), "{told:#}");
+    assert!(fact(&told, "durable").starts_with("yes"), "{told:#}");
     // The printed bytes are equal to the bytes in the file. `explain` names a field for each of
     // these bytes.
     let hex = told["dump"][0]["hex"].as_str().unwrap();

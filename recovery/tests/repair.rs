@@ -50,6 +50,8 @@ const COSTS: &[Cost] = &[
     ("foreign-manifest", 0..72, &[]),
     ("older-store", 0..72, &[(36, 56)]),
     ("two-accidents", 0..72, &[]),
+    ("split-store", 0..72, &[]),
+    ("text-copy", 0..72, &[]),
     ("many", 0..140, &[(37, 43), (56, 84), (88, 93)]),
     ("large", 0..12_000, &[]),
 ];

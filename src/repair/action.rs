@@ -80,7 +80,7 @@ impl fmt::Display for LossRefused {
         } else {
             words(&self.wanted, "--accept-loss ")
         };
-        write!(f, "this repair would give up records {}", words(&self.wanted, ""))?;
+        write!(f, "this repair would lose records {}", words(&self.wanted, ""))?;
         match self.named.is_empty() {
             true => write!(f, ", and you have not accepted this loss")?,
             false => write!(f, ", but you accepted the loss of records {}", words(&self.named, ""))?,

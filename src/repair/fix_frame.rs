@@ -124,7 +124,7 @@ pub(super) struct Half<'a> {
 
 impl Half<'_> {
     fn window(&self) -> Window<'_, FileSource<'_>> {
-        Window::new(&self.source, self.source.length, PROBE_BYTES, Ahead::No)
+        Window::new(&self.source, self.source.length, PROBE_BYTES, Ahead::Yes)
     }
 
     /// Returns the checksum of each chunk between `edges`. The frame starts at `position`.

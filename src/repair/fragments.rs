@@ -11,6 +11,7 @@ use crate::disk;
 use crate::format::frame::{self, HEADER_LENGTH, Header};
 use crate::format::names;
 
+pub(super) const SECTOR: usize = 512;
 const MOST_BYTES: u64 = 32 << 20;
 const MOST_GAPS: usize = 1 << 14;
 /// Only this many bytes are kept at each end of a long gap.
@@ -112,23 +113,48 @@ impl Fragments {
         Fragments::of(all)
     }
 
-    pub(super) fn of(all: Vec<Fragment>) -> Fragments {
-        let numbered = || all.iter().enumerate().map(|(fragment, it)| (Cursor { fragment, at: 0 }, it));
-        let edges = numbered().flat_map(|(start, it)| {
+    fn of(all: Vec<Fragment>) -> Fragments {
+        let fragments = Fragments { all, starts: BTreeMap::new() };
+        let edges = fragments.cursors().zip(&fragments.all).flat_map(|(start, it)| {
             [it.gap.first.zip(Some(start)), it.gap.next.zip(Some(start.plus(it.bytes.len())))]
         });
-        let headers = numbered().flat_map(|(start, it)| {
-            let windows = it.bytes.windows(HEADER_LENGTH).enumerate();
-            windows.filter_map(move |(at, bytes)| Some((plausible(bytes)?.ordinal, start.plus(at))))
+        let headers = fragments.cursors().flat_map(|start| fragments.headers(start));
+        // Frames are aligned, so a sector boundary can split a header only before its ordinal.
+        let halves = fragments.sectors().filter_map(|sector| match fragments.rest(sector).first_chunk()? {
+            [a, b, c, 0, _, _, 0, 0] if a | b | c != 0 => {
+                Some((u32::from_le_bytes([*a, *b, *c, 0]), sector.minus(8)))
+            }
+            _ => None,
         });
         let mut starts: BTreeMap<u32, Vec<Cursor>> = BTreeMap::new();
-        for (ordinal, cursor) in edges.flatten().chain(headers).take(MOST_HEADERS) {
+        for (ordinal, cursor) in edges.flatten().chain(headers).chain(halves).take(MOST_HEADERS) {
             let cursors = starts.entry(ordinal).or_default();
             if cursors.len() < MOST_PER_ORDINAL && !cursors.contains(&cursor) {
                 cursors.push(cursor);
             }
         }
-        Fragments { all, starts }
+        Fragments { starts, ..fragments }
+    }
+
+    /// The possible headers in one fragment. The last header may continue in the next fragment.
+    fn headers(&self, start: Cursor) -> impl Iterator<Item = (u32, Cursor)> {
+        let (bytes, next) = (self.rest(start), Cursor { fragment: start.fragment + 1, at: 0 });
+        (0..bytes.len()).filter_map(move |at| {
+            let header = match bytes.get(at..)? {
+                rest if rest.len() >= HEADER_LENGTH => plausible(rest),
+                rest => plausible(&[rest, &self.copy(next, HEADER_LENGTH)].concat()),
+            };
+            Some((header?.ordinal, start.plus(at)))
+        })
+    }
+
+    /// Every sector boundary in the fragments.
+    pub(super) fn sectors(&self) -> impl Iterator<Item = Cursor> {
+        self.cursors().flat_map(|start| {
+            (self.to_boundary(start, SECTOR)..=self.rest(start).len())
+                .step_by(SECTOR)
+                .map(move |at| start.plus(at))
+        })
     }
 
     /// The bytes from `cursor` to the end of its fragment.

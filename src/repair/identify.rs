@@ -38,6 +38,8 @@ pub(super) struct Known {
     /// Whether the active store was found in a subdirectory. A store in a subdirectory may be an
     /// outdated copy.
     pub(super) may_be_old: bool,
+    /// Whether the search has found that the MANIFEST is outdated.
+    pub(super) is_outdated: bool,
 }
 
 impl Known {
@@ -52,6 +54,7 @@ impl Known {
             uuid: None,
             misnamed: Misnamed::new(),
             may_be_old: false,
+            is_outdated: false,
         };
         let is_complete = whole(&known.reading)
             .is_some_and(|state| state.segments.keys().all(|id| listing.stores.contains_key(id)));
@@ -170,7 +173,6 @@ impl Looker<'_> {
             let is_missing = |id: &u64| !held.contains(id) && !listing.stores.contains_key(id);
             Wanted {
                 missing: state.segments.keys().copied().filter(is_missing).collect(),
-                last_id: state.last_id,
                 history: &state.history,
             }
         });

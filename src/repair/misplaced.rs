@@ -127,19 +127,14 @@ fn add(disk: &dyn Disk, directory: &Path, path: String, length: u64, is_in_log: 
 pub(super) struct Wanted<'a> {
     /// The segments that are listed in the MANIFEST but have no store.
     pub(super) missing: BTreeSet<u64>,
-    /// The highest segment id in the MANIFEST.
-    pub(super) last_id: u64,
     pub(super) history: &'a History,
 }
 
 impl Wanted<'_> {
-    /// Whether `stray` is one of the log's missing stores. The store can be newer than the
-    /// MANIFEST, because the MANIFEST may be an older copy. A store is rejected if its epoch is not
-    /// in `history`.
+    /// Whether `stray` is one of the log's missing stores. Its epoch must be in `history`.
     fn is(&self, stray: &Stray) -> bool {
         let is_of_this_log = stray.epoch.is_none_or(|epoch| self.history.holds_to(epoch).is_some());
-        let is_newer = stray.head.id > self.last_id && !stray.is_in_log && stray.epoch.is_some();
-        is_of_this_log && (self.missing.contains(&stray.head.id) || is_newer)
+        is_of_this_log && self.missing.contains(&stray.head.id)
     }
 }
 

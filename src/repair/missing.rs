@@ -114,7 +114,11 @@ fn look(
     let certain = ordinal(certain).unwrap_or(0).max(if end.is_some() { 0 } else { last });
     let mut missing = missing_of(runs, certain);
     let may_go_on = next.and_then(ordinal).is_none_or(|count| count > last);
-    let is_open = segment.state.seal.is_none() && (state.closed.is_none() || may_be_outdated);
+    // A backup seals its last segment, but the original segment keeps growing.
+    let ends_backup =
+        may_be_outdated && state.copied == end && segment.store.epoch() == Some(state.history.current().id);
+    let is_open =
+        (segment.state.seal.is_none() || ends_backup) && (state.closed.is_none() || may_be_outdated);
     if (is_open && (is_gone || may_go_on || !missing.is_empty())) || (is_gone && base.is_none()) {
         // The record count is unknown, so search for all higher ordinals too.
         let from = runs.last().map_or(0, |run| run.ordinals.end).max(certain);

@@ -244,6 +244,7 @@ impl Planner<'_> {
             take_out,
             arranged: self.survey.arranged.clone(),
         };
+        plan.unknown.extend(self.survey.substitutes(&plan.loss));
         plan.actions = self.actions(&plan, &dropped);
         Ok(plan)
     }

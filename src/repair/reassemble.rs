@@ -9,12 +9,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::fix_frame::{LEAST_ODDS, length_of};
-use super::fragments::{Cursor, EDGE_BYTES, Fragments};
+use super::fragments::{Cursor, EDGE_BYTES, Fragments, SECTOR};
 use super::places::FileAt;
 use crate::format::frame::{self, HEADER_LENGTH, PayloadChecksum, Seed, flip};
 use crate::format::scan::prefix::shifted;
 
-const SECTOR: usize = 512;
+/// The possible sizes of a disk block, the most common first.
+const BLOCKS: [usize; 8] = [4096, 65536, 32768, 16384, 8192, 2048, 1024, SECTOR];
 /// The maximum number of trials for one frame.
 const MOST_TRIALS: u64 = (1 << 32) / LEAST_ODDS;
 /// The risk of a mistake adds up over all lost frames. So after `MOST_FAILED` trials for lost
@@ -59,6 +60,7 @@ impl<'a> Reassembler<'a> {
         // The methods with the fewest trials come first.
         let methods = [
             Attempt::consecutive_files,
+            Attempt::header_across_sectors,
             Attempt::split_header,
             Attempt::split_at_sector,
             Attempt::merged_copies,
@@ -149,6 +151,27 @@ impl Attempt<'_> {
         self.verify(joined().take(size).collect())
     }
 
+    /// The header lies in two sectors, and one of them is misplaced.
+    fn header_across_sectors(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        let (fragments, second) = (self.fragments, start.plus(8));
+        let has_ordinal = fragments.rest(second).starts_with(&self.ordinal.to_le_bytes());
+        (has_ordinal && fragments.to_boundary(second, SECTOR) == 0).then_some(())?;
+        for boundary in fragments.sectors() {
+            self.spend(0, 0)?;
+            let header = [fragments.copy(boundary.minus(8), 8), fragments.copy(second, 8)].concat();
+            let Some(size) = self.size(&header) else { continue };
+            for block in BLOCKS.into_iter().filter(|block| 8 + block < size).chain([size - 8]) {
+                self.spend(0, size)?;
+                let mut bytes = fragments.copy(boundary.minus(8), size);
+                bytes.get_mut(8..8 + block)?.copy_from_slice(&fragments.copy(second, block));
+                if let Some(frame) = self.verify(bytes) {
+                    return Some(frame);
+                }
+            }
+        }
+        None
+    }
+
     /// The frame was cut in two inside its header.
     fn split_header(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let fragments = self.fragments;
@@ -233,7 +256,7 @@ impl Attempt<'_> {
         // Leave most trials to the later methods.
         let limit = self.limit;
         self.limit /= 4;
-        let found = [4096, 65536, 32768, 16384, 8192, 2048, 1024, SECTOR].into_iter().find_map(|block| {
+        let found = BLOCKS.into_iter().find_map(|block| {
             others.iter().find_map(|other| self.replace_block(&first, start, *other, block))
         });
         self.limit = limit;

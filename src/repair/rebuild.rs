@@ -230,7 +230,12 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
             id: segment.id,
             base,
             end: base.saturating_add(u64::from(whole)),
-            limit: hinted.map(|seal| seal.next_offset),
+            // A backup seals its last segment, but the original segment keeps growing.
+            limit: hinted.map(|seal| seal.next_offset).filter(|end| {
+                let is_current =
+                    hints.epochs.last().is_none_or(|epoch| segment.store.epoch() == Some(epoch.id));
+                !(is_current && hints.copied == Some(*end) && base.saturating_add(u64::from(whole)) > *end)
+            }),
             proven: attested.max(copied).max(born).max(hinted.map_or(0, |seal| seal.next_offset)),
             seal: None,
         });
@@ -336,7 +341,8 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     state.lost = hints.lost.clone();
     state.lost.remove(0..state.front);
     state.meta = hints.meta.clone();
-    state.copied = hints.copied;
+    state.copied =
+        hints.copied.filter(|end| settled.places.iter().all(|it| it.limit.unwrap_or(it.end) <= *end));
     // The stores show the latest epoch, but not the history of truncations. Any record may have
     // been replaced since an older epoch. To be safe, start the latest epoch at `state.front`. A
     // reader's saved position from an older epoch is therefore valid only up to `state.front`.
@@ -352,6 +358,8 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
 pub(super) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
     let mut unknown = Vec::new();
     if hints.is_empty() {
+        unknown
+            .push("without a MANIFEST, missing records at the end of the log cannot be detected".to_string());
         unknown.push("all named values (put_meta) are lost".to_string());
         unknown.push("truncated records may appear again, at the start or the end of the log".to_string());
         if let Some(first) = settled.places.first().filter(|place| place.base > 0) {

@@ -4,6 +4,7 @@
 //! that, the second attempt searches all files. The third attempt reassembles frames from fragments.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::assemble::{Assembled, Back, assemble};
 use super::forks;
@@ -29,6 +30,10 @@ pub(super) struct Restored {
     /// Segments whose records were found, but whose first offset is unknown.
     pub(super) unplaced: BTreeSet<u64>,
     pub(super) skipped: BTreeSet<Skipped>,
+    /// The offsets of all found records, including records of removed segments.
+    pub(super) seen: Vec<(Range<u64>, FileAt)>,
+    /// Whether a sealed store has more records than the MANIFEST says.
+    pub(super) is_outdated: bool,
 }
 
 impl Restored {
@@ -64,14 +69,25 @@ impl Restorer<'_> {
         let segments = self.findings.segments.iter();
         let scanned: Scanned<'_> =
             segments.filter_map(|it| Some((self.own(it.id)?, it.scan.as_ref()?.runs.as_slice()))).collect();
-        let mut found = search(self.reach, &left, &scanned, self.state, self.is_rebuilt);
-        let unlisted = unlisted::choose(self.findings, self.state, self.knows_start, &mut found);
-        left.extend(unlisted.accepted);
-        left.retain_mut(|store| {
+        let mut found = search(self.reach, &left, &scanned, self.state);
+        for store in &mut left {
             let pieces = found.pieces.entry(store.id).or_default();
             found.forks.extend(self.remove_forks(store, pieces, &mut restored));
+            found.forks.extend(forks::remove_rivals(self.reach, pieces));
+        }
+        self.remove_later_forks(&mut found);
+        let unlisted =
+            unlisted::choose(self.findings, self.state, self.is_rebuilt, self.knows_start, &mut found);
+        for store in unlisted.accepted {
+            found.forks.extend(forks::remove_rivals(self.reach, found.pieces.entry(store.id).or_default()));
+            left.push(store);
+        }
+        left.retain_mut(|store| {
+            let pieces = found.pieces.entry(store.id).or_default();
             if store.is_open && pieces.blocks.iter().any(|block| Some(block.ordinals.end) > store.count) {
                 (store.count, store.length) = (None, None);
+                restored.is_outdated |=
+                    self.state.segments.get(&store.id).is_some_and(|it| it.seal.is_some());
             }
             !self.assemble(store, pieces, &mut restored)
         });
@@ -79,7 +95,25 @@ impl Restorer<'_> {
             self.reassemble(&left, &mut found, &mut restored);
         }
         restored.notes.extend(self.notes(&found, &unlisted.unplaced));
+        restored.seen = self.seen(&found);
         Restored { unplaced: unlisted.unplaced, skipped: found.skipped, ..restored }
+    }
+
+    /// Computes the offsets of the found records. Leaves out records that `truncate_back` removed.
+    fn seen(&self, found: &Found) -> Vec<(Range<u64>, FileAt)> {
+        let mut seen = Vec::new();
+        for pieces in found.pieces.values() {
+            let Some((_, base)) = pieces.bases.first() else { continue };
+            let Some(end) = self.state.history.holds_to(base.epoch) else { continue };
+            let offset = |ordinal: u32| base.base.saturating_add(ordinal.into()).min(end);
+            seen.extend(
+                pieces
+                    .blocks
+                    .iter()
+                    .map(|it| (offset(it.ordinals.start)..offset(it.ordinals.end), it.file.clone())),
+            );
+        }
+        seen
     }
 
     fn own(&self, id: u64) -> Option<FileAt> {
@@ -105,7 +139,7 @@ impl Restorer<'_> {
         let others = forks::find(self.reach, &own, store, pieces);
         match forks::original(self.reach, store, pieces, &others).filter(|_| !self.is_rebuilt) {
             Some(original) => {
-                pieces.blocks.retain(|block| block.file == original);
+                pieces.remove_files(|file| *file != original);
                 store.runs.clear();
                 let [own, original] = [&own, &original].map(|file| names::shell(file.path()));
                 restored.notes.insert(format!(
@@ -114,11 +148,39 @@ impl Restorer<'_> {
                 ));
             }
             None => {
-                pieces.blocks.retain(|block| !others.contains(&block.file));
-                files.extend(others);
+                files.extend(pieces.remove_files(|file| others.contains(file)));
             }
         }
         files
+    }
+
+    /// Removes the segments that a fork added after the end of this log. If one file is a fork, the
+    /// later segments in the same directory count as forks too.
+    fn remove_later_forks(&self, found: &mut Found) {
+        let last = self.findings.segments.iter().rev().find_map(|segment| {
+            let run =
+                segment.scan.as_ref()?.runs.iter().rfind(|run| run.whole_ordinal > run.ordinals.start)?;
+            let mut block = Block::of(&self.own(segment.id)?, run, None);
+            block.ordinals.end = run.whole_ordinal;
+            Some((segment.id, (segment.base?, block)))
+        });
+        let Some((id, last)) = last else { return };
+        // The MANIFEST already decides about sealed segments and removed segments.
+        let is_new = |id: &u64| {
+            self.state
+                .segments
+                .get(id)
+                .map_or(self.is_rebuilt || *id > self.state.last_id, |it| it.seal.is_none())
+        };
+        for (_, pieces) in found.pieces.range_mut(id + 1..).filter(|(id, _)| is_new(id)) {
+            let folders: BTreeSet<_> = found.forks.iter().map(|file| file.path().parent()).collect();
+            let mut files = pieces.remove_files(|file| folders.contains(&file.path().parent()));
+            files.extend(forks::remove_rivals(self.reach, pieces));
+            if forks::replaces(self.reach, &last, pieces) {
+                files.extend(pieces.remove_files(|_| true));
+            }
+            found.forks.extend(files);
+        }
     }
 
     /// Reassembles the records that are still missing from `stores`.
@@ -165,13 +227,15 @@ impl Restorer<'_> {
         const MOST: usize = 5;
         let directory = self.reach.directory;
         let shown = |file: &FileAt| names::shell(file.path());
+        let full =
+            |file: &FileAt| file.within().map_or(shown(file), |path| names::shell(&directory.join(path)));
         let mut notes = Vec::new();
         for file in found.forks.iter().take(MOST) {
             notes.push(format!(
-                "{} has different records than this log, so the repair does not use it. To copy its records \
+                "{} contradicts this log or another copy, so the repair does not use it. To copy its records \
                  into a new log, run: log-repair salvage {} --carve --out DEST",
                 shown(file),
-                file.within().map_or(shown(file), |path| names::shell(&directory.join(path)))
+                full(file)
             ));
         }
         for Block { file, .. } in
@@ -184,11 +248,14 @@ impl Restorer<'_> {
                 file.within().map_or(shown(file), |_| names::shell(directory))
             ));
         }
-        if let Some(file) = found.manifest.as_ref().filter(|_| !self.knows_start) {
+        if let Some((file, position)) = found.manifest.as_ref().filter(|_| !self.knows_start) {
             notes.push(format!(
-                "{} contains a MANIFEST of this log. To keep the named values, extract that MANIFEST into the \
-                 log's directory before the repair",
-                shown(file)
+                "{} contains a MANIFEST of this log, which may help to recover more data. Extract it, and then \
+                 make a new plan. To extract it, run: tail -c +{} {} | head -c 16M > {}",
+                shown(file),
+                position + 1,
+                full(file),
+                names::shell(&directory.join("extracted-manifest"))
             ));
         }
         if found.is_cut {

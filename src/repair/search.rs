@@ -79,6 +79,13 @@ impl Pieces {
         others.map(|block| block.file).collect()
     }
 
+    /// Removes the results from some files. Returns the files of the removed frames.
+    pub(super) fn remove_files(&mut self, is_removed: impl Fn(&FileAt) -> bool) -> Vec<FileAt> {
+        self.heads.retain(|(file, _)| !is_removed(file));
+        self.bases.retain(|(file, _)| !is_removed(file));
+        self.blocks.extract_if(.., |block| is_removed(&block.file)).map(|block| block.file).collect()
+    }
+
     fn append(&mut self, mut other: Pieces) {
         self.blocks.append(&mut other.blocks);
         self.heads.append(&mut other.heads);
@@ -97,8 +104,8 @@ pub(super) struct Found {
     /// Whether the search dropped results because of `MOST_PIECES`.
     pub(super) is_cut: bool,
     pub(super) gaps: Vec<Gap>,
-    /// An archive or an image that contains a MANIFEST of the log.
-    pub(super) manifest: Option<FileAt>,
+    /// An archive or an image that contains a MANIFEST of the log, and the MANIFEST's position.
+    pub(super) manifest: Option<(FileAt, u64)>,
     /// The number of results in `pieces`.
     count: usize,
 }
@@ -125,19 +132,12 @@ impl Found {
 /// Maps each scanned store file to its intact frames. The search skips these frames.
 pub(super) type Scanned<'a> = BTreeMap<FileAt, &'a [Run]>;
 
-/// Searches for the stores in `lacking`, and for segments that `state` does not list. `is_rebuilt`
-/// means that `state` may also lack older segments.
-pub(super) fn search(
-    reach: Reach<'_>,
-    lacking: &[Lacking],
-    scanned: &Scanned<'_>,
-    state: &State,
-    is_rebuilt: bool,
-) -> Found {
+/// Searches for parts of the log's stores. Isolated frames are found only for `lacking`.
+pub(super) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_>, state: &State) -> Found {
     /// The results of this many files are in memory before the limits apply.
     const BATCH: usize = 64;
     let ids = lacking.iter().map(|store| (store.seed.value(), store.id)).collect();
-    let seeker = Seeker { reach, wanted: wanted(lacking), ids, state, is_rebuilt };
+    let seeker = Seeker { reach, wanted: wanted(lacking), ids, state };
     let mut found = Found::default();
     reach.walk(|files| {
         for files in files.chunks(BATCH) {
@@ -159,7 +159,6 @@ struct Seeker<'a> {
     /// The ids of the stores with missing records, keyed by checksum seed.
     ids: BTreeMap<u32, u64>,
     state: &'a State,
-    is_rebuilt: bool,
 }
 
 impl Seeker<'_> {
@@ -203,14 +202,11 @@ impl Seeker<'_> {
         Ok(packing(file.as_ref()))
     }
 
-    /// Returns the id of the segment with `seed`, if the log may need this segment.
+    /// Returns the id of the segment with `seed`, if the segment can belong to this log.
     fn id(&self, seed: Seed) -> Option<u64> {
-        let State { uuid, segments, last_id, .. } = self.state;
-        let is_unlisted = |id: &u64| {
-            let is_possible = *last_id == 0 || *id < last_id.saturating_add(MOST_NEW_IDS);
-            is_possible && !segments.contains_key(id) && (self.is_rebuilt || id > last_id)
-        };
-        self.ids.get(&seed.value()).copied().or_else(|| seed.segment_id(uuid).filter(is_unlisted))
+        let State { uuid, last_id, .. } = self.state;
+        let is_possible = |id: &u64| *last_id == 0 || *id < last_id.saturating_add(MOST_NEW_IDS);
+        self.ids.get(&seed.value()).copied().or_else(|| seed.segment_id(uuid).filter(is_possible))
     }
 
     fn results(&self, searched: Gap, carved: &Carved, epochs: &mut BTreeMap<u64, u64>) -> Found {
@@ -237,8 +233,8 @@ impl Seeker<'_> {
                 all.pieces.entry(found.head.id).or_default().heads.push((file.clone(), found.position));
             }
         }
-        let has_manifest = carved.manifests.iter().any(|(at, uuid)| *at > 0 && *uuid == self.state.uuid);
-        all.manifest = has_manifest.then_some(file);
+        let manifest = carved.manifests.iter().rfind(|(at, uuid)| *at > 0 && *uuid == self.state.uuid);
+        all.manifest = manifest.map(|(at, _)| (file, *at));
         let gaps = between(searched, carved.runs.iter().map(|found| &found.run)).into_iter();
         let is_head =
             |gap: &Gap| gap.bytes == (0..FIRST_FRAME) && !carved.heads.is_empty() && !carved.bases.is_empty();

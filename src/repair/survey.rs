@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
+use super::action::Loss;
 use super::assemble::Back;
 use super::identify::{self, Known};
-use super::places::{Places, Reach};
+use super::places::{FileAt, Places, Reach};
 use super::rebuild::{self, Hints};
 use super::restore_records::{Restored, Restorer};
 use super::skipped::Skipped;
@@ -154,6 +155,8 @@ pub struct Survey {
     pub(super) notes: Vec<String>,
     /// Whether the log's first offset comes from a MANIFEST.
     knows_start: bool,
+    /// The offsets of all found records, including records of removed segments.
+    seen: Vec<(Range<u64>, FileAt)>,
 }
 
 impl Survey {
@@ -179,6 +182,25 @@ impl Survey {
         segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?)
     }
 
+    /// Notes which stores the repair must move or rewrite.
+    fn arrange(&mut self, arranged: Arrangement, restored: BTreeMap<u64, Vec<Back>>, files: BTreeSet<u64>) {
+        for (id, path) in &arranged.misnamed {
+            if let Some(mend) = self.write_again(*id) {
+                mend.misnamed = Some(path.clone());
+            }
+        }
+        for (id, back) in restored {
+            if let Some(mend) = self.write_again(id) {
+                mend.back = back;
+            }
+        }
+        let moved: BTreeSet<u64> =
+            arranged.misnamed.values().filter_map(|path| names::id_of_store(path)).collect();
+        let is_shadowed = |id: &&u64| arranged.misnamed.contains_key(*id) && !moved.contains(*id);
+        self.shadowed = files.iter().filter(is_shadowed).copied().collect();
+        (self.arranged, self.files) = (arranged, files);
+    }
+
     /// Returns the `Mend` for segment `id`. Adds one to `mends` if necessary.
     fn write_again(&mut self, id: u64) -> Option<&mut Mend> {
         if !self.mends.iter().any(|mend| mend.id == id) {
@@ -200,6 +222,22 @@ impl Survey {
         let indexed = listing.indexes.keys().rfind(|id| !listing.stores.contains_key(id));
         self.rebuilt.as_ref().is_some_and(|rebuilt| rebuilt.found_in.is_none())
             && unplaced.max(indexed) > last
+    }
+
+    /// Describes records that the repair cannot use, although they have the offsets of lost records.
+    /// For example, crash recovery has copied them to another segment.
+    pub(super) fn substitutes(&self, loss: &Loss) -> Option<String> {
+        let open = loss.open_from.map(|from| from..u64::MAX);
+        let (offsets, file) = self.seen.iter().find_map(|(seen, file)| {
+            let lost = loss.offsets.iter().chain(open.clone()).find(|lost| lost.end > seen.start)?;
+            Some((lost.start.max(seen.start)..lost.end.min(seen.end), file)).filter(|(it, _)| !it.is_empty())
+        })?;
+        Some(format!(
+            "{} contains records {offsets:?}. The repair does not use them, because they may be older records \
+             with the same offsets. To copy them into a new log, run: log-repair salvage {} --carve --out DEST",
+            names::shell(file.path()),
+            names::shell(file.within().map_or(file.path(), |_| &self.findings.directory))
+        ))
     }
 
     /// Returns the state of the log, if it is known.
@@ -244,7 +282,7 @@ pub fn survey_seen(
 ) -> Result<Survey> {
     let listing = list(disk, directory)?;
     let reach = Reach { disk, directory, places };
-    let known = Known::of(reach, &listing)?;
+    let mut known = Known::of(reach, &listing)?;
     let mut arranged = Arrangement { misnamed: known.misnamed.clone(), ..Arrangement::default() };
     let view = View::new(disk, directory, places, &arranged);
     let before = Before { segments: seen, changed: view.moved() };
@@ -266,7 +304,7 @@ pub fn survey_seen(
         // No store was found. A repair must not create an empty log.
         return survey_as_named(&view, directory, &Known { uuid: None, ..known }, basis, &before);
     }
-    arranged.patched = restored.patched;
+    (arranged.patched, known.is_outdated) = (restored.patched, restored.is_outdated);
     while !arranged.patched.is_empty() {
         let view = View::new(disk, directory, places, &arranged);
         let changed = arranged.patched.keys().copied().collect();
@@ -287,24 +325,11 @@ pub fn survey_seen(
         break;
     }
     survey.notes = restored.notes.into_iter().collect();
+    survey.seen = restored.seen;
     survey.skipped = restored.skipped.into_iter().collect();
     survey.open_end |= known.may_be_old || survey.ends_before(restored.unplaced.last());
     survey.unplaced.extend(restored.unplaced);
-    for (id, path) in &arranged.misnamed {
-        if let Some(mend) = survey.write_again(*id) {
-            mend.misnamed = Some(path.clone());
-        }
-    }
-    for (id, back) in restored.back {
-        if let Some(mend) = survey.write_again(id) {
-            mend.back = back;
-        }
-    }
-    let moved: BTreeSet<u64> =
-        arranged.misnamed.values().filter_map(|path| names::id_of_store(path)).collect();
-    let is_shadowed = |id: &&u64| arranged.misnamed.contains_key(*id) && !moved.contains(*id);
-    survey.shadowed = files.iter().filter(is_shadowed).copied().collect();
-    (survey.arranged, survey.files) = (arranged, files);
+    survey.arrange(arranged, restored.back, files);
     Ok(survey)
 }
 
@@ -322,11 +347,15 @@ fn survey_as_named(
         Reading::Absent if findings.listing.stores.is_empty() && known.uuid.is_none() => None,
         Reading::Absent => Some(("it is missing".to_string(), 0)),
         Reading::Damaged(damage) => Some((damage.what.clone(), 0)),
-        Reading::Whole { state, generation, .. } => match (lost_edit(&findings, state), basis) {
-            (Some(_), _) => Some(("it is outdated: its latest entries are missing".to_string(), *generation)),
-            (None, Basis::Stores) => Some(("it is ignored, as requested".to_string(), *generation)),
-            (None, Basis::Manifest) => None,
-        },
+        Reading::Whole { state, generation, .. } => {
+            match (known.is_outdated || lost_edit(&findings, state).is_some(), basis) {
+                (true, _) => {
+                    Some(("it is outdated: its latest entries are missing".to_string(), *generation))
+                }
+                (false, Basis::Stores) => Some(("it is ignored, as requested".to_string(), *generation)),
+                (false, Basis::Manifest) => None,
+            }
+        }
     };
     let Some((why, generation)) = gone else {
         let rebuilt = known.found_in.as_ref().map(|path| Rebuilt::found_in(path));
@@ -475,6 +504,7 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         unplaced: Vec::new(),
         notes: Vec::new(),
         knows_start: true,
+        seen: Vec::new(),
     };
     let Reading::Whole { state, .. } = &survey.findings.manifest else { return Ok(survey) };
     let placed: Vec<(u64, u64)> = findings

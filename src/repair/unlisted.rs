@@ -27,15 +27,22 @@ pub(super) struct Unlisted {
 
 /// Chooses the segments to add to the log. `knows_start` says whether the log's first offset comes
 /// from a MANIFEST.
-pub(super) fn choose(findings: &Findings, state: &State, knows_start: bool, found: &mut Found) -> Unlisted {
+pub(super) fn choose(
+    findings: &Findings,
+    state: &State,
+    is_rebuilt: bool,
+    knows_start: bool,
+    found: &mut Found,
+) -> Unlisted {
     let mut placed = offsets(findings);
     let last = placed.last_key_value().map(|(id, _)| *id);
     let epoch = last_epoch(findings, state, knows_start);
     let with_head = found.pieces.iter().filter(|(_, pieces)| !pieces.heads.is_empty()).map(|(id, _)| id);
     let known: BTreeSet<u64> = with_head.chain(state.segments.keys()).copied().collect();
     let mut unlisted = Unlisted::default();
+    let is_unlisted = |id: u64| !state.segments.contains_key(&id) && (is_rebuilt || id > state.last_id);
     // Go backwards, so that each earlier segment can connect to its successor.
-    for (&id, pieces) in found.pieces.iter_mut().rev().filter(|(id, _)| !state.segments.contains_key(id)) {
+    for (&id, pieces) in found.pieces.iter_mut().rev().filter(|(id, _)| is_unlisted(**id)) {
         if known.range(id.saturating_sub(NEAR)..=id.saturating_add(NEAR)).next().is_none() {
             continue;
         }

@@ -310,14 +310,16 @@ impl<S: Source + ?Sized> Carver<'_, S> {
             self.active.iter().any(|it| is_aligned(it.position) && it.may_have(header.ordinal, position));
         // Random bytes usually look like a huge record after millions of other records.
         let is_odd = header.length.min(header.ordinal.max(header.lag.records().unwrap_or(0))) >= 1 << 20;
-        let is_likely = expected || (is_aligned(self.start) && !is_odd);
+        // Small numbers in binary files often look like lengths of 16 MiB or more.
+        let longest = if self.step == 1 { 1 << 24 } else { u32::MAX };
+        let is_likely = expected || (is_aligned(self.start) && !is_odd && header.length < longest);
         if !is_likely && !self.window.holds(behind) && !self.may_guess(position, READ_COST) {
             return None;
         }
         let window = if self.window.holds(behind) { &mut self.window } else { &mut self.probe };
         let neighbour =
             window.header(behind).ok().filter(|next| Some(next.ordinal) == header.ordinal.checked_add(1));
-        let is_guess = !(expected || (is_likely && neighbour.is_some()));
+        let is_guess = !(expected || (is_likely && neighbour.is_some_and(|next| next.length < longest)));
         let hashed = header.frame_bytes() + neighbour.map_or(0, |next| next.frame_bytes());
         let is_useful = neighbour.is_some() || (!is_odd && self.wanted.all.contains(&header.ordinal));
         if is_guess && !(is_useful && self.may_guess(position, hashed)) {

@@ -195,3 +195,54 @@ fn a_backup_does_not_bring_back_truncated_records() {
     take(&disk, &names::store(3));
     assert!(recovered(&disk, "truncated").into_keys().eq(15..40));
 }
+
+/// A backup seals its last segment early. The original store has more records.
+#[test]
+fn a_restored_backup_gets_the_rest_of_its_last_segment() {
+    for end in [22, RECORDS] {
+        let disk = log(0..20);
+        let log = Options::new().disk(Arc::new(disk.clone())).segment_bytes(32 << 10).open("/log").unwrap();
+        log.backup_to("/backup").unwrap();
+        log.close().unwrap();
+        append(&disk, (20..end).map(large));
+        let archive = Vec::from_iter(disk.file_names("/log").iter().flat_map(|name| take(&disk, name)));
+        disk.write_file(path("archive"), archive).unwrap();
+        for name in disk.file_names("/backup") {
+            disk.copy_file(format!("/backup/{name}"), path(&name)).unwrap();
+        }
+        assert!(recovered(&disk, "a restored backup").into_keys().eq(0..end), "{end}");
+    }
+}
+
+fn add_copy(disk: &SimDisk, folder: &str, copy: &SimDisk, is_copied: impl Fn(&str) -> bool) {
+    for name in copy.file_names("/log").iter().filter(|name| is_copied(name)) {
+        disk.write_file(path(&format!("{folder}/{name}")), take(copy, name)).unwrap();
+    }
+    // Give the repair something to do.
+    disk.zero(path(&names::store(1)), 0..512).unwrap();
+}
+
+/// The fork has larger records, so its later segments begin before the end of the log.
+#[test]
+fn later_segments_of_a_fork_replace_nothing() {
+    for (end, has_first_store) in [(4, true), (10, true), (10, false)] {
+        let disk = log(0..3);
+        let fork = disk.fork();
+        append(&disk, (3..end).map(large));
+        append(&fork, (0..40).map(|_| vec![7; 9000]));
+        add_copy(&disk, "fork", &fork, |name| {
+            name != "MANIFEST" && (has_first_store || name != names::store(1))
+        });
+        assert!(recovered(&disk, "a fork").into_keys().eq(0..end), "{end}, {has_first_store}");
+    }
+}
+
+#[test]
+fn two_copies_that_disagree_are_not_mixed() {
+    let disk = log(0..20);
+    for (folder, copy, length) in [("one", disk.fork(), 900), ("two", disk.fork(), 2000)] {
+        append(&copy, (0..80).map(|_| vec![7; length]));
+        add_copy(&disk, folder, &copy, |_| true);
+    }
+    assert!(recovered(&disk, "two forks").into_keys().eq(0..20));
+}

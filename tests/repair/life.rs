@@ -382,7 +382,7 @@ fn a_lost_base_gives_no_record_another_offset() {
     disk.remove_file(path("MANIFEST")).unwrap();
     let before = contents(&disk);
     let plan = repair(&disk, Basis::Manifest, None).unwrap();
-    assert!(plan.unknown.iter().any(|line| line.contains("the offsets of the records")), "{plan:?}");
+    assert!(plan.unknown.iter().any(|line| line.contains("their offsets are unknown")), "{plan:?}");
     for (offset, bytes) in crate::mended::check(&disk, &plan, "a base that is gone") {
         assert_eq!(bytes, content(offset), "record {offset}");
     }

@@ -194,9 +194,7 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
             let bits = |now: &[u8], before: &[u8]| {
                 now.iter().zip(before).map(|(now, before)| (now ^ before).count_ones()).sum::<u32>()
             };
-            // Include the padding. If the padding is missing, the frame is invalid.
-            let whole = files.iter().filter(|now| now.len() as u64 >= frame.padded_end);
-            let frames = whole.filter_map(|now| now.get(range.clone()));
+            let frames = files.iter().filter_map(|now| now.get(range.clone()));
             let best = frames.min_by_key(|now| bits(now, &before[range.clone()]));
             let damage = best.map_or(u32::MAX, |now| bits(now, &before[range.clone()]));
             if damage > 1 {
@@ -261,7 +259,7 @@ fn one(seed: u64) -> &'static str {
     for (offset, bytes) in &records {
         assert_eq!(*bytes, content(*offset), "{name}: record {offset} is not what was written");
     }
-    let unplaced = plan.unknown.iter().any(|line| line.contains("the offsets of the records"));
+    let unplaced = plan.unknown.iter().any(|line| line.contains("their offsets are unknown"));
     let lost: BTreeSet<u64> =
         plan.to_accept().into_iter().flatten().filter(|offset| *offset < world.end).collect();
     if unplaced {

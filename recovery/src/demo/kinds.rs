@@ -62,7 +62,7 @@ kinds! {
     FlippedByte "flipped-byte" "one bit of a record is wrong" ["E-FRAME-CRC"],
     DamagedTail "damaged-tail" "after a crash, one bit of an acknowledged record is wrong"
         ["E-FRAME-CRC", "N-UNCLEAN"],
-    Declared "declared" "one bit of a record is wrong, and the log was opened with DamagePolicy::Serve"
+    Declared "declared" "the MANIFEST already lists one record as damaged"
         ["E-FRAME-CRC"],
     ZeroedBlock "zeroed-block" "512 bytes of a store are zeros" ["E-FRAME-CRC"],
     Overwritten "overwritten" "another program wrote text into a store" ["E-FRAME-CRC"],
@@ -91,7 +91,7 @@ kinds! {
     TwoAccidents "two-accidents" "a store was renamed, and another store was replaced by a store of another log"
         ["E-SEG-MISSING", "E-HEAD", "E-FRAME-CRC", "W-UNNAMED"],
     SplitStore "split-store" "a store was split into several files" ["E-SEG-MISSING", "W-UNNAMED", "N-STRANGE"],
-    TextCopy "text-copy" "a store was saved as text" ["E-HEAD", "E-FRAME-HEADER"],
+    TextCopy "text-copy" "a store was saved as text" ["E-HEAD", "E-FRAME-ZEROS"],
     Many "many" "damage in several places"
         ["E-FRAME-CRC", "E-SEG-MISSING", "W-INDEX-MISSING", "N-STRANGE"],
     Large "large" "hundreds of segments, and two damaged records" ["E-FRAME-CRC"],
@@ -370,7 +370,7 @@ fn split_store(builder: &mut Builder) -> Result<(), Failure> {
     for (number, part) in builder.read(&name)?.chunks(1001).enumerate() {
         builder.write(&format!("upload.part{number}"), part)?;
     }
-    builder.remove(&name, "the file was split into upload.part0, upload.part1, and so on")
+    builder.remove(&name, "the file was split into upload.part*, and then removed")
 }
 
 fn text_copy(builder: &mut Builder) -> Result<(), Failure> {

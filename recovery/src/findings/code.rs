@@ -147,8 +147,8 @@ codes! {
         "no record is affected"
         Certain "every complete segment must have an index",
     Unnamed "W-UNNAMED" "the MANIFEST does not list a file of the log"
-        "the file is not part of the log"
-        Certain "the MANIFEST is intact, and does not list the file",
+        "the log cannot use the file"
+        Certain "the MANIFEST does not list the file",
     Unclean "N-UNCLEAN" "the log was not closed"
         "none. Acknowledged records survive a crash"
         Certain "the MANIFEST does not end with a 'log closed' entry",
@@ -171,7 +171,7 @@ codes! {
         "the old files are not part of the log"
         Certain "the files exist",
     Strange "N-STRANGE" "a file does not belong to Stonelog"
-        "the log ignores the file, but a repair searches it for missing records"
+        "the log ignores the file"
         Certain "Stonelog never uses this file name",
 }
 

@@ -479,6 +479,9 @@ impl<'a> Lister<'a> {
                 "this spare store was never used"
             };
             let next = match () {
+                () if self.found.iter().any(|it| it.code == Code::SegmentMissing) => {
+                    "keep a copy of this file, because it may contain missing records".to_string()
+                }
                 () if refuses && (store.id > state.last_id || others.is_some()) => self.see_the_plan(),
                 () if others.is_some() => {
                     "nothing. Stonelog moves the store to quarantine/ when a program opens the log"
@@ -526,7 +529,7 @@ impl<'a> Lister<'a> {
                 NextOpening::Opens(_) => {
                     format!("nothing. {}", output::capital(&self.seen.opening.describe()))
                 }
-                _ => "see the damage above".to_string(),
+                _ => "repair the errors listed above".to_string(),
             };
             let finding = Finding::new(Code::Unclean, what, next)
                 .proven(assessment.proof.describe(assessment.proven_end));

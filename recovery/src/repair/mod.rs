@@ -51,7 +51,7 @@ Examples:
   log-repair repair DIR --apply             repair the log, if no record will be lost
   log-repair repair DIR --search /backup    also search /backup for missing records
   log-repair repair DIR --apply --accept-loss 120..125
-                                            give up these records, and no others
+                                            accept the loss of exactly these records
   log-repair repair DIR --apply plan.json --accept-loss-from plan.json
                                             apply a plan that you have read
   log-repair undo DIR --apply               undo the repair
@@ -68,8 +68,8 @@ pub(crate) struct Choices {
     /// range from the plan. You can repeat this option.
     #[arg(long, value_name = "A..B")]
     accept_loss: Vec<OffsetRange>,
-    /// Gives up the records listed in FILE. The file is a JSON plan, or has one range A..B on each
-    /// line.
+    /// Accepts the loss of the records listed in FILE. The file is a JSON plan, or has one range
+    /// A..B on each line.
     #[arg(long, value_name = "FILE")]
     accept_loss_from: Option<PathBuf>,
     /// Ignores the MANIFEST and builds a new one from the stores. Use this option if the MANIFEST
@@ -286,7 +286,8 @@ impl<'a> Task<'a> {
             Some(_) => output.line("")?,
             None => output.paragraph(GOOD, "The interrupted repair was finished.")?,
         }
-        let lost = planned.map_or(0, |planned| planned.plan.loss.offsets.count());
+        let lost =
+            planned.map_or(0, |it| it.plan.to_accept().iter().map(|range| range.end - range.start).sum());
         text::result(self.directory(), lost, &left, done, self.most_shown(), output)?;
         Ok(exit)
     }

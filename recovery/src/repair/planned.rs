@@ -110,7 +110,7 @@ impl Planned {
                 )
             }
             () if self.plan.loss.open_from.is_some() => {
-                "Repair plan: an unknown number of records will be lost".to_string()
+                "Repair plan: the end of the log is unknown, so records may be lost".to_string()
             }
             () if lost > 0 => format!("Repair plan: {} will be lost", output::count(lost, "record")),
             () if self.plan.has_unplaced => {

@@ -90,7 +90,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     fields(output, ODD, "warning", plan.unknown.iter().cloned(), most)?;
     fields(output, ODD, "skipped", planned.unsearched.iter().map(|file| file.what.clone()), most)?;
     fields(output, ODD, "warning", words::warnings(plan), most)?;
-    if !plan.loss.is_nothing() {
+    if !plan.loss.is_nothing() && planned.accepted.is_empty() {
         output.field(STRONG, "decide", LOOK_FIRST)?;
     }
     if extent.steps {
@@ -113,7 +113,7 @@ fn open_loss(planned: &Planned, from: u64) -> String {
     }
     format!(
         "an unknown number of records, starting at offset {from}. Find the offset of the last written record. \
-         Check consumer positions, replicas, and the output of your programs. In the command below, replace B \
+         Look for that offset in replicas, and in the output of your programs. In the command below, replace B \
          with the offset after the last record. If you are not sure, choose a higher B. A high B is harmless: the log skips the unused offsets. If B is too low, new records reuse old offsets"
     )
 }
@@ -185,7 +185,7 @@ pub(super) fn result(
     output: &mut Output,
 ) -> io::Result<()> {
     if left.is_nothing() {
-        let lost = if lost > 0 { format!(" {} given up.", was(lost)) } else { String::new() };
+        let lost = if lost > 0 { format!(" {} marked as lost.", was(lost)) } else { String::new() };
         output.line(styled(GOOD, format!("Repaired.{lost}")))?;
     } else {
         output.line(styled(BAD, "Some damage remains. Another repair would take these steps:"))?;

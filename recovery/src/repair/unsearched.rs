@@ -59,6 +59,7 @@ pub(super) fn advise(files: &[Unsearched], plan: &str, output: &mut Output) -> i
     commands.try_for_each(|command| output.command(command))?;
     output.command(plan)?;
     output.line("If a command unpacks only a part, keep that part. The search can read it.")?;
+    output.line("To unpack more of a damaged archive, try gzrecover or bzip2recover.")?;
     output.line("To ignore a compressed file, move it out of the searched directories.")?;
     Ok(true)
 }
@@ -72,21 +73,30 @@ fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Un
     // Use a hash of the whole path, because files in different directories can have the same name.
     let target =
         directory.join(format!("unpacked-{:08x}", crc32fast::hash(name.as_os_str().as_encoded_bytes())));
-    if has_content(&target) {
+    if has_content(&target) && !target.is_symlink() {
         return None;
     }
     let path = full(name);
     let (from, to) = (names::shell(&path), names::shell(&target));
     let (what, command) = match obstacle {
+        // The command may run as root, so it must not write through another user's link.
+        _ if target.is_symlink() => {
+            (format!("{from} cannot be unpacked to the symbolic link {to}. Remove the link"), None)
+        }
         _ if repository.is_some() => (
             format!("{from} is a Git repository"),
             Some(format!("git --git-dir {from} cat-file --batch-all-objects --batch > {to}")),
         ),
-        Obstacle::Unreadable(_) if from.contains(char::REPLACEMENT_CHARACTER) => {
+        Obstacle::Unreadable(_) if path.to_string_lossy().contains(char::REPLACEMENT_CHARACTER) => {
             let name = path.to_string_lossy();
-            let parts: Vec<String> =
-                name.split(char::REPLACEMENT_CHARACTER).map(|part| names::shell(Path::new(part))).collect();
-            (format!("the name {from} is not UTF-8"), Some(format!("tar -cf {to} -- {}", parts.join("*"))))
+            let parts: Vec<String> = name
+                .split(|it| it == char::REPLACEMENT_CHARACTER || names::is_hidden(it))
+                .map(|part| format!("'{}'", part.replace('\'', "'\\''")))
+                .collect();
+            (
+                format!("the name {from} is not UTF-8"),
+                Some(format!("tar -cf - -- {} > {to} || rm {to}", parts.join("*"))),
+            )
         }
         Obstacle::Unreadable(_) if path.is_symlink() => {
             let real = path.canonicalize().ok()?;
@@ -112,7 +122,7 @@ fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Un
     Some(Unsearched { file: path.display().to_string(), what, command })
 }
 
-/// Returns the shell command that unpacks `path` to `to`.
+/// Returns the shell command that unpacks `path`. The parameter `to` is the destination.
 fn unpack(format: &str, path: &Path, to: &str) -> Option<String> {
     let from = names::shell(path);
     if let Some(volumes) = volumes(path) {
@@ -129,7 +139,7 @@ fn unpack(format: &str, path: &Path, to: &str) -> Option<String> {
         "zip" => {
             format!("mkdir -p {to} && unzip -qB {from} -d {to} || echo y | zip -FF {from} -O {to}/fixed.zip")
         }
-        "tar" => format!("mkdir -p {to} && tar -xf {from} -C {to}"),
+        "tar" => format!("mkdir -p {to} && tar -xf - -C {to} < {from}"),
         "7z" | "rar" => format!("7z x -o{to} {from}"),
         "squashfs" => format!("unsquashfs -d {to} {from}"),
         "qcow2" => format!("qemu-img convert -O raw {from} {to}"),

@@ -144,7 +144,7 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
             shown(file.path())
         ),
         How::Corrected { position, odds } => format!(
-            "{records}: the repair corrects one wrong bit, in byte {position}. The chance of a wrong correction \
+            "{records} has one wrong bit, at byte {position} of the store. The repair corrects this bit. The chance of a wrong correction \
              is 1 in {odds}"
         ),
     }
