@@ -58,6 +58,9 @@ fn main() {
             check / 1e9,
             check / plain
         );
+        let empty = filled(&home.path().join("empty"), size, mixed, 0);
+        let search = (0..rounds).map(|_| rate(bytes, || run_search(&empty, &log))).fold(0.0, f64::max);
+        println!("  check --search {:>6.2} GB/s, {:>5.2} of check", search / 1e9, search / check);
         std::fs::remove_dir_all(&log).unwrap();
     }
 }
@@ -110,4 +113,11 @@ fn run_check(directory: &Path) {
     let arguments = arguments.into_iter().chain([directory.as_os_str().to_owned()]);
     let streams = log_repair::Streams::to(std::io::sink(), std::io::stderr());
     assert_eq!(log_repair::run(arguments, streams), 0, "the log is whole");
+}
+
+/// Searches all files in `place` for records of `log`.
+fn run_search(log: &Path, place: &Path) {
+    let arguments: [OsString; 6] =
+        ["log-repair".into(), "check".into(), "-q".into(), log.into(), "--search".into(), place.into()];
+    assert_eq!(log_repair::run(arguments, log_repair::Streams::to(std::io::sink(), std::io::sink())), 0);
 }

@@ -421,20 +421,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         let mut watermark: Option<i64> = None;
         loop {
             let position = run.positions.end;
-            let Ok(header) = self.window.header(position) else { break };
+            let Some(header) = self.next_frame(position, run.ordinals.end, seed, end) else { break };
             let behind = position.saturating_add(header.frame_bytes());
-            if header.ordinal != run.ordinals.end || behind > end {
-                break;
-            }
-            let (Some(bytes), Some(payload)) =
-                (self.window.header_bytes(position), self.payload_ahead(position, &header))
-            else {
-                break;
-            };
-            if Seed::of_frame(&bytes, payload) != seed {
-                self.charge(position, header.frame_bytes());
-                break;
-            }
             if let Some(lag) = header.lag.records() {
                 watermark = watermark.max(Some(i64::from(header.ordinal) - i64::from(lag)));
             }
@@ -448,6 +436,27 @@ impl<S: Source + ?Sized> Carver<'_, S> {
             }
         }
         CarvedRun { seed, run, watermark }
+    }
+
+    /// Returns the header at `position` if the frame is valid, has `ordinal`, and fits before `end`.
+    fn next_frame(&mut self, position: u64, ordinal: u32, seed: Seed, end: u64) -> Option<Header> {
+        let fits = |header: &Header| header.ordinal == ordinal && header.positions(position).end <= end;
+        let (bytes, header, payload) = match self.window.held_frame(position) {
+            // Most frames are short and already in memory.
+            Some((bytes, header, payload)) if fits(&header) && payload.len() <= SECTOR => {
+                self.found.hashed_bytes += payload.len() as u64;
+                (*bytes, header, PayloadChecksum::of(payload))
+            }
+            _ => {
+                let header = self.window.header(position).ok().filter(fits)?;
+                (self.window.header_bytes(position)?, header, self.payload_ahead(position, &header)?)
+            }
+        };
+        if !frame::verifies(&bytes, payload, seed) {
+            self.charge(position, header.frame_bytes());
+            return None;
+        }
+        Some(header)
     }
 
     /// Like [`Carver::payload`], but also moves `window` forward to the frame.

@@ -112,7 +112,7 @@ impl<'a, S: Source + ?Sized> Window<'a, S> {
 
     /// Returns the frame at `position` if the whole frame is in memory.
     #[inline]
-    pub(super) fn held_frame(&self, position: u64) -> Option<(&[u8; frame::HEADER_LENGTH], Header, &[u8])> {
+    pub(crate) fn held_frame(&self, position: u64) -> Option<(&[u8; frame::HEADER_LENGTH], Header, &[u8])> {
         let from = usize::try_from(position.checked_sub(self.start)?).ok()?;
         let (bytes, rest) = self.buffer.get(from..)?.split_first_chunk()?;
         let header = frame::decode_header(bytes)?;
