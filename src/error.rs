@@ -74,7 +74,7 @@ pub enum Error {
     Damaged(Box<Damage>),
 
     /// A repair marked this record as lost. No other record will get the same offset.
-    #[error("record {offset} is lost: a repair gave up this record. Continue with the next offset")]
+    #[error("record {offset} is lost: a repair could not recover this record. Continue with the next offset")]
     Lost {
         /// The record's offset.
         offset: u64,
@@ -405,7 +405,7 @@ fn advice(error: &io::Error) -> &'static str {
             "The file server replaced or removed the file. First mount the filesystem again. Then open the log again"
         }
         (Kind::NotFound, _) => "Check the path. Find out whether somebody moved or removed files",
-        _ => "Check the disk and its mount, then try again",
+        _ => "Check that the disk works and is mounted. Then try again",
     }
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct Arguments {
 const CERTAINTY: &str = "
 Each finding says how certain it is:
   certain   there is no other explanation
-  likely    there is one other possible explanation. The finding describes it
+  likely    a second explanation is possible, and the report describes it
   possible  run the check again before you do anything
 
 ";
@@ -124,13 +124,17 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
     let is_damaged = report.worst() == Some(Severity::Damage);
     // An undamaged log can be an outdated copy. Other files may contain its later records.
     let has_other_files = !report.findings.listing.strange.is_empty() || !places.is_empty();
-    let may_go_on = has_other_files || (report.has(Code::Unclean) && report.list.len() > 1);
+    let may_go_on = has_other_files
+        || report.has(Code::TailStray)
+        || (report.has(Code::Unclean) && report.list.len() > 1);
     if (is_damaged || may_go_on) && !report.is_advisory() {
         progress.search();
         report.outlook = Outlook::of(&disk, directory, &places, &report.findings.segments);
     }
     if !is_damaged && let Some(outlook) = report.outlook.take() {
-        let later = outlook.later_records(directory);
+        // Opening a closed log does not look for records after a gap.
+        let end = report.opening.recovery().filter(|_| !report.has(Code::Unclean)).map(|it| it.next_offset);
+        let later = outlook.later_records(directory, end);
         report.replace_notes(outlook.archives(directory));
         if !later.is_empty() {
             report.list.retain(|finding| !matches!(finding.code, Code::TailTorn | Code::Unclean));
@@ -293,8 +297,10 @@ impl Report {
     /// Adds `notes`, and removes the general notes about the same files.
     fn replace_notes(&mut self, notes: Vec<Finding>) {
         let files: BTreeSet<_> = notes.iter().map(|note| &note.file).collect();
-        self.list.retain(|old| old.code != Code::Strange || !files.contains(&old.file));
+        self.list
+            .retain(|old| !matches!(old.code, Code::Strange | Code::Unnamed) || !files.contains(&old.file));
         self.list.extend(notes);
+        self.list.sort_by_key(|finding| finding.code.severity());
     }
 
     fn has(&self, code: Code) -> bool {
@@ -333,8 +339,7 @@ impl Report {
                 "Damaged: the MANIFEST is outdated, so the log cannot be opened".to_string()
             }
             ("damaged", 0) if !self.loss_is_known() => {
-                "Damaged: a store is missing or unreadable, and it is unknown how many records are lost"
-                    .to_string()
+                "Damaged: a store is missing or unreadable. The number of lost records is unknown".to_string()
             }
             ("damaged", 0) => "Damaged: some bytes are wrong, but every record can be read".to_string(),
             ("damaged", _) => {
@@ -421,6 +426,10 @@ impl Report {
     /// Describes in one sentence what will happen when the log is opened.
     pub(crate) fn next_opening(&self) -> String {
         let damaged = self.worst() == Some(Severity::Damage);
+        if self.has(Code::TailMoved) {
+            return "Do not start the program now: new records could reuse the offsets of these records."
+                .to_string();
+        }
         if damaged && matches!(self.opening, NextOpening::Opens(_)) {
             return "A program can still open the log, because Stonelog does not read the damaged bytes at startup."
                 .to_string();

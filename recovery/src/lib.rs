@@ -56,15 +56,14 @@ pub use crate::output::Streams;
 const EXIT_CODES: &str = "\
 Exit codes, as in fsck(8):
    0  no acknowledged record is missing
-   1  a repair or an undo was done
+   1  the log was repaired, or a repair was undone
    4  the log is damaged, or a repair is unfinished
    8  the command could not run. The message says why
   16  usage error
   32  cancelled";
 
 const HELP: &str = "\
-Only `repair` and `undo` change a log, and only with --apply. `backup`, `restore`, `salvage` and `demo` write into \
-another directory. All other commands change nothing. The read-only commands work even on a read-only disk, or while a program \
+Only `repair --apply` and `undo --apply` change a log. The commands `backup`, `restore`, `salvage` and `demo` write into a separate directory. All other commands only read the log. They work even on a read-only disk, or while a program \
 uses the log.
 
 Start with `check`, then `plan`. To practise, make a damaged log with `demo`.";
@@ -76,7 +75,7 @@ struct Cli {
     /// When to use colours. `auto` uses colours on a terminal, unless NO_COLOR is set.
     #[arg(long, global = true, value_enum, default_value_t = Colour::Auto, value_name = "WHEN")]
     color: Colour,
-    /// Prints only damage and errors. stat, dump and --json still print their results.
+    /// Prints only damage and errors. Results of stat, dump and --json still appear.
     #[arg(long, short, global = true)]
     quiet: bool,
     #[command(subcommand)]

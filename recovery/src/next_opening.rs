@@ -73,8 +73,7 @@ impl NextOpening {
                     .to_string()
             }
             NextOpening::ReadsOnly => {
-                "a program can open this log only with Options::on_damage(DamagePolicy::Serve). The next \
-                 offset is unknown, so the program can read but cannot append"
+                "a program can open this log only with Options::on_damage(DamagePolicy::Serve). The program can then read records. It cannot append, because the end of the log is unknown"
                     .to_string()
             }
             NextOpening::Refuses(_) => "no program can open this log until the log is repaired".to_string(),

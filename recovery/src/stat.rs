@@ -278,7 +278,7 @@ fn show(json: &Json, output: &mut Output) -> io::Result<()> {
     show_sizes(json, output)?;
     let recovery = json.last_recovery.as_ref();
     let recovery = recovery.map(|last| format!("{}: {}", output::time(last.millis), last.what));
-    output.field(plain, "recovery", &recovery.unwrap_or("none known".to_string()))?;
+    output.field(plain, "recovery", &recovery.unwrap_or("no sign of a past recovery".to_string()))?;
     show_damage(json, output)?;
     for meta in &json.meta {
         let key = output::escaped(meta.key.as_bytes());
@@ -330,7 +330,7 @@ fn show_sizes(json: &Json, output: &mut Output) -> io::Result<()> {
         (written.first_millis.map(output::time), written.last_sealed_millis.map(output::time));
     let complete = first.zip(last).map(|(first, last)| format!("{first} to {last}"));
     let active = written.unsealed_since_millis.map(output::time);
-    let active = active.map(|since| format!("active segment since {since}"));
+    let active = active.map(|since| format!("the active segment was started at {since}"));
     let times: Vec<String> = complete.into_iter().chain(active).collect();
     if !times.is_empty() {
         output.field(plain, "written", &times.join(", "))?;

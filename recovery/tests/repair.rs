@@ -482,3 +482,36 @@ fn a_store_with_the_name_of_the_lock_file_is_not_overwritten() {
     assert_eq!(bench.run("repair", &["--apply"]).code, 1);
     assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 200);
 }
+
+/// A login script has printed a line before `ssh host tar cz`. Another archive has several volumes.
+#[test]
+fn the_printed_commands_unpack_split_archives_and_archives_after_text() {
+    let shell = |line: &str| assert!(Command::new("sh").args(["-c", line]).status().unwrap().success());
+    for pack in ["(echo hello; tar cz *.store) > backup", "tar cz *.store | split -b 500 - backup."] {
+        let bench = support::Bench::closed(200);
+        shell(&format!("cd {:?} && {pack} && rm *.store", bench.path("")));
+        for _ in 0..2 {
+            let json: Value = serde_json::from_str(&bench.run("plan", &["--json"]).stdout).unwrap();
+            let files = json["not_searched"].as_array().unwrap().iter();
+            let mut files = files.filter(|file| !file["what"].as_str().unwrap().contains("zlib"));
+            shell(files.next().unwrap()["command"].as_str().unwrap());
+        }
+        assert_eq!(bench.run("repair", &["--apply"]).code, 1);
+        assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 200);
+    }
+}
+
+/// Opening this log would trust the old MANIFEST, and overwrite the later records.
+#[test]
+fn records_after_the_end_of_a_closed_log_and_after_a_gap_are_reported() {
+    let bench = support::Bench::closed(5);
+    let old = fs::read(bench.path("MANIFEST")).unwrap();
+    let log = bench.open();
+    for _ in 0..5 {
+        log.append(b"a later record").unwrap();
+    }
+    log.close().unwrap();
+    bench.damage_record(5);
+    fs::write(bench.path("MANIFEST"), old).unwrap();
+    assert_eq!(bench.check().code, 4);
+}

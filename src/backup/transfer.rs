@@ -96,7 +96,7 @@ impl Part<'_> {
     }
 
     fn missing_store(&self) -> Trouble {
-        Trouble::Changed { id: self.id, what: "the store is missing, but the MANIFEST lists it" }
+        Trouble::Changed { id: self.id, what: "the MANIFEST lists this store, but the file is missing" }
     }
 
     fn short_store(&self) -> Trouble {

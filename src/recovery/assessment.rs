@@ -70,8 +70,7 @@ impl Proof {
                 )
             }
             Proof::Watermark { id, position } => format!(
-                "the data at byte {position} of segment {id:x} shows that all records below \
-                 offset {end} were durable"
+                "a frame (byte {position}, segment {id:x}) proves that all records below offset {end} were durable"
             ),
             Proof::Declared => format!(
                 "the MANIFEST lists records up to offset {end} as damaged or lost, so these records had been \

@@ -175,7 +175,7 @@ fn begin(findings: &Findings) -> Result<Planned> {
         file: findings.directory.join(manifest::FILE_NAME),
         position: None,
         offsets: None,
-        what: "the MANIFEST is missing, but there are other files of a log".to_string(),
+        what: "the MANIFEST is missing, but other Stonelog files exist".to_string(),
         proof: Some(format!("{file} exists, so the log had a MANIFEST")),
     }
     .into())

@@ -342,7 +342,7 @@ fn store_file(state: &State, segment: &SegmentFindings) -> StoreFile {
 
 fn describe_file(store: &StoreFindings) -> &'static str {
     match store {
-        StoreFindings::Missing => "the store is missing, but the MANIFEST lists it",
+        StoreFindings::Missing => "the MANIFEST lists this store, but the file is missing",
         StoreFindings::Unreadable { .. } => "the store cannot be opened",
         StoreFindings::Present { length, .. } if *length < FIRST_FRAME => "the store is too short",
         StoreFindings::Present { head: Some(_), .. } => "the store belongs to another segment or another log",

@@ -70,7 +70,7 @@ impl fmt::Display for LossRefused {
         if self.wanted.is_empty() {
             return write!(
                 f,
-                "this repair loses no record, but you accepted the loss of records {}. Nothing was changed. Run \
+                "you accepted the loss of records {}, but this repair would not lose any records. Nothing was changed. Run \
                  the command again without --accept-loss",
                 words(&self.named, "")
             );
@@ -85,11 +85,10 @@ impl fmt::Display for LossRefused {
             true => write!(f, ", and you have not accepted this loss")?,
             false => write!(f, ", but you accepted the loss of records {}", words(&self.named, ""))?,
         }
-        write!(f, ". Nothing was changed. To accept this loss, use: {add}")?;
+        write!(f, ". Nothing was changed. To accept the loss that this repair would cause, use: {add}")?;
         // Print the placeholder B instead of guessing the end offset. An operator would copy our
         // guess without checking it.
-        self.open_from
-            .map_or(Ok(()), |_| write!(f, ". Replace B with the offset after the last record of the log"))
+        self.open_from.map_or(Ok(()), |_| write!(f, ". Replace B with the last record's offset plus 1"))
     }
 }
 

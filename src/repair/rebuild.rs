@@ -358,22 +358,23 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
 pub(super) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
     let mut unknown = Vec::new();
     if hints.is_empty() {
-        unknown
-            .push("without a MANIFEST, missing records at the end of the log cannot be detected".to_string());
+        unknown.push(
+            "the newest records may be missing. The repair cannot detect this loss from the stores alone"
+                .to_string(),
+        );
         unknown.push("all named values (put_meta) are lost".to_string());
-        unknown.push("truncated records may appear again, at the start or the end of the log".to_string());
+        unknown.push("truncated records may reappear at either end of the log".to_string());
         if let Some(first) = settled.places.first().filter(|place| place.base > 0) {
             unknown.push(format!(
-                "the repaired log begins at offset {}. The repair assumes that earlier records were truncated",
+                "the repaired log begins at offset {}. The repair assumes that all records below this offset were truncated",
                 first.base
             ));
         }
-        unknown.push("the plan may list losses that you accepted in an earlier repair".to_string());
+        unknown
+            .push("if an earlier repair marked records as lost, this plan may list them again".to_string());
     } else {
-        unknown.push("the latest changes of named values (put_meta) may be lost".to_string());
-        unknown.push(
-            "recently truncated records may appear again, at the start or the end of the log".to_string(),
-        );
+        unknown.push("recent changes to named values (put_meta) may be lost".to_string());
+        unknown.push("recently truncated records may reappear at either end of the log".to_string());
     }
     for (id, end) in &settled.cut_back {
         unknown.push(format!(

@@ -166,7 +166,7 @@ impl Seeker<'_> {
     fn look(&self, file: &FileAt, intact: &[Run]) -> Found {
         let mut found = Found::default();
         let obstacle = match self.read(file, intact, &mut found) {
-            Ok(format) => format.map(Obstacle::Packed),
+            Ok(obstacle) => obstacle,
             Err(error) => Some(Obstacle::Unreadable(error.to_string())),
         };
         found.skipped.extend(obstacle.map(|obstacle| Skipped { file: file.clone(), obstacle }));
@@ -175,7 +175,7 @@ impl Seeker<'_> {
 
     /// Adds the frames of one file to `found`. For a compressed or encoded file, returns the name
     /// of the format.
-    fn read(&self, at: &FileAt, intact: &[Run], found: &mut Found) -> io::Result<Option<&'static str>> {
+    fn read(&self, at: &FileAt, intact: &[Run], found: &mut Found) -> io::Result<Option<Obstacle>> {
         let file = self.reach.open(at)?;
         let source = FileSource { file: file.as_ref(), length: file.length()? };
         if at.conversion.is_none()
@@ -263,8 +263,8 @@ fn between<'a>(mut rest: Gap, runs: impl Iterator<Item = &'a Run>) -> Vec<Gap> {
 pub fn packed_files(disk: &dyn Disk, directory: &Path) -> Vec<Skipped> {
     let reach = Reach { disk, directory, places: &Places::default() };
     let packed = |file| {
-        let format = packing(reach.open(&file).ok()?.as_ref())?;
-        Some(Skipped { file, obstacle: Obstacle::Packed(format) })
+        let obstacle = packing(reach.open(&file).ok()?.as_ref())?;
+        Some(Skipped { file, obstacle })
     };
     let mut all = Vec::new();
     reach.walk(|files| all.extend(files.into_iter().filter_map(packed).take(MOST_SKIPPED - all.len())));

@@ -21,6 +21,8 @@ pub struct Skipped {
 pub enum Obstacle {
     /// The file is compressed or encoded. The value is the name of the format.
     Packed(&'static str),
+    /// The file contains an archive after this many bytes of text, such as HTTP headers.
+    Prefixed(usize),
     /// The file cannot be read. The value is the error.
     Unreadable(String),
 }
@@ -41,6 +43,7 @@ fn format_of(first: &[u8]) -> Option<&'static str> {
         (b"7z\xbc\xaf", "7z"),
         (b"Rar!\x1a", "rar"),
         (b"hsqs", "squashfs"),
+        (b"KDMV", "vmdk"),
         (b"QFI\xfb", "qcow2"),
         (b"\x78\x01", "zlib"),
         (b"\x78\x5e", "zlib"),
@@ -62,7 +65,7 @@ fn format_of(first: &[u8]) -> Option<&'static str> {
 
 /// Returns the name of the format if `file` is compressed or encoded. The search cannot read these
 /// formats. A tar archive counts as compressed only if it contains a compressed file.
-pub(super) fn packing(file: &dyn DiskFile) -> Option<&'static str> {
+pub(super) fn packing(file: &dyn DiskFile) -> Option<Obstacle> {
     const BLOCK: u64 = 512;
     let block = |position| {
         let mut bytes = [0; 512];
@@ -71,7 +74,7 @@ pub(super) fn packing(file: &dyn DiskFile) -> Option<&'static str> {
     let mut position = 0;
     while let Some(length) = tar_member_length(&block(position)?) {
         if length > 0 && format_of(&block(position + BLOCK)?).is_some() {
-            return Some("tar");
+            return Some(Obstacle::Packed("tar"));
         }
         position += BLOCK + length.next_multiple_of(BLOCK);
     }
@@ -79,7 +82,17 @@ pub(super) fn packing(file: &dyn DiskFile) -> Option<&'static str> {
     let is_mail = || {
         !first.contains(&0) && String::from_utf8_lossy(&first).contains("Content-Transfer-Encoding: base64")
     };
-    format_of(&first).or_else(|| is_mail().then_some("mail"))
+    format_of(&first)
+        .or_else(|| is_mail().then_some("mail"))
+        .map(Obstacle::Packed)
+        .or_else(|| text_before_archive(&first).map(Obstacle::Prefixed))
+}
+
+/// Returns the length of the lines of text before an archive.
+fn text_before_archive(first: &[u8]) -> Option<usize> {
+    let binary = first.iter().position(|byte| *byte < b'\t')?;
+    (1..binary)
+        .find(|at| matches!(first.get(at - 1..), Some([b'\n', rest @ ..]) if format_of(rest).is_some()))
 }
 
 fn tar_member_length(header: &[u8]) -> Option<u64> {

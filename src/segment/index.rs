@@ -129,7 +129,7 @@ pub(crate) enum IndexDefect {
         found: u64,
     },
     /// The body's checksum does not match.
-    #[error("the checksum of the index body does not match")]
+    #[error("the index entries have a wrong checksum")]
     BodyCrc,
 }
 

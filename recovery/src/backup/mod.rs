@@ -56,7 +56,7 @@ pub(crate) struct BackupArguments {
     json: bool,
 }
 
-/// Makes a log from a backup.
+/// Restores a log from a backup.
 ///
 /// The restored log contains no records that are newer than the backup. New records are appended
 /// after the backup's last record.

@@ -57,12 +57,12 @@ kinds! {
     Killed "killed" "no damage, but the program was killed" ["N-UNCLEAN"],
     TornTail "torn-tail" "a crash interrupted the last append"
         ["W-TAIL-TORN", "N-UNCLEAN"],
-    PowerCut "power-cut" "the last records did not reach the disk completely"
+    PowerCut "power-cut" "a power failure left the last records incomplete"
         ["W-TAIL-TORN", "N-UNCLEAN"],
     FlippedByte "flipped-byte" "one bit of a record is wrong" ["E-FRAME-CRC"],
     DamagedTail "damaged-tail" "after a crash, one bit of an acknowledged record is wrong"
         ["E-FRAME-CRC", "N-UNCLEAN"],
-    Declared "declared" "the MANIFEST already lists one record as damaged"
+    Declared "declared" "one record is damaged, and the MANIFEST lists it as damaged"
         ["E-FRAME-CRC"],
     ZeroedBlock "zeroed-block" "512 bytes of a store are zeros" ["E-FRAME-CRC"],
     Overwritten "overwritten" "another program wrote text into a store" ["E-FRAME-CRC"],
@@ -77,21 +77,21 @@ kinds! {
     IndexMissing "index-missing" "an index is missing; no record is lost" ["W-INDEX-MISSING"],
     ManifestMissing "manifest-missing" "the MANIFEST is missing" ["E-MANIFEST-MISSING"],
     ManifestDamaged "manifest-damaged" "one bit of the MANIFEST is wrong" ["E-MANIFEST"],
-    ManifestEditLost "manifest-edit-lost" "an old MANIFEST was restored, so its newest entries are missing"
+    ManifestEditLost "manifest-edit-lost" "the MANIFEST was replaced by an old copy that lacks the latest entries"
         ["E-MANIFEST-EDIT", "W-TAIL-STRAY", "W-UNNAMED"],
     StrayFile "stray-file" "no damage, but one file does not belong to the log" ["N-STRANGE"],
     MovedStore "moved-store" "a store was moved into a subdirectory" ["E-SEG-MISSING", "W-UNNAMED"],
     MovedAway "moved-away" "the MANIFEST is missing, and all stores were renamed and moved"
         ["E-MANIFEST-MISSING", "W-UNNAMED"],
-    ExchangedBlocks "exchanged-blocks" "blocks of two stores were exchanged" ["E-FRAME-CRC"],
+    ExchangedBlocks "exchanged-blocks" "blocks were swapped between two stores" ["E-FRAME-CRC"],
     FlippedBits "flipped-bits" "several records have a wrong bit" ["E-FRAME-CRC"],
     ForeignStore "foreign-store" "a store was replaced by a store of another log" ["E-HEAD", "E-FRAME-CRC"],
     ForeignManifest "foreign-manifest" "the MANIFEST was replaced by the MANIFEST of another log" ["E-HEAD", "E-FRAME-CRC", "W-INDEX"],
     OlderStore "older-store" "a store was replaced by an older copy" ["E-FRAME-ZEROS"],
-    TwoAccidents "two-accidents" "a store was renamed, and another store was replaced by a store of another log"
+    TwoAccidents "two-accidents" "one store was renamed; a second store was replaced by a file from another log"
         ["E-SEG-MISSING", "E-HEAD", "E-FRAME-CRC", "W-UNNAMED"],
     SplitStore "split-store" "a store was split into several files" ["E-SEG-MISSING", "W-UNNAMED", "N-STRANGE"],
-    TextCopy "text-copy" "a store was saved as text" ["E-HEAD", "E-FRAME-ZEROS"],
+    TextCopy "text-copy" "a text editor saved a store as UTF-8" ["E-HEAD", "E-FRAME-ZEROS"],
     Many "many" "damage in several places"
         ["E-FRAME-CRC", "E-SEG-MISSING", "W-INDEX-MISSING", "N-STRANGE"],
     Large "large" "hundreds of segments, and two damaged records" ["E-FRAME-CRC"],
@@ -182,7 +182,7 @@ fn power_cut(builder: &mut Builder) -> Result<(), Failure> {
     let last = builder.find(RECORDS - 1)?;
     let name = names::store(first.id);
     let start = first.bytes().start;
-    let what = "these bytes of the last records did not reach the disk";
+    let what = "these bytes were never written to the disk";
     builder.zero(&name, start..(start + 8).next_multiple_of(512), Some(RECORDS - 6), what)?;
     // Erase the mark frame after the batch, as if the mark never reached the disk.
     builder.put(&name, last.bytes().end, &[0; 16])
@@ -223,7 +223,7 @@ fn overwritten(builder: &mut Builder, nth: usize) -> Result<(), Failure> {
 
 fn short(builder: &mut Builder, offset: u64) -> Result<(), Failure> {
     let found = builder.find(offset)?;
-    let what = format!("the file was cut off inside record {offset}");
+    let what = format!("the file now ends in the middle of record {offset}");
     builder.cut(&names::store(found.id), found.frame.position + 21, &what)
 }
 

@@ -26,7 +26,7 @@ Examples:
 
 DIR must be new or empty. The same KIND and seed always make the same log.";
 
-/// Makes a small log with damage, so that you can practise.
+/// Creates a small damaged log for practice.
 ///
 /// The output describes the damage, and suggests commands to try.
 #[derive(Debug, clap::Args)]
@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
     /// The directory for the log. The directory must be new or empty.
     #[arg(value_name = "DIR", required_unless_present = "list")]
     directory: Option<PathBuf>,
-    /// The kind of damage. --list shows all kinds.
+    /// The kind of damage. To see all kinds, use --list.
     #[arg(value_name = "KIND", value_enum, required_unless_present = "list", hide_possible_values = true)]
     kind: Option<Kind>,
     /// Lists the kinds of damage.

@@ -38,7 +38,7 @@ pub(super) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         Ok(Reading::Whole { state, .. }) => Some(state),
         Ok(Reading::Absent | Reading::Damaged(_)) => {
             output.remark(
-                "the MANIFEST is damaged or missing, so the output shows all stores in the directory",
+                "the MANIFEST is damaged or missing, so it is unknown which stores belong to the log. The output shows every store in the directory",
             );
             None
         }
@@ -122,7 +122,7 @@ impl Looked {
         };
         title += &match (self.base, self.seal) {
             (Some(base), Some((next_offset, _))) => format!(", offsets {base}..{next_offset}"),
-            (Some(base), None) => format!(", offsets from {base} on"),
+            (Some(base), None) => format!(", starts at offset {base}"),
             (None, _) => ", offsets unknown".to_string(),
         };
         if self.named == Some(false) {

@@ -36,7 +36,7 @@ pub(crate) struct Arguments {
     /// The offset of the first record to print.
     #[arg(long, default_value_t = 0, value_name = "OFFSET")]
     from: u64,
-    /// The offset after the last record to print.
+    /// Stops printing before this offset.
     #[arg(long, default_value_t = u64::MAX, hide_default_value = true, value_name = "OFFSET")]
     to: u64,
     /// Prints only records that were written at this time or later: `2026-01-31T12:00:00Z`,
@@ -52,12 +52,12 @@ pub(crate) struct Arguments {
     /// The format of the records.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
-    /// Shows how the records are stored, as text or JSON. This option works even with damaged
-    /// stores or without a MANIFEST.
+    /// Shows the frames in each store. The output is text or JSON. This option works even if stores
+    /// are damaged or the MANIFEST is missing.
     #[arg(long, conflicts_with = "follow")]
     frames: bool,
-    /// Waits for new records, and prints them. To stop, press Ctrl-C (exit code 32), or set --limit
-    /// or --to.
+    /// Waits for new records, and prints them. To stop, press Ctrl-C (exit code 32). To stop
+    /// automatically, use --limit or --to.
     #[arg(long)]
     follow: bool,
 }
@@ -141,7 +141,7 @@ fn remark_on_what_is_in_flight(log: &Log, arguments: &Arguments, output: &mut Ou
     let in_flight = recovery.valid_end.saturating_sub(recovery.next_offset);
     if in_flight > 0 && arguments.to > recovery.next_offset {
         output.remark(&format!(
-            "the output omits {}, starting at offset {}. The omitted data may never have been acknowledged. \
+            "the output omits {}, starting at offset {}. There is no proof that this data was acknowledged. \
              To see all records, run: log-repair dump {} --frames --from {1}",
             output::count(in_flight, "record"),
             recovery.next_offset,

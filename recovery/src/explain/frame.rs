@@ -249,7 +249,7 @@ fn take_apart(around: &Around<'_>, told: &mut Explained, position: u64, wanted: 
             );
         }
     } else {
-        told.not_asked(format!("the ordinal was not tested. It should be {wanted}"));
+        told.not_asked(format!("the ordinal was not tested (expected: {wanted})"));
     }
     let padding = position.saturating_add(HEADER_BYTES).saturating_add(u64::from(raw.length));
     let padding = store.read(padding..position.saturating_add(frame::frame_bytes(raw.length)));
@@ -290,7 +290,7 @@ fn checksum(
             told.holds(
                 false,
                 format!(
-                    "the computed checksum is 0x{wrong:08x}, but 0x{:08x} is stored ({salt})",
+                    "the computed checksum is 0x{wrong:08x}, but the stored checksum is 0x{:08x} ({salt})",
                     raw.stored
                 ),
             );
@@ -328,7 +328,7 @@ pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option
     match store.state.as_ref().and_then(|state| state.seal) {
         Some(seal) => {
             let side = if position < seal.length {
-                "these bytes are before the end of the segment"
+                "these bytes are inside the segment"
             } else {
                 "after the segment's end, so not part of the log"
             };
@@ -352,7 +352,7 @@ pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option
         told.fact("truncated", format!("the log now begins at offset {}", state.front));
     }
     if state.lost.contains(offset) {
-        told.fact("lost", "a repair gave up this record. Reading it returns Error::Lost");
+        told.fact("lost", "a repair could not recover this record. Reading it returns Error::Lost");
     }
     if state.damaged.contains(offset) {
         told.fact(

@@ -221,7 +221,7 @@ fn header_fields(header: &[u8], start: u64, computed: Option<u32>) -> Vec<Field>
     fields.word("kind, length", |word| {
         let (kind, length) = (word >> 28, word & frame::MAX_PAYLOAD_BYTES);
         let note = match kind {
-            1 => "ends its batch",
+            1 => "last in its batch",
             2 => "the batch continues",
             _ => "invalid",
         };
@@ -245,7 +245,7 @@ fn header_fields(header: &[u8], start: u64, computed: Option<u32>) -> Vec<Field>
 /// Describes a MANIFEST entry in a few words.
 fn words(edit: &Edit) -> String {
     match edit {
-        Edit::Init { first_offset, .. } => format!("the log is created with the first offset {first_offset}"),
+        Edit::Init { first_offset, .. } => format!("the log is created, and starts at offset {first_offset}"),
         Edit::Create { id, born: Some(born), .. } => {
             format!("segment {id:x} is created with records up to offset {}", born.durable_end)
         }

@@ -33,7 +33,7 @@ const EXAMPLES: &str = "\
 Examples:
   log-repair explain DIR 4711                          record 4711
   log-repair explain DIR 0000000000000003.store:1840   the record at byte 1840 of that file
-  log-repair explain DIR 3:0x730                       the same byte, in short form
+  log-repair explain DIR 3:0x730                       the same place, written in hexadecimal
   log-repair explain DIR 3:0                           the file header of segment 3
   log-repair explain DIR MANIFEST:512                  the first entry of the MANIFEST
   log-repair explain DIR 0000000000000003.index:64     an entry of an index
@@ -52,7 +52,8 @@ pub(crate) struct Arguments {
     /// The offset of a record, or FILE:POSITION.
     #[arg(value_name = "PLACE")]
     place: String,
-    /// The maximum number of payload bytes to print. The middle of a longer payload is left out.
+    /// The maximum number of payload bytes to print. If the payload is longer, only its start and
+    /// end are printed.
     #[arg(long, default_value_t = 256, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(..=1 << 20))]
     bytes: u64,
     /// Prints JSON instead of text.
@@ -205,7 +206,7 @@ fn without_frame(context: &Context, offset: u64, id: Option<u64>, log: Range<u64
     } else if offset >= end {
         ("beyond-end", format!("record {offset} does not exist yet: the next record gets offset {end}"))
     } else {
-        ("missing", format!("record {offset} is missing from all stores"))
+        ("missing", format!("record {offset} was not found in any store"))
     };
     let mut told = Explained::new(kind, title);
     told.offset = Some(offset);
@@ -251,7 +252,7 @@ fn missing(around: &Around<'_>, offset: u64, ordinal: u32) -> Explained {
 }
 
 fn lost_title(offset: u64) -> String {
-    format!("record {offset} is lost, because a repair gave it up. Reading it returns Error::Lost")
+    format!("record {offset} is lost, because a repair could not recover it. Reading it returns Error::Lost")
 }
 
 fn gap_defect(around: &Around<'_>) -> Option<stonelog::internals::scan::Defect> {
@@ -284,7 +285,7 @@ fn of_offset_without_manifest(context: &mut Context, offset: u64, most: u64) -> 
         told.segment = Some(id);
         return Ok(told);
     }
-    let mut told = Explained::new("missing", format!("record {offset} is missing from all stores"));
+    let mut told = Explained::new("missing", format!("record {offset} was not found in any store"));
     told.offset = Some(offset);
     told.fact("MANIFEST", "damaged or missing, so the answer comes only from the stores");
     Ok(told)

@@ -88,7 +88,7 @@ macro_rules! codes {
 codes! {
     Manifest "E-MANIFEST" "the MANIFEST is damaged"
         "no record can be read until the MANIFEST is repaired"
-        Certain "a crash does not damage the durable part of the MANIFEST",
+        Certain "a crash cannot damage MANIFEST entries that were already on disk",
     ManifestMissing "E-MANIFEST-MISSING" "the MANIFEST is missing, but there are stores"
         "no record can be read until the MANIFEST is repaired"
         Certain "a crash cannot remove the MANIFEST",
@@ -96,57 +96,57 @@ codes! {
         "the log cannot be opened until the MANIFEST is repaired"
         Likely "it is also possible that a store was copied here from a newer backup",
     SegmentMissing "E-SEG-MISSING" "a store of the log is missing"
-        "it is unknown how many records are lost"
+        "the number of lost records is unknown"
         Certain "a crash cannot remove a store",
     SegmentShort "E-SEG-SHORT" "a store is too short"
-        "every known record can still be read"
-        Certain "the MANIFEST states the exact length of this store",
+        "any unreadable records are listed separately"
+        Certain "the MANIFEST says how long this store must be",
     Head "E-HEAD" "the first 512 bytes of a store are damaged, or belong to another store"
-        "none, unless another finding lists unreadable records"
+        "this problem alone affects no record. Any unreadable records are listed separately"
         Certain "these bytes have a wrong checksum, or belong to another store",
     Base "E-BASE" "bytes 512..1024 of a store are damaged"
         "no record is lost"
         Certain "these bytes have a wrong checksum, or contradict the MANIFEST",
     FrameChecksum "E-FRAME-CRC" "the checksum of a record does not match"
-        "records are lost here"
+        "the records at this position cannot be read"
         Certain "a crash cannot damage a record that was already on disk",
     FrameHeader "E-FRAME-HEADER" "the header of a record is damaged"
-        "records are lost here"
+        "the records at this position cannot be read"
         Certain "a crash cannot damage a record that was already on disk",
     FrameZeros "E-FRAME-ZEROS" "there are zeros where a record should be"
-        "records are lost here"
+        "the records at this position cannot be read"
         Certain "a crash cannot damage a record that was already on disk",
     FrameOrdinal "E-FRAME-ORDINAL" "a record has the wrong ordinal"
-        "records are lost here"
+        "the records at this position cannot be read"
         Certain "a crash cannot damage a record that was already on disk",
-    Gap "E-GAP" "acknowledged records are missing from all stores"
-        "records are lost here"
+    Gap "E-GAP" "some acknowledged records were not found in any store"
+        "the records at this position cannot be read"
         Certain "later records were durable, and every store was read",
-    TailMoved "E-TAIL-MOVED" "the log's last records are in the wrong file or position"
+    TailMoved "E-TAIL-MOVED" "the newest records were moved to another file or byte position"
         "the log would be opened without these records"
         Likely "it is also possible that these records were appended to a copy of this log",
     Unreadable "E-UNREADABLE" "the disk cannot read some bytes"
         "no known record is in these bytes"
         Likely "the read may succeed later, or on another machine",
-    Declared "E-DAMAGED" "known damage has not been repaired yet"
+    Declared "E-DAMAGED" "the MANIFEST lists damage that is not repaired yet"
         "these records cannot be read"
         Likely "this check did not find the damage again",
     TailTorn "W-TAIL-TORN" "a crash interrupted the last write"
         "no acknowledged record is missing"
-        Likely "the other possible cause is disk damage in the last records",
+        Likely "it is also possible that the disk damaged the last records",
     TailStray "W-TAIL-STRAY" "there are bytes after the end of the log"
         "no record is missing"
         Certain "the MANIFEST says where the log ends",
     ManifestTorn "W-MANIFEST-TORN" "a crash interrupted the last write to the MANIFEST"
         "no acknowledged change is missing"
-        Likely "the other possible cause is disk damage in the last entry",
+        Likely "it is also possible that the disk damaged the last entry",
     Index "W-INDEX" "an index does not match its store"
         "no record is affected"
-        Certain "the index was compared with its store",
+        Certain "the check compared the index with the store",
     IndexMissing "W-INDEX-MISSING" "an index is missing"
         "no record is affected"
         Certain "every complete segment must have an index",
-    Unnamed "W-UNNAMED" "the MANIFEST does not list a file of the log"
+    Unnamed "W-UNNAMED" "a Stonelog file exists, but the MANIFEST does not list it"
         "the log cannot use the file"
         Certain "the MANIFEST does not list the file",
     Unclean "N-UNCLEAN" "the log was not closed"
@@ -167,8 +167,8 @@ codes! {
     Quarantine "N-QUARANTINE" "Stonelog moved files out of the log, into quarantine/"
         "the files are not part of the log"
         Certain "the files exist",
-    Repaired "N-REPAIRED" "an earlier repair kept the old files in repair/"
-        "the old files are not part of the log"
+    Repaired "N-REPAIRED" "a repair saved the original files in the directory repair/"
+        "the saved files are not part of the log"
         Certain "the files exist",
     Strange "N-STRANGE" "a file does not belong to Stonelog"
         "the log ignores the file"

@@ -162,7 +162,7 @@ impl<'a> Lister<'a> {
                 self.found.push(
                     Finding::new(
                         Code::ManifestMissing,
-                        "the MANIFEST is missing, but there are other files of a log",
+                        "the MANIFEST is missing, but other Stonelog files exist",
                         next,
                     )
                     .in_file(manifest::FILE_NAME)
@@ -195,7 +195,7 @@ impl<'a> Lister<'a> {
         let new = |code, next: String| {
             Finding::new(code, &damage.what, next).in_store(id).about(damage.offsets.clone())
         };
-        let named = format!("the MANIFEST lists segment {id:x}, so its store existed earlier");
+        let named = format!("the MANIFEST lists segment {id:x}, so the store must have existed");
         let finding = match damage.kind {
             DamageKind::StoreMissing => new(Code::SegmentMissing, self.find_the_store(id)).proven(named),
             DamageKind::StoreUnreadable => {
@@ -207,7 +207,8 @@ impl<'a> Lister<'a> {
             }
             DamageKind::StoreShort => new(Code::SegmentShort, self.see_the_plan()).proven(proven_end),
             DamageKind::Head => {
-                let proof = "the MANIFEST lists this store, so its header was once intact";
+                let proof =
+                    "the MANIFEST lists this store. Stonelog lists a store only after writing a valid header";
                 new(Code::Head, self.see_the_plan()).at(0, Some(BASE_POSITION)).proven(proof)
             }
             DamageKind::Base => new(Code::Base, self.see_the_plan()).proven(proven_end),
@@ -321,8 +322,11 @@ impl<'a> Lister<'a> {
                 }
                 _ => continue,
             };
-            let next = format!("test the disk, because it corrupted data. Then {}", self.see_the_plan());
-            let proof = "the store contains durable records, so its header was once intact";
+            let next = format!(
+                "test the disk, because the disk has damaged these bytes. Then {}",
+                self.see_the_plan()
+            );
+            let proof = "the store contains durable records. Stonelog wrote these bytes together with the first record";
             self.found.push(
                 Finding::new(Code::Base, what, next)
                     .in_store(segment.id)
@@ -397,7 +401,7 @@ impl<'a> Lister<'a> {
                  contains later records",
                 close.next_offset
             );
-            let next = "if you restored an old MANIFEST, look for the newest MANIFEST before you open the log. In any case, Stonelog keeps the later records";
+            let next = "if you restored an old MANIFEST, look for the newest MANIFEST before you open the log. Even with the old MANIFEST, Stonelog keeps these records";
             let finding = Finding::new(Code::TailStray, what, next).in_store(place.id);
             self.found.push(finding.at(close.length, None).about(Some(beyond)));
         }
@@ -424,7 +428,7 @@ impl<'a> Lister<'a> {
             next,
         )
         .proven(format!(
-            "{}. The intact records end at offset {}. There is no sign of later acknowledged records",
+            "{}. The intact records end at offset {}. The check found no sign that later records were acknowledged",
             assessment.proof.describe(assessment.proven_end),
             assessment.valid_end
         ))
@@ -452,7 +456,7 @@ impl<'a> Lister<'a> {
             return;
         }
         for id in listing.indexes.keys().filter(|id| !state.segments.contains_key(id)) {
-            let what = "this index belongs to no segment of the log";
+            let what = "this index does not belong to any segment of the log";
             let next = "nothing. Stonelog deletes the file when a program opens the log";
             self.found.push(Finding::new(Code::Unnamed, what, next).in_file(names::index(*id)));
         }
@@ -474,7 +478,7 @@ impl<'a> Lister<'a> {
             } else if others.is_some() {
                 "the store has a wrong name: it belongs to another segment or another log"
             } else if store.has_frames {
-                "the store is newer than the MANIFEST, and contains records"
+                "this store contains records, but the MANIFEST is too old to list it"
             } else {
                 "this spare store was never used"
             };
@@ -523,7 +527,7 @@ impl<'a> Lister<'a> {
             let mut what = "the log was not closed, for example because of a crash".to_string();
             if beyond > 0 {
                 let last = if beyond == 1 { "record".to_string() } else { format!("{beyond} records") };
-                what += &format!(". The last {last} may never have been acknowledged");
+                what += &format!(". Stonelog may not have acknowledged the last {last}");
             }
             let next = match self.seen.opening {
                 NextOpening::Opens(_) => {
@@ -551,9 +555,9 @@ impl<'a> Lister<'a> {
         }
         if !listing.repairs.is_empty() {
             let count = output::count(listing.repairs.len() as u64, "repair");
-            let what = format!("this directory contains the old files from {count}");
+            let what = format!("this directory contains the original files, saved by {count}");
             let next = format!(
-                "nothing. Delete repair/ when you no longer need the old files. To undo the last repair, \
+                "nothing. Delete repair/ when you no longer need the saved files. To undo the last repair, \
                  run: log-repair undo {}",
                 names::shell(self.directory)
             );
@@ -582,7 +586,7 @@ impl<'a> Lister<'a> {
             self.seen.strays.iter().any(first)
         };
         for name in listing.strange.iter().filter(|name| !is_stray(name)) {
-            let what = "Stonelog does not use a file with this name";
+            let what = "this file does not belong to Stonelog";
             self.found.push(
                 Finding::new(Code::Strange, what, NOTHING_TO_DO).in_file(output::escaped(name.as_bytes())),
             );

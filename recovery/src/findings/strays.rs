@@ -39,12 +39,13 @@ pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
 
 /// Returns one finding for each other log that has stores in the directory.
 pub(crate) fn other_logs(disk: &dyn Disk, findings: &Findings) -> Vec<Finding> {
-    let (Reading::Whole { state, .. }, [_, ..]) = (&findings.manifest, findings.listing.strange.as_slice())
-    else {
-        return Vec::new();
-    };
-    let strays = library::strays(disk, &findings.directory).into_iter().rev();
-    let mut logs: BTreeMap<_, _> = strays.map(|stray| (stray.head.uuid, stray.path)).collect();
+    let Reading::Whole { state, .. } = &findings.manifest else { return Vec::new() };
+    let unlisted =
+        findings.unnamed.iter().filter_map(|store| Some((store.head?.uuid, names::store(store.id))));
+    let mut logs: BTreeMap<_, _> = unlisted.collect();
+    if !findings.listing.strange.is_empty() {
+        logs.extend(library::strays(disk, &findings.directory).into_iter().map(|it| (it.head.uuid, it.path)));
+    }
     logs.remove(&state.uuid);
     let finding = |(uuid, path): ([u8; 16], String)| {
         let next = format!(
@@ -53,7 +54,7 @@ pub(crate) fn other_logs(disk: &dyn Disk, findings: &Findings) -> Vec<Finding> {
             names::shell(&findings.directory),
             output::uuid(&uuid)
         );
-        Finding::new(Code::Strange, "this file is a store of another log", next)
+        Finding::new(Code::Unnamed, "this file is a store of another log", next)
             .in_file(output::escaped(path.as_bytes()))
     };
     logs.into_iter().map(finding).collect()

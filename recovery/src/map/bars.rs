@@ -79,7 +79,7 @@ impl State {
             State::Clean => "intact data",
             State::Outside => "not part of the log",
             State::Torn => "an interrupted write",
-            State::Lost => "records that a repair gave up",
+            State::Lost => "records that a repair marked as lost",
             State::Damaged => "damaged data",
         }
     }

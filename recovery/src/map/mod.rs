@@ -34,7 +34,7 @@ Examples:
   log-repair map DIR --all | less
   log-repair map DIR --html map.html     then open map.html in a browser
 
-Every segment is one bar, drawn to the same scale. A cell is drawn as damaged if any of its bytes is damaged.
+The map shows each segment as a bar of cells. All bars have the same scale. One damaged byte is enough to mark a cell as damaged.
 The exit code is 4 if there is damage.";
 
 /// Draws a map that shows where the log is damaged.
@@ -47,15 +47,15 @@ pub(crate) struct Arguments {
     directory: crate::Directory,
     #[command(flatten)]
     search: crate::Search,
-    /// Writes a web page with the map and all findings. The page needs no network. Use - for
-    /// stdout.
+    /// Writes a web page with the map and all findings. The page works offline. If FILE is `-`, the
+    /// page goes to stdout.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "all", "width", "ascii"])]
     html: Option<PathBuf>,
-    /// Shows every segment. By default, the map of a large log merges neighbouring clean segments
-    /// into one line.
+    /// Shows every segment. Without this option, consecutive undamaged segments share one line if
+    /// the log is large.
     #[arg(long)]
     all: bool,
-    /// The width in characters. By default: the width of the terminal, or 100.
+    /// The width in characters. The default is the terminal width, or 100 if that width is unknown.
     #[arg(long, value_name = "COLUMNS", value_parser = clap::value_parser!(u16).range(40..=1000))]
     width: Option<u16>,
     /// Draws with ASCII characters only.

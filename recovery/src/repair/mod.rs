@@ -40,7 +40,7 @@ pub(crate) use unsearched::packed;
 const EXAMPLES_PLAN: &str = "\
 Examples:
   log-repair plan DIR                       show the plan
-  log-repair plan DIR --json > plan.json    write the plan to a file, for a review
+  log-repair plan DIR --json > plan.json    save the plan, so that you can review it
   log-repair repair DIR --apply plan.json   apply exactly this plan
 
 This command changes nothing. The exit code is 0 if the log needs no repair, and 4 if the log is damaged.";
@@ -48,32 +48,32 @@ This command changes nothing. The exit code is 0 if the log needs no repair, and
 const EXAMPLES_REPAIR: &str = "\
 Examples:
   log-repair repair DIR                     only show the plan
-  log-repair repair DIR --apply             repair the log, if no record will be lost
+  log-repair repair DIR --apply             repair the log only if all records can be kept
   log-repair repair DIR --search /backup    also search /backup for missing records
   log-repair repair DIR --apply --accept-loss 120..125
                                             accept the loss of exactly these records
   log-repair repair DIR --apply plan.json --accept-loss-from plan.json
-                                            apply a plan that you have read
+                                            apply a reviewed plan, and accept its losses
   log-repair undo DIR --apply               undo the repair
 
-The repair keeps the old files in DIR/repair/. If a repair was interrupted, run the same command again. \
-The exit code is 0 if the log needs no repair, 1 if everything was repaired, and 4 if damage is left.";
+The repair saves the original files in DIR/repair/. If a repair was interrupted, run the same command again. \
+The exit code is 0 if the log needs no repair. It is 1 after a complete repair, and 4 if damage remains.";
 
 /// The options of a plan.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Choices {
     #[command(flatten)]
     directory: crate::Directory,
-    /// Accepts the loss of the records from offset A (inclusive) to offset B (exclusive). Copy each
-    /// range from the plan. You can repeat this option.
+    /// Allows the repair to lose records A..B (B is not included). Use the exact ranges that the
+    /// plan shows. You can repeat this option.
     #[arg(long, value_name = "A..B")]
     accept_loss: Vec<OffsetRange>,
-    /// Accepts the loss of the records listed in FILE. The file is a JSON plan, or has one range
-    /// A..B on each line.
+    /// Accepts the loss of the records listed in FILE. FILE contains either a JSON plan or one
+    /// range A..B per line.
     #[arg(long, value_name = "FILE")]
     accept_loss_from: Option<PathBuf>,
     /// Ignores the MANIFEST and builds a new one from the stores. Use this option if the MANIFEST
-    /// was restored from an old backup. A repair always ignores a damaged MANIFEST.
+    /// was restored from an old backup. A damaged MANIFEST is rebuilt even without this option.
     #[arg(long)]
     from_stores: bool,
     #[command(flatten)]
@@ -94,7 +94,7 @@ pub(crate) struct PlanArguments {
     choices: Choices,
 }
 
-/// Repairs a log. Every intact record can then be read again, at its old offset.
+/// Repairs a log. Intact records become readable again, and keep their offsets.
 ///
 /// Without --apply, this command only shows the plan.
 #[derive(Debug, clap::Args)]
@@ -102,8 +102,8 @@ pub(crate) struct PlanArguments {
 pub(crate) struct RepairArguments {
     #[command(flatten)]
     choices: Choices,
-    /// Repairs the log. PLAN is an optional file from `plan --json`. If the log has changed since
-    /// PLAN was made, the repair does not run.
+    /// Repairs the log. The optional file PLAN contains the output of `plan --json`. The command
+    /// rejects PLAN if the log changed after PLAN was created.
     #[arg(long, value_name = "PLAN", num_args = 0..=1)]
     apply: Option<Option<PathBuf>>,
 }

@@ -5,9 +5,8 @@ use std::path::Path;
 
 use stonelog::disk::Disk;
 use stonelog::internals::recovery::SegmentFindings;
-use stonelog::repair::{self, Basis, Places, Plan, Recovered};
+use stonelog::repair::{self, Basis, Places, Plan};
 
-use super::text::was;
 use super::{unsearched, words};
 use crate::findings::{Code, Finding, see_the_plan};
 use crate::output;
@@ -53,36 +52,38 @@ impl Outlook {
                 )
             }
             _ if self.plan.loss.open_from.is_some() => {
-                "A repair needs your help, because the end of the log is unknown.".to_string()
+                "The end of the log is unknown. To repair the log, you must provide the end offset."
+                    .to_string()
             }
             _ if self.plan.has_unplaced => {
                 "A repair needs your help, because some records have unknown offsets.".to_string()
             }
-            (0, 0) => "A repair is possible, and loses no record.".to_string(),
-            (_, 0) => format!("A repair recovers {}, and loses no record.", output::count(back, "record")),
-            (0, _) => format!("{} not found in any file.", was(lost)),
+            (0, 0) => "The log can be repaired. No record will be lost.".to_string(),
+            (_, 0) => {
+                format!("A repair can recover {}. No record will be lost.", output::count(back, "record"))
+            }
+            (0, _) => format!("{} cannot be recovered.", output::count(lost, "record")),
             _ => format!(
-                "A repair recovers {}. {} not found in any file.",
+                "A repair can recover {}. {} cannot be recovered.",
                 output::count(back, "record"),
-                was(lost)
+                output::count(lost, "record")
             ),
         }
     }
 
-    /// Reports misplaced records from the tail of the log. The search found them in the wrong file
-    /// or at the wrong position.
-    pub(crate) fn later_records(&self, directory: &Path) -> Vec<Finding> {
-        let found = self.plan.recovered.iter().filter(|it| words::is_elsewhere(it));
-        let finding = |it: &Recovered| {
-            Finding::new(
-                Code::TailMoved,
-                Code::TailMoved.meaning(),
-                format!("do not start the program before the repair. Then {}", see_the_plan(directory)),
-            )
-            .in_store(it.id)
-            .about(Some(it.offsets.clone()))
+    /// Reports the records that only a repair would add to the log. Without a repair, the log ends
+    /// at offset `end`.
+    pub(crate) fn later_records(&self, directory: &Path, end: Option<u64>) -> Vec<Finding> {
+        let finding = |offsets: Range<u64>| {
+            Finding::new(Code::TailMoved, Code::TailMoved.meaning(), see_the_plan(directory))
+                .about(Some(offsets))
         };
-        found.map(finding).collect()
+        let found = self.plan.recovered.iter().filter(|it| words::is_elsewhere(it));
+        let mut all: Vec<Finding> = found.map(|it| finding(it.offsets.clone()).in_store(it.id)).collect();
+        if all.is_empty() {
+            all.extend(end.map(|end| end..self.plan.offsets.end).filter(|it| !it.is_empty()).map(finding));
+        }
+        all
     }
 
     /// Reports the archives that the search could not read.

@@ -125,7 +125,7 @@ impl Planned {
             }
             () if left_out > 0 => {
                 let records = output::count(left_out, "intact record");
-                format!("No acknowledged record is missing, but recovery will drop {records}")
+                format!("All acknowledged records are safe, but opening the log will drop {records}")
             }
             () => "No repair is needed: Stonelog recovers the log when a program opens it".to_string(),
         }

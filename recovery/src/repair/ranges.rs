@@ -24,13 +24,13 @@ impl FromStr for OffsetRange {
             text.split_once("..").ok_or_else(|| "write a range, for example 17..18".to_string())?;
         let number = |word: &str| {
             word.trim().parse::<u64>().map_err(|_| match word.trim() {
-                "A" | "B" => format!("write a number in place of {word}"),
+                "A" | "B" => format!("replace {word} with a number"),
                 _ => format!("{word:?} is not an offset"),
             })
         };
         let (start, end) = (number(start)?, number(end)?);
         if start > end {
-            return Err(format!("{start}..{end} ends before it begins"));
+            return Err(format!("in the range {start}..{end}, the start is greater than the end"));
         }
         Ok(OffsetRange(start..end))
     }

@@ -69,7 +69,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
         .loss
         .offsets
         .iter()
-        .map(|range| format!("{}: the search found no intact copy", output::records(&range)));
+        .map(|range| format!("{}: the search found no usable copy", output::records(&range)));
     fields(output, BAD, "lost", lost, most)?;
     if let Some(from) = plan.loss.open_from {
         output.field(BAD, "lost", &open_loss(planned, from))?;
@@ -81,8 +81,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     output.field(GOOD, "kept", &kept)?;
     let left_out = plan.beyond.iter().map(|range| {
         format!(
-            "{}. The data is intact, but earlier records are missing. The data was probably never acknowledged. The repair keeps the \
-             old store file",
+            "{}. This data is intact, but it comes after a gap in the log. It was probably never acknowledged. The repair saves the original store file",
             output::records(range)
         )
     });
@@ -108,18 +107,16 @@ fn open_loss(planned: &Planned, from: u64) -> String {
     if !planned.accepted.is_empty() {
         let end = planned.plan.offsets.end;
         return format!(
-            "any records with offset {from} or higher. You set the end of the log to offset {end}"
+            "any records with offset {from} or higher. You chose offset {end} as the end of the log"
         );
     }
     format!(
-        "an unknown number of records, starting at offset {from}. Find the offset of the last written record. \
-         Look for that offset in replicas, and in the output of your programs. In the command below, replace B \
-         with the offset after the last record. If you are not sure, choose a higher B. A high B is harmless: the log skips the unused offsets. If B is too low, new records reuse old offsets"
+        "an unknown number of records, starting at offset {from}. Find the offset of the last record that was appended. A replica or your program's output may show this offset. In the command below, replace B with this offset plus 1. If you are not sure, add a safety margin to B. If B is too high, the log only skips some offsets, which is harmless. If B is too low, new records get the same offsets as lost records"
     )
 }
 
 /// What to do before giving up records.
-const LOOK_FIRST: &str = "look for a copy of the lost records in backups, in replicas, in lost+found, and on unmounted disks. To search there, add --search PLACE to this command. \
+const LOOK_FIRST: &str = "look for a copy of the lost records in backups, in replicas, in lost+found, and on unmounted disks. To search one of these places, add --search PLACE to this command. \
                           Accept the loss only if you find no copy";
 
 /// Prints the command that applies the plan.
@@ -166,7 +163,7 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
     match planned.plan.beyond.first().filter(|_| planned.plan.loss.open_from.is_none()) {
         Some(kept) => {
             output.line(format!(
-                "To keep {}, you must accept the loss of the missing records. In that case, run:",
+                "To keep {} and mark the records in the gap as lost, run:",
                 output::records(kept)
             ))?;
             output.command(&format!("{repair} --accept-loss {}..{}", planned.plan.offsets.end, kept.start))
@@ -201,8 +198,10 @@ pub(super) fn result(
     // Show the path as the operator wrote it, not as an absolute path.
     let number = done.kept.parent().and_then(Path::file_name).unwrap_or_default();
     let kept = directory.join("repair").join(number);
-    let kept =
-        format!("The old files are in {}. Delete them when you no longer need them.", names::shell(&kept));
+    let kept = format!(
+        "The repair saved the original files in {}. Delete them when you no longer need them.",
+        names::shell(&kept)
+    );
     output.paragraph(Style::new(), &kept)?;
     output.line("")?;
     let directory = names::shell(directory);
@@ -210,7 +209,7 @@ pub(super) fn result(
     output.command(&format!("log-repair check {directory}"))?;
     output.line(styled(
         FAINT,
-        "You can undo the repair until a program opens the log for writing. To undo it, run:",
+        "An undo is possible until a program opens the log for writing. To undo the repair, run:",
     ))?;
     output.command(&format!("log-repair undo {directory} --apply"))
 }

@@ -19,7 +19,7 @@ Examples:
   log-repair undo DIR            only show which files would change
   log-repair undo DIR --apply    undo the repair, and restore every file
 
-You can undo a repair only until a program opens the log for writing. After that point, an undo could delete new records. To undo several repairs, run `undo` several times. The exit code is 1 if a repair was undone.";
+You cannot undo a repair after a program has opened the log for writing. This rule protects new records, which the undo could delete. To undo several repairs, run `undo` several times. The exit code is 1 if a repair was undone.";
 
 /// Undoes the last repair, and restores every file.
 ///

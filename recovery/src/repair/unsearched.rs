@@ -28,7 +28,7 @@ pub(super) fn list(directory: &Path, plan: &Plan, survey: &Survey) -> Vec<Unsear
     // contain more records.
     let is_open = survey.state().is_none_or(|state| state.closed.is_none());
     let matters = |skipped: &&Skipped| {
-        !plan.loss.is_nothing() || (is_open && matches!(skipped.obstacle, Obstacle::Packed(_)))
+        !plan.loss.is_nothing() || (is_open && !matches!(skipped.obstacle, Obstacle::Unreadable(_)))
     };
     describe_all(directory, survey.skipped.iter().filter(matters))
 }
@@ -114,6 +114,10 @@ fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Un
         Obstacle::Unreadable(error) => {
             (format!("{from} cannot be read: {error}. Fix this error, and make a new plan"), None)
         }
+        Obstacle::Prefixed(length) => (
+            format!("{from} contains text and then an archive"),
+            Some(format!("tail -c +{} {from} > {to}", length + 1)),
+        ),
         Obstacle::Packed(format) => match unpack(format, &path, &to) {
             None => (format!("the search cannot read {from} ({format}). Unpack this file to {to}"), None),
             command => (format!("the search cannot read {from} ({format})"), command),
@@ -142,7 +146,7 @@ fn unpack(format: &str, path: &Path, to: &str) -> Option<String> {
         "tar" => format!("mkdir -p {to} && tar -xf - -C {to} < {from}"),
         "7z" | "rar" => format!("7z x -o{to} {from}"),
         "squashfs" => format!("unsquashfs -d {to} {from}"),
-        "qcow2" => format!("qemu-img convert -O raw {from} {to}"),
+        "qcow2" | "vmdk" => format!("qemu-img convert -O raw {from} {to}"),
         "uuencode" => format!("uudecode -o {to} {from}"),
         "hex" => format!("xxd -r -p < {from} > {to}"),
         "xxd" => format!("xxd -r < {from} > {to}"),

@@ -15,7 +15,7 @@ const MANY_FLIPS: usize = 3;
 /// What happened to the log, in one sentence.
 pub(super) fn happened(plan: &Plan, survey: &Survey, basis: Basis) -> String {
     if basis == Basis::Stores {
-        return "You asked for a new MANIFEST, built from the stores.".to_string();
+        return "You asked to rebuild the MANIFEST from the stores.".to_string();
     }
     let mut clauses: Vec<String> = Vec::new();
     clauses.extend(survey.rebuilt.as_ref().map(manifest));
@@ -39,7 +39,7 @@ pub(super) fn happened(plan: &Plan, survey: &Survey, basis: Basis) -> String {
 /// Describes the damage to the MANIFEST, as a part of a sentence.
 fn manifest(rebuilt: &Rebuilt) -> String {
     match (&rebuilt.found_in, rebuilt.why.strip_prefix("it ")) {
-        (Some(path), _) => format!("the MANIFEST was moved to {}", output::escaped(path.as_bytes())),
+        (Some(path), _) => format!("a MANIFEST was found in {}", output::escaped(path.as_bytes())),
         (None, Some(why)) => format!("the MANIFEST {why}"),
         (None, None) => format!("the MANIFEST cannot be used ({})", rebuilt.why),
     }
@@ -91,7 +91,7 @@ fn clause(cause: &Cause) -> String {
             format!("one bit in {} is wrong", ids.iter().map(store).next().unwrap_or_default())
         }
         Cause::Flipped { bits, ids } => {
-            format!("{bits} bits in {} are wrong", output::count(ids.len() as u64, "store file"))
+            format!("{bits} bits are wrong in {}", output::count(ids.len() as u64, "store file"))
         }
         Cause::Misnamed { id, path } => {
             format!("{} was found in {}", store(id), output::escaped(path.as_bytes()))
@@ -135,7 +135,7 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
         How::Found(file, position) => {
             format!("{records}: found in {}, from byte {position} on", shown(file.path()))
         }
-        How::Hidden => format!("{records}: found at the correct position, after misplaced data"),
+        How::Hidden => format!("{records}: found at the correct position, after damaged data"),
         How::Joined(file, position) => {
             format!("{records}: the missing part was found in {}, at byte {position}", shown(file.path()))
         }
@@ -144,8 +144,7 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
             shown(file.path())
         ),
         How::Corrected { position, odds } => format!(
-            "{records} has one wrong bit, at byte {position} of the store. The repair corrects this bit. The chance of a wrong correction \
-             is 1 in {odds}"
+            "{records} has one wrong bit, at byte {position} of the store. The repair corrects this bit. The risk of a mistake is 1 in {odds}"
         ),
     }
 }

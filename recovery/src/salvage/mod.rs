@@ -26,23 +26,19 @@ use crate::{Exit, Failure, lock};
 
 // Keep each paragraph on one line, because `clap` wraps the text to the terminal width.
 const HELP: &str = "\
-SRC is the directory of a log. A salvage works even without the MANIFEST, indexes and file headers. Every intact record is copied \
-into a new log in DEST, at its old offset. Reading a missing record returns Error::Lost. Records that \
-were removed from the log are not copied. Without a MANIFEST, some truncated records may appear again, and named \
-values \
-are lost.
+SRC is the directory of a log. A salvage works even without the MANIFEST, indexes and file headers. The command copies every intact record into a new log in DEST. The records keep their offsets. Reading a missing record returns Error::Lost. Records that \
+were removed from the log are not copied. If the MANIFEST is missing, however, the new log may include truncated records. Named values are also lost in that case.
 
-With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the result of an \
-undelete tool. The search recognises records by their content. The search misses split records and isolated records. `repair` can find those too.
+With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the output of an undelete tool. The search recognises records by their content. It cannot find a record that is split into pieces, or that is far from other records. The `repair` command can find both kinds.
 
 Records with unknown offsets go into a second log, DEST-unplaced (the unplaced log). The file DEST-unplaced.jsonl lists where each \
 record was found.
 
-If a salvage is interrupted, DEST has no MANIFEST. Delete DEST and begin again.
+If a salvage is interrupted, the new log is unusable because it has no MANIFEST. Delete DEST and run the command again.
 
 Exit codes:
    0  every record is in the new log
-   4  the new log is incomplete, or may be incomplete. The report says why
+   4  records may be missing from the new log. The report says why
    8  the command could not run. The message says why
   16  usage error
   32  cancelled";
@@ -51,25 +47,25 @@ Exit codes:
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP, after_long_help = HELP)]
 pub(crate) struct Arguments {
-    /// The directory of a log. With --carve, any file or directory.
+    /// The directory of a log. With --carve, SRC can be any file or directory.
     #[arg(value_name = "SRC")]
     source: PathBuf,
     /// The directory for the new log. The directory must be new or empty.
     #[arg(long, value_name = "DEST")]
     out: PathBuf,
-    /// Searches all bytes for records, and ignores file names and the MANIFEST.
+    /// Scans every byte of SRC to find records. Ignores file names and the MANIFEST.
     #[arg(long)]
     carve: bool,
-    /// Also copies records that were truncated, replaced or given up. If two records have the same
-    /// offset, only the newer record is copied.
+    /// Also copies records that were truncated, replaced, or marked as lost. If two records have
+    /// the same offset, only the newer record is copied.
     #[arg(long)]
     include_removed: bool,
-    /// Also copies unfinished batches.
+    /// Also copies records from batches that were only partly written.
     #[arg(long)]
     include_unfinished: bool,
-    /// Guesses where a segment begins, based on a neighbouring segment. A guess is needed when both
-    /// the segment's header and the MANIFEST are lost. The guess is wrong if records are missing
-    /// between the two segments.
+    /// Uses a neighbouring segment to guess the first offset of a segment. A guess is needed when
+    /// both the segment's header and the MANIFEST are lost. The guess is wrong if records are
+    /// missing between the two segments.
     #[arg(long)]
     guess_offsets: bool,
     /// The uuid of the log to copy, if SRC contains several logs. The default is the log with the

@@ -225,7 +225,7 @@ impl Report {
             output.field(plain, "offsets", &format!("{}..{}: {size}", log.offsets.start, log.offsets.end))?;
             if log.records_not_proven > 0 {
                 let records = output::count(log.records_not_proven, "record");
-                output.field(plain, "", &format!("{records} may never have been acknowledged"))?;
+                output.field(plain, "", &format!("Stonelog may not have acknowledged {records}"))?;
             }
         }
         self.show_losses(output)?;
@@ -236,7 +236,7 @@ impl Report {
             output.field(
                 plain,
                 "to do",
-                &format!("a repair may recover more records. To find out, run: log-repair plan {source}"),
+                &format!("a repair may recover more records than this salvage did. To see the repair plan, run: log-repair plan {source}"),
             )?;
         }
         list(output, plain, "note", self.notes.iter().cloned(), 2 * MOST_SHOWN)?;
@@ -358,6 +358,6 @@ fn unknown_without_manifest(manifest: &Manifest, carved: bool) -> Option<String>
         format!("the {manifest} cannot be used: {why}")
     };
     Some(format!(
-        "{begin}. The new log has no named values. Truncated records may appear again. This report may list losses that you accepted in an earlier repair"
+        "{begin}. The new log has no named values. Truncated records may appear again. If an earlier repair marked records as lost, this report may list them again"
     ))
 }
