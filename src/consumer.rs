@@ -71,9 +71,9 @@ impl Consumer {
         Ok(bytes.and_then(|bytes| Position::from_bytes(&bytes).ok()))
     }
 
-    /// The number of durable records that this consumer has not committed yet. If a truncation
-    /// removes committed records, new records can get the same offsets. The new records count as
-    /// uncommitted.
+    /// The number of durable records that this consumer has not committed yet. After a truncation,
+    /// new records can reuse offsets that the consumer has already committed. These new records
+    /// count as uncommitted.
     ///
     /// # Errors
     /// [`Error::Forked`].
@@ -126,8 +126,8 @@ impl Consumer {
         }
     }
 
-    /// If `holds` is `true`, `truncate_front` must keep each record until this consumer has
-    /// committed it. The setting is durable when this call returns.
+    /// If `holds` is `true`, `truncate_front` can remove only records that this consumer has
+    /// committed. The setting is durable when this call returns.
     ///
     /// # Errors
     /// See [`Log::put_meta`](crate::Log::put_meta).

@@ -33,8 +33,8 @@ pub enum Error {
         source: Arc<io::Error>,
     },
 
-    /// The disk or the quota is full. No accepted record is lost, and the log stays open. Free some
-    /// space, then repeat the call.
+    /// The disk is full, or the quota is exhausted. The log stays open, and keeps all records that
+    /// it has accepted. Free some space, and then retry the call.
     #[error(
         "no space left: {} needs {needed} more bytes. No accepted record is lost. Free some space, for example \
          with truncate_front. Then try again",
@@ -47,7 +47,7 @@ pub enum Error {
         needed: u64,
     },
 
-    /// The directory contains no log. A log is created only when it is opened for writing.
+    /// The directory contains no log. To create a log, open the directory for writing.
     #[error(
         "there is no log in {}. Check the path. To create a log, open the directory for writing",
         shell(directory)
@@ -102,8 +102,8 @@ pub enum Error {
     #[error(transparent)]
     InvalidPosition(#[from] InvalidPosition),
 
-    /// `truncate_back` cut the log below the reader's position. New records may reuse offsets that
-    /// the reader has already passed.
+    /// `truncate_back` removed records before the reader's position. The reader cannot continue,
+    /// because it would miss new records that reuse the removed offsets.
     #[error(
         "truncate_back removed all records from offset {end} on, but this reader was at offset {offset}. Start a \
          new reader at offset {end}"
@@ -111,8 +111,8 @@ pub enum Error {
     Truncated {
         /// The reader's position.
         offset: u64,
-        /// Start a new reader at this offset. It is the truncation offset or the log's first
-        /// offset, whichever is higher.
+        /// Start a new reader at this offset. It is normally the offset that was passed to
+        /// `truncate_back`, but at least the log's first offset.
         end: u64,
     },
 
@@ -178,14 +178,14 @@ pub enum Error {
         position: u64,
     },
 
-    /// The log cannot accept the records without waiting. Nothing was appended.
+    /// The call appended nothing, because it would have to wait for the disk.
     #[error(
         "too much data is waiting for the disk, so nothing was appended. Try again later, or use submit, which waits"
     )]
     WouldBlock,
 
-    /// An earlier failure left the log's files in an unknown state. Durable records can still be
-    /// read. To append records, reopen the log, so that recovery runs.
+    /// A failure left the log's files in an unknown state. You can still read the durable records.
+    /// Before you append again, reopen the log to run recovery.
     #[error(
         "the log accepts no more changes, because of an earlier error ({cause}). You can still read durable \
          records. To continue, drop this handle and open the log again"
@@ -199,7 +199,8 @@ pub enum Error {
     #[error("the log is closed. Open it again")]
     Closed,
 
-    /// The log was opened before this process was forked. Only the parent process can use the log.
+    /// A forked child process tried to use a log that its parent opened. Only the parent can use
+    /// that log.
     #[error(
         "the parent process opened the log in {}, so this forked child cannot use it. Wait until the parent has \
          closed the log, then open it here. Or use open_read_only",
@@ -210,8 +211,8 @@ pub enum Error {
         directory: PathBuf,
     },
 
-    /// The log accepts no changes. Either the log was opened read-only, or it has lost an unknown
-    /// number of records.
+    /// The log accepts no changes. Usually, it was opened read-only. A log is also read-only if
+    /// records are lost and their number is unknown.
     #[error("the log is read-only: {why}")]
     ReadOnly {
         /// The reason, and what to do next.
@@ -242,8 +243,8 @@ pub enum Error {
         supported: u32,
     },
 
-    /// A repair, or the undo of a repair, was interrupted. No data is lost. To finish the work, run
-    /// the command in the message.
+    /// A repair was interrupted, or an attempt to undo a repair was interrupted. No data is lost.
+    /// To finish the operation, run the command shown in the error message.
     #[error(
         "{what} of {} was interrupted. To finish it, run: log-repair {command} {} --apply",
         shell(directory),
@@ -254,7 +255,7 @@ pub enum Error {
         directory: PathBuf,
         /// "a repair" or "the undo of a repair".
         what: &'static str,
-        /// The command of `log-repair` that finishes the work.
+        /// The `log-repair` subcommand that finishes the interrupted operation.
         command: &'static str,
     },
 
@@ -308,7 +309,7 @@ pub struct Damage {
     pub offsets: Option<Range<u64>>,
     /// A description of the damage.
     pub what: String,
-    /// The proof that the data was acknowledged. `None` if there is no proof.
+    /// The evidence that the log had acknowledged the damaged data. `None` if there is no evidence.
     pub proof: Option<String>,
 }
 
@@ -431,7 +432,7 @@ impl Error {
         Error::io(SYNCING, path, None, source)
     }
 
-    /// Whether a sync failed for a reason other than a full disk or quota.
+    /// Whether this error is a failed sync. Returns `false` if the cause is a full disk or quota.
     pub(crate) fn is_failed_sync(&self) -> bool {
         matches!(self, Error::Io { action, source, .. } if *action == SYNCING && !is_full(source))
     }

@@ -1,8 +1,8 @@
 //! Followers: readers that wait for the next durable record.
 //!
-//! Invariants: a follower returns all records in order. If a follower cannot return a record, it
-//! returns an error with the offset and the reason. A follower never returns a record that is not
-//! durable. A waiting follower needs no thread.
+//! Invariants: a follower returns only durable records, in order. It never skips a record silently:
+//! it returns an error with the offset and the reason. A follower can wait without blocking a
+//! thread.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -24,9 +24,8 @@ use crate::sync::thread;
 /// Reads the records of a log in order. At the end of the log, the follower waits for new records.
 /// See [`Log::follow`](crate::Log::follow).
 ///
-/// A follower returns only durable records. A follower can be used as a `Stream`, with `.await`, or
-/// with blocking calls. A waiting follower needs no thread of its own, so one thread can serve
-/// thousands of followers.
+/// A follower returns only durable records. You can use it as a `Stream`, with `.await`, or with
+/// blocking calls. With the async API, one thread can serve thousands of waiting followers.
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -52,7 +51,7 @@ pub struct Follower {
     place: Option<Place>,
     /// Whether the follower has checked its start offset.
     begun: bool,
-    /// Prefetches records for async tasks, which must not wait for the disk.
+    /// Prefetches records, so that async tasks do not block on disk reads.
     fetch: Fetcher,
     /// Whether the stream has ended. A permanent error ends the stream, because every later call
     /// would return the same error.
@@ -139,8 +138,8 @@ impl Follower {
         }
     }
 
-    /// Waits for the next record. Returns `None` after the log was closed, and after a permanent
-    /// error. If you drop the future, no record is lost.
+    /// Waits for the next record. Returns `None` if the log is closed, or if a previous call
+    /// returned a permanent error. Dropping the future does not lose a record.
     pub async fn next(&mut self) -> Option<Result<Record>> {
         poll_fn(|context| self.poll_stream(context)).await
     }
@@ -165,7 +164,8 @@ impl Follower {
         }
     }
 
-    /// Returns the next record. If there is no new record yet, registers `waiter`.
+    /// Returns the next record. If there is none yet, adds `waiter` to the list of waiting
+    /// followers.
     fn poll(&mut self, waiter: impl FnOnce() -> Waiter) -> Poll<Result<Record>> {
         if let Some(next) = self.step().transpose() {
             return Poll::Ready(next);

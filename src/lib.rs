@@ -24,7 +24,8 @@
 //! - [`Log::offset_at`] and [`Log::records_between`] find records by time.
 //! - [`Log::follow`] waits for new records. A follower works with blocking calls, with `.await`,
 //!   and as a `Stream`.
-//! - [`Retention`] decides which old records are deleted. [`Log::scrub`] finds damage early.
+//! - [`Retention`] decides which old records are deleted. [`Log::scrub`] finds damaged records
+//!   before you need them.
 //! - [`Consumer`] saves the position of a program that processes the records.
 //! - [`Error`] says what happened and what to do next.
 //! - [`repair`] finds and repairs damage. The command line tool `log-repair` uses this module.

@@ -1,7 +1,7 @@
 //! The public type for a log.
 //!
 //! The methods of `Log` are thin wrappers around the engine. Invariant: a method reports a record
-//! as durable only after the record was committed.
+//! as durable only after the engine has synced the record.
 
 mod append;
 
@@ -52,8 +52,8 @@ struct Handle {
     lock: Mutex<Option<Box<dyn DiskLock>>>,
     /// The result of the first call of `close`. `None` means that the log is open.
     closed: Mutex<Option<Result<()>>>,
-    /// The `Disk` from `Options`. Backups use it to write to other directories. The engine's `Disk`
-    /// can access only the log's directory.
+    /// The `Disk` from `Options`. Backups need it, because the engine's own `Disk` cannot write
+    /// outside the log's directory.
     disk: Arc<dyn Disk>,
 }
 
@@ -73,8 +73,8 @@ impl Drop for Handle {
             tracing::warn!(%error, directory = %self.core.place.directory.display(),
                 "the log was dropped, but could not be closed cleanly");
         }
-        // Wait for the background threads. Their open files would prevent unmounting the
-        // filesystem.
+        // Wait until the background threads exit. While they have files open, the user cannot
+        // unmount the filesystem.
         self.core.tasks.users.end();
     }
 }
@@ -86,8 +86,8 @@ impl Handle {
         if let Some(outcome) = &*closed {
             return outcome.clone();
         }
-        // Even a failed `close` stops all appends, so it is always safe to release the lock
-        // afterwards.
+        // `close` stops all appends, even if it fails. So it is always safe to release the file
+        // lock afterwards.
         let outcome = self.core.close();
         self.core.end_work();
         lock(&self.lock).take();
@@ -140,7 +140,7 @@ impl Log {
         self.handle.core.check()
     }
 
-    /// Makes all earlier records and named values durable.
+    /// Makes all previously written records and named values durable.
     ///
     /// # Errors
     /// [`Error::Poisoned`] and [`Error::Io`]. After an error, it is unknown whether the records and
@@ -151,8 +151,8 @@ impl Log {
         synced
     }
 
-    /// Like [`Log::sync`], but does not wait. The ticket shows when all earlier records and named
-    /// values are durable.
+    /// Starts a [`Log::sync`], but does not wait for it. The ticket completes when the sync has
+    /// finished.
     ///
     /// # Errors
     /// [`Error::Poisoned`].
@@ -200,9 +200,9 @@ impl Log {
         Reader::new(self.handle.core.clone(), from)
     }
 
-    /// Checks whether another process has written new records. Use this method on a read-only log.
-    /// After this call, reads and [`Log::offsets`] include the new records. A waiting [`Follower`]
-    /// finds new records without this call.
+    /// Updates a read-only log with the records that another process has appended. Afterwards, you
+    /// can read the new records, and [`Log::offsets`] includes them. A waiting [`Follower`] finds
+    /// new records without this call.
     ///
     /// # Errors
     /// [`Error::Damaged`], [`Error::Io`].
@@ -225,8 +225,8 @@ impl Log {
         Position { uuid: self.handle.core.place.uuid, epoch, offset }
     }
 
-    /// Returns a reader that continues at a saved position. A saved position becomes invalid if
-    /// `truncate_back` removes records before this position.
+    /// Returns a reader that continues at a saved position. `truncate_back(end)` invalidates all
+    /// saved positions whose offset is above `end`.
     ///
     /// # Errors
     /// Returns [`Error::PositionMismatch`] with the reason if the position is invalid. Returns
@@ -242,7 +242,8 @@ impl Log {
 
     fn resume_known(&self, position: Position) -> Result<Reader> {
         let core = self.core()?;
-        // Create the reader before the check, so that the reader notices every later truncation.
+        // Create the reader before checking `position`. If a truncation happens right after the
+        // check, the reader then notices it.
         let reader = self.reader(position.offset);
         let view = core.view.load();
         let fits = view.history.check(&core.place.uuid, position, view.front);
@@ -254,8 +255,8 @@ impl Log {
         Err(Error::OutOfRange { offset: position.offset, offsets })
     }
 
-    /// Returns the consumer with this name. The log saves a new consumer only when you commit its
-    /// position. On a read-only log, you can read the position, but not change it.
+    /// Returns the consumer with this name. A new consumer is not saved on disk until you commit
+    /// its position. On a read-only log, you can read the position, but not change it.
     ///
     /// # Errors
     /// [`Error::InvalidOption`] or [`Error::TooLarge`] if the name is empty or has more than 200
@@ -272,8 +273,8 @@ impl Log {
         Ok(self.core()?.values.consumers())
     }
 
-    /// Skips records that are known to be damaged or lost, starting at `offset`. Returns the offset
-    /// at which to continue reading. If no record remains, returns the end of the log.
+    /// Returns the first readable offset at or after `offset`. Skips only records that are already
+    /// known to be damaged or lost. If no readable record follows, returns the end of the log.
     pub fn readable_from(&self, offset: u64) -> u64 {
         // Load `visible_end` before the view. In the opposite order, `end` could point into a new
         // segment that is missing from the view.
@@ -281,9 +282,9 @@ impl Log {
         self.handle.core.view.load().readable_from(offset, end)
     }
 
-    /// Removes the records below `offset`. The change is durable when this call returns. A
-    /// background thread deletes the files of segments that become empty. If the disk is full, the
-    /// log deletes these files at once.
+    /// Removes the records below `offset`. The change is durable when this call returns. If a
+    /// segment has no records left, a background thread deletes its files. On a full disk, the
+    /// files are deleted immediately instead.
     ///
     /// # Errors
     /// [`Error::OutOfRange`] if `offset` is after the end (see [`Log::reset_to`]).
@@ -294,10 +295,9 @@ impl Log {
         self.change(Change::truncate_front(offset))
     }
 
-    /// Deletes the records that exceed the limits of [`Options::retention`]. Returns the offsets of
-    /// the deleted records. If no records remain, the log frees even the active segment. Retention
-    /// also runs automatically whenever the log seals a segment. See
-    /// [`Retention`](crate::Retention).
+    /// Deletes old records according to [`Options::retention`], and returns their offsets. If no
+    /// records remain, the call deletes the active segment too. Retention also runs automatically
+    /// whenever the log seals a segment. See [`Retention`](crate::Retention).
     ///
     /// # Errors
     /// See [`Log::truncate_front`].
@@ -307,8 +307,8 @@ impl Log {
         removed
     }
 
-    /// Reads all sealed segments at a limited rate, and reports any damage. Regular scrubs find
-    /// damage early enough to restore from a backup or replica.
+    /// Reads all sealed segments at a limited rate, and reports any damage. Call it regularly, so
+    /// that you find damage while a backup or replica still has the records.
     ///
     /// ```
     /// # fn main() -> stonelog::Result<()> {
@@ -335,8 +335,8 @@ impl Log {
         self.change(Change::truncate_back(end))
     }
 
-    /// Removes all records. The change is durable when this call returns. The next record gets the
-    /// offset `offset`.
+    /// Removes all records, and restarts the log at `offset`. The change is durable when this call
+    /// returns.
     ///
     /// # Errors
     /// [`Error::InvalidOption`] if `offset` is above [`MAX_OFFSET`](crate::MAX_OFFSET). For other
@@ -345,9 +345,10 @@ impl Log {
         self.change(Change::reset_to(offset))
     }
 
-    /// Saves a small named value, for example a Raft vote. When this call returns, the value and
-    /// all earlier records are durable. Concurrent calls share one sync. The size limits are 255
-    /// bytes per key and 64 KiB per value. The total limit for all keys and values is 4 MiB.
+    /// Saves a small named value, for example a Raft vote. When this call returns, the value is
+    /// durable, and so are all records appended before the call. Concurrent calls share one sync.
+    /// The size limits are 255 bytes per key and 64 KiB per value. The total limit for all keys and
+    /// values is 4 MiB.
     ///
     /// # Errors
     /// [`Error::TooLarge`]. For other errors, see [`Log::truncate_front`].
@@ -374,8 +375,8 @@ impl Log {
         changed
     }
 
-    /// Like [`Log::change`], but does not wait for the disk. The ticket shows when the change is
-    /// durable. A truncation runs in the background.
+    /// Like [`Log::change`], but does not wait for the disk. The ticket completes when the change
+    /// is durable. If the change includes a truncation, the truncation runs in the background.
     ///
     /// # Errors
     /// This call can fail immediately with [`Error::UnexpectedValue`], [`Error::TooLarge`],
@@ -405,8 +406,8 @@ impl Log {
         Ok(self.core()?.values.get(key))
     }
 
-    /// Returns the sorted keys that begin with `prefix`. Includes only durable values, and does no
-    /// I/O.
+    /// Returns the keys that begin with `prefix`, in sorted order. A key appears only after its
+    /// value is durable. This call does no I/O.
     ///
     /// # Errors
     /// [`Error::Forked`].
@@ -418,15 +419,15 @@ impl Log {
     /// is a consistent snapshot of the records and named values. To restore a backup, open it like
     /// any other log.
     ///
-    /// If the directory is new, the call copies the whole log. If the directory contains an earlier
-    /// backup of this log, the call is incremental. An incremental backup adds new records and
-    /// removes truncated records. If the call is interrupted, the earlier backup stays usable. To
-    /// finish the new backup, repeat the call.
+    /// If the directory is new, the call copies the whole log. If the directory already contains a
+    /// backup of this log, the call updates that backup. It adds the new records, and removes the
+    /// records that the log no longer has. If the call is interrupted, the old backup stays usable.
+    /// To finish the update, repeat the call.
     ///
     /// If both directories are on the same filesystem, the backup uses hard links for complete
-    /// segments. Hard links need no extra space. They protect against deletion and truncation, but
-    /// not against a broken disk. If the directories are on different filesystems, the call copies
-    /// the segments, and checks every record.
+    /// segments. Hard links need no extra space. They keep the data if you delete or truncate the
+    /// log, but not if the disk fails. If the directories are on different filesystems, the call
+    /// copies the segments, and checks every record.
     ///
     /// ```
     /// # fn main() -> stonelog::Result<()> {
@@ -447,9 +448,9 @@ impl Log {
     /// ```
     ///
     /// # Errors
-    /// [`Error::BackupRefused`] if the directory contains anything other than an earlier backup of
-    /// this log. [`Error::NoSpace`] contains the path that needs more space. Other errors are
-    /// [`Error::Damaged`], [`Error::Locked`], [`Error::Poisoned`], [`Error::Closed`], and
+    /// [`Error::BackupRefused`] if the directory contains anything other than a backup of this log.
+    /// [`Error::NoSpace`] if a disk is full. The path in that error shows which disk. Other errors
+    /// are [`Error::Damaged`], [`Error::Locked`], [`Error::Poisoned`], [`Error::Closed`], and
     /// [`Error::Io`].
     pub fn backup_to(&self, directory: impl AsRef<Path>) -> Result<Backup> {
         self.backup_with(directory, None, |_, _| {})
@@ -457,10 +458,10 @@ impl Log {
 
     /// Like [`Log::backup_to`], with two more parameters.
     ///
-    /// If `end` is set, the backup contains only the records before this offset. `end` does not
-    /// affect named values: the call always copies their current state. For a point-in-time
-    /// restore, open an existing backup with [`Log::open_read_only`]. Call `backup_with` on that
-    /// backup, and pass `end` and a new directory.
+    /// If `end` is set, the backup contains only the records before this offset. The backup always
+    /// gets the current named values, regardless of `end`. For a point-in-time restore, open an
+    /// existing backup with [`Log::open_read_only`]. Then call `backup_with` on it, with `end` and
+    /// a new directory.
     ///
     /// `on_progress(done, total)` reports the progress in bytes. If the log is truncated during the
     /// backup, `done` can restart at 0.
@@ -498,8 +499,8 @@ impl Log {
         Ok(self.core()?.place.clone())
     }
 
-    /// The offsets of all records. The end of the range is the offset of the next record. The last
-    /// records in this range may not be durable yet.
+    /// Returns the offsets of all records. The end of the range is the offset that the next append
+    /// will use. The newest records in the range might not be durable yet.
     pub fn offsets(&self) -> Range<u64> {
         self.handle.core.offsets()
     }
@@ -531,8 +532,8 @@ impl Log {
     /// when it is opened again. After `close`, appends fail, but reads still work. This method is
     /// idempotent.
     ///
-    /// After this call, the files stay open until the last clone of the `Log` is dropped. Until
-    /// then, deleted files still use space on the disk.
+    /// The log's files stay open until you drop the last clone of the `Log`. The OS cannot free the
+    /// space of a deleted file while the file is open.
     ///
     /// # Errors
     /// [`Error::Poisoned`] and [`Error::Io`]. If closing fails, the next `open` recovers the log.

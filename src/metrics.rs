@@ -39,7 +39,7 @@ pub(crate) struct Metrics {
     scrubbed_bytes: Counter,
     damages: Counter,
     poisoned: Gauge,
-    /// The totals at the last report: (appended records, appended bytes).
+    /// The total number of appended records and bytes when the metrics were last reported.
     reported: (AtomicU64, AtomicU64),
 }
 
@@ -108,8 +108,8 @@ impl Metrics {
         self.expired_records.increment(records);
     }
 
-    /// Reports how many records a consumer has not committed yet. Also reports how many expired
-    /// records the log keeps for this consumer.
+    /// Reports the metrics of one consumer. `lag` is the number of records after its committed
+    /// position. `held` is the number of expired records that the log keeps for this consumer.
     pub(crate) fn consumer(&self, name: &str, lag: u64, held: u64) {
         recorder::gauge("stonelog_consumer_lag_records", &self.log, Some(name)).set(lag as f64);
         recorder::gauge("stonelog_consumer_held_records", &self.log, Some(name)).set(held as f64);
@@ -123,7 +123,7 @@ impl Metrics {
         self.followers.decrement(1.0);
     }
 
-    /// Reports a segment that a scrub has read.
+    /// Reports the result of scrubbing one segment.
     pub(crate) fn scrubbed(&self, bytes: u64, damages: usize) {
         self.scrubbed_bytes.increment(bytes);
         self.damages.increment(damages as u64);

@@ -1,9 +1,9 @@
-//! A mutant is a deliberate bug: it switches off one rule of the engine. Each mutant must make at
-//! least one test fail. If all tests still pass, a test for that rule is missing.
+//! A mutant is a deliberate bug: it disables one rule of the engine. We expect each mutant to make
+//! at least one test fail. If all tests still pass, that rule needs a test.
 //!
-//! At most one mutant is on in a process. The environment variable `STONELOG_MUTANT` chooses the
-//! mutant when the process starts. Invariant: without the feature `_mutants`, [`on`] is always
-//! `false`, and the compiler removes every mutant. Only Stonelog's own tests use that feature.
+//! The environment variable `STONELOG_MUTANT` enables at most one mutant when the process starts.
+//! Mutants need the feature `_mutants`, which only Stonelog's own tests use. Invariant: without
+//! that feature, [`on`] always returns `false`, and the compiler removes every mutant.
 //!
 //! One binary contains all mutants, so you can switch mutants without recompiling.
 

@@ -15,7 +15,7 @@ pub const MAX_SEGMENT_BYTES: u64 = 16 << 30;
 /// The largest offset for [`Options::first_offset`] and [`Log::reset_to`](crate::Log::reset_to).
 pub const MAX_OFFSET: u64 = 1 << 62;
 /// The maximum size of a batch in bytes, including frame headers. A batch is never split across
-/// segments, so a segment can exceed `segment_bytes` by up to this size.
+/// segments. So a segment can grow to `segment_bytes + MAX_BATCH_BYTES`.
 pub const MAX_BATCH_BYTES: u64 = 512 << 20;
 
 /// Decides when an append returns, and which records a crash can lose.
@@ -23,12 +23,12 @@ pub const MAX_BATCH_BYTES: u64 = 512 << 20;
 pub enum Durability {
     /// `append` returns when its record is on the disk. The record survives any crash.
     Always,
-    /// `append` returns at once. A background thread makes the record durable later. The `Duration`
-    /// is the approximate delay. A crash can lose the records that were appended after the last
-    /// commit.
+    /// `append` returns immediately. A background thread syncs the record after approximately this
+    /// `Duration`. A crash can lose the records that were appended after the last sync.
     Interval(Duration),
-    /// `append` returns at once. To make records durable, call `sync`, or wait for a ticket.
-    /// Killing the process loses all unwritten records. A power cut loses all unsynced records.
+    /// `append` returns immediately. To make records durable, call `sync`, or wait for a ticket. If
+    /// the process is killed, you lose the records that are still in its write buffer. If the power
+    /// fails, you lose all unsynced records.
     ///
     /// To keep recovery fast, the log syncs automatically after every 16 MiB.
     Manual,
@@ -37,8 +37,8 @@ pub enum Durability {
 /// How records are read from files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadMode {
-    /// Reads through memory maps, without copying the bytes. If the disk fails, the process may get
-    /// the signal SIGBUS.
+    /// Uses `mmap`, so reads do not copy the bytes. If the disk fails, the process may get the
+    /// signal SIGBUS.
     Mapped,
     /// Copies the bytes into memory with `pread`. If the disk fails, the read returns an error.
     Buffered,
@@ -47,7 +47,7 @@ pub enum ReadMode {
 /// What to do if the log is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DamagePolicy {
-    /// Do not open the log, and return an error. The error contains the file, the position, and the
+    /// Opening the log fails. The error gives the file, the byte position, and the offsets of the
     /// damaged records.
     Refuse,
     /// Open the log. Reading a damaged record returns [`Error::Damaged`]. All other records can be
@@ -131,8 +131,8 @@ impl Options {
         self
     }
 
-    /// Sets whether to verify checksums when reading. The record's ordinal and the file bounds are
-    /// always checked.
+    /// Sets whether reads verify checksums. Even with `false`, a read checks that the record has
+    /// the expected ordinal and lies within the file.
     pub fn verify_reads(mut self, verify: bool) -> Options {
         self.verify_reads = verify;
         self
@@ -156,8 +156,9 @@ impl Options {
         self
     }
 
-    /// Sets the offset of the first record in a new log. The default is 0. For an existing log,
-    /// `offset` must match the log's original first offset. Otherwise, opening fails.
+    /// Sets the offset of the first record in a new log. The default is 0. If you set this option
+    /// for an existing log, use the value that the log was created with. With any other value,
+    /// opening fails.
     pub fn first_offset(mut self, offset: u64) -> Options {
         self.first_offset = Some(offset);
         self
@@ -167,8 +168,8 @@ impl Options {
     /// matching permissions: users who can read the files can also enter the directories. The umask
     /// can remove permissions from this mode. Existing files keep their mode.
     ///
-    /// A user who can read the log's directory can also lock the directory. While the directory is
-    /// locked, nobody else can open the log for writing.
+    /// Give read access only to users that you trust. Anyone who can read the log's directory can
+    /// lock it. That lock prevents you from opening the log for writing.
     pub fn file_mode(mut self, mode: u32) -> Options {
         self.file_mode = Some(mode);
         self

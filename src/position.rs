@@ -5,7 +5,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A position in a log that can be saved and checked later.
+/// A position in a log. You can save a position, and check later whether it is still valid.
 ///
 /// An offset alone does not identify a record, because the log reuses offsets after
 /// `truncate_back`. A position therefore includes the log's uuid and epoch.
@@ -51,8 +51,8 @@ impl Position {
         self.uuid
     }
 
-    /// The epoch of the log. The epoch is a random number. It changes whenever records are removed
-    /// from the end of the log.
+    /// The log's epoch when this position was created. An epoch is a random id. The log gets a new
+    /// epoch whenever records are removed from its end.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -130,16 +130,17 @@ pub struct InvalidPosition {
 pub enum Misfit {
     /// The position belongs to another log.
     OtherLog,
-    /// After the position was saved, `truncate_back` removed records below its offset.
+    /// `truncate_back` shortened the log to an offset below the saved position.
     CutBack {
-        /// The records below this offset did not change.
+        /// The truncation did not affect the records below this offset.
         end: u64,
         /// The offset at which to resume reading. It is `end` or the log's first offset, whichever
         /// is higher.
         next: u64,
     },
-    /// The log does not know the epoch of the position. The position may belong to a copy of this
-    /// log. Or the log has forgotten the epoch after many truncations.
+    /// The position's epoch is not in the log's history. The position may come from a copy of this
+    /// log. Or the epoch is too old, because the log remembers only a limited number of
+    /// truncations.
     UnknownEpoch,
 }
 

@@ -1,8 +1,8 @@
 //! Reads records into memory in the background, so that async followers do not wait for the disk.
 //!
-//! A background thread loads the next records into the page cache, where the follower reads and
-//! checks them. If several followers need the same records, the thread loads them only once.
-//! Invariant: the thread only warms the cache. It never passes records or errors to a follower.
+//! A background thread loads the next records into the page cache. If several followers need the
+//! same records, the thread loads them only once. Invariant: the thread never passes records or
+//! errors to a follower. Each follower still reads and checks the records itself.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::reader::Reader;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::ticket::poll_group;
 
-/// The background thread stops after it has read this many bytes.
+/// One prefetch ends after it has read this many bytes.
 const ENOUGH_BYTES: usize = 1 << 20;
 /// The size of a page in bytes. Reading one byte of a page loads the whole page.
 const PAGE: usize = 4096;
@@ -59,7 +59,8 @@ impl Fetcher {
     }
 }
 
-/// Starts a fetch at offset `next`, or reuses a running fetch that began at or before `next`.
+/// Starts prefetching at offset `next`. If a running prefetch started at or before `next`, returns
+/// that prefetch instead.
 fn fetch_from(core: &Arc<Core>, next: u64, reader: &Reader) -> Fetch {
     let mut last = lock(&core.followers.fetch);
     if let Some(fetch) = last.as_ref()

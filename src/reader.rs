@@ -1,8 +1,8 @@
 //! Types that read records in order.
 //!
-//! [`Reader`] returns records without copying them. [`Records`] returns records that the caller can
-//! keep. Invariants: a reader returns only visible records, and always returns an error before it
-//! skips an unreadable record.
+//! [`Reader`] returns borrowed records, without copying them. [`Records`] returns owned records.
+//! Invariants: a reader returns only visible records (by default, the durable ones). It never skips
+//! an unreadable record silently, but returns an error for it.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
@@ -99,9 +99,9 @@ pub struct Reader {
 
 impl Reader {
     pub(crate) fn new(core: CoreRef, from: u64) -> Reader {
-        // Load `epoch` first, because a truncation can happen between the two loads. In this order,
-        // `epoch` may be stale, and `Log::resume` at worst rejects a valid position. In the
-        // opposite order, `Log::resume` could accept an invalid position.
+        // Load `epoch` before `truncations`. If another thread truncates the log between these two
+        // lines, `epoch` is stale. A stale epoch is safe: at worst, `Log::resume` rejects a valid
+        // position. With the opposite order, `Log::resume` could accept an invalid position.
         let epoch = core.view.load().history.current().id;
         let truncations = core.truncations.epoch();
         Reader { next: from, limit: 0, truncations, epoch, walk: None, current: None, core }
@@ -127,8 +127,8 @@ impl Reader {
         self.next
     }
 
-    /// Returns the next record, or `None` at the end of the log. If new records are appended, a
-    /// later call returns them.
+    /// Returns the next record, or `None` at the end of the log. After `None`, you can call again
+    /// to get newly appended records.
     ///
     /// # Errors
     /// Returns [`Error::Damaged`] or [`Error::Lost`] for an unreadable record. The next call skips
@@ -136,8 +136,8 @@ impl Reader {
     /// reader's position. Returns [`Error::OutOfRange`] if `truncate_front` removed the next
     /// record. Another possible error is [`Error::Io`].
     ///
-    /// A `Reader` is not an `Iterator`, because a record is valid only until the next call.
-    /// `Log::records` returns an iterator.
+    /// `Reader` cannot implement `Iterator`, because each record borrows from the reader. If you
+    /// need an iterator, use `Log::records`.
     #[allow(clippy::should_implement_trait)]
     #[inline]
     pub fn next(&mut self) -> Result<Option<RecordRef<'_>>> {
@@ -160,8 +160,9 @@ impl Reader {
         Ok(Some(Record::new(offset, payload)))
     }
 
-    /// Moves to the next record if its offset is below `end`. Returns the offset of the record, and
-    /// the range of its bytes in `walk`. The range is `None` if the bytes are in `current`.
+    /// Moves to the next record if its offset is below `end`. Returns the record's offset and the
+    /// location of its bytes. `Some(range)` means that the bytes are in `self.walk`. `None` means
+    /// that they are in `self.current`.
     #[inline]
     fn advance(&mut self, end: u64) -> Result<Option<(u64, Option<Range<u64>>)>> {
         self.core.check()?;
@@ -224,9 +225,8 @@ impl Reader {
                     if !Arc::ptr_eq(&view, &self.core.view.load_full()) {
                         continue;
                     }
-                    // The operating system may refuse a read, for example because no file handle is
-                    // free. The record may be readable later, so do not skip it. After any other
-                    // error, skip the record.
+                    // Skip the record, unless the OS refused the read (for example, "too many open
+                    // files"). A refused read may succeed when the caller retries.
                     let refused = matches!(&error, Error::Io { source, .. } if disk::is_refusal(source));
                     self.next += u64::from(!refused);
                     return Err(self.core.truncated_or(offset, error));
@@ -243,8 +243,8 @@ impl Reader {
         Ok(Some((offset, None)))
     }
 
-    /// Updates `limit`. If the reader needs records below `end` that are still buffered, writes
-    /// them to the store.
+    /// Updates `limit`. The records below `end` may still be in the write buffer. If the reader
+    /// needs them, this call flushes the buffer to the store.
     fn refresh(&mut self, end: u64) -> Result<()> {
         self.limit = self.core.visible_end();
         let wanted = self.limit.min(end);
@@ -269,7 +269,8 @@ impl Reader {
             if offset < front {
                 return Err(Error::OutOfRange { offset, offsets: front..self.core.visible_end().max(front) });
             }
-            // `truncate_front` may have moved the log's first offset past `end`.
+            // Report at least `front`, because `truncate_front` may have removed the record at
+            // `end` in the meantime.
             return Err(Error::Truncated { offset, end: end.max(front) });
         }
         (self.truncations, self.epoch) = (truncations, epoch);

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// Limits how many records a log keeps, and for how long. Older records are deleted. Without a
-/// limit, the log keeps all records.
+/// Limits how many records a log keeps, and for how long. When the log exceeds a limit, it deletes
+/// its oldest records. Without a limit, the log keeps all records.
 ///
-/// Three events trigger retention: opening the log, sealing a segment, and a full disk. To apply
-/// the limits at another time, call [`Log::retain`](crate::Log::retain). For example, call this
-/// method once an hour if the log seldom gets new records.
+/// The log applies the limits when it opens, when it seals a segment, and when the disk is full. To
+/// apply them at another time, call [`Log::retain`](crate::Log::retain). For example, a log with
+/// few appends seldom seals a segment, so call `retain` once an hour.
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -64,9 +64,9 @@ impl Retention {
         Retention::default()
     }
 
-    /// Sets the maximum size of all segments together, in bytes. The log deletes only whole
-    /// segments, and always keeps the active segment. To stay close to this limit, choose a much
-    /// smaller `segment_bytes`.
+    /// Sets the maximum total size of all segments, in bytes. The log deletes only whole segments,
+    /// and always keeps the active segment. To keep the log's size close to the limit, make
+    /// `segment_bytes` much smaller than `bytes`.
     #[must_use]
     pub fn max_bytes(mut self, bytes: u64) -> Retention {
         self.usual.bytes = Some(bytes);
@@ -88,25 +88,26 @@ impl Retention {
         self
     }
 
-    /// Sets a size limit that applies even to held records. Above this size, the log deletes
-    /// expired records even if a consumer still needs them. Set this limit or
-    /// [`max_held_age`](Retention::max_held_age). Otherwise, a stopped consumer can hold records
-    /// until the disk is full. See [`Consumer::hold`](crate::Consumer::hold).
+    /// Sets a size limit that overrides [`Consumer::hold`](crate::Consumer::hold). Normally, the
+    /// log keeps held records even when they exceed the other limits. Once the log is larger than
+    /// `bytes`, a hold no longer protects those records. Set this limit or
+    /// [`max_held_age`](Retention::max_held_age), so that a stopped consumer cannot fill the disk.
     #[must_use]
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
         self.held.bytes = Some(bytes);
         self
     }
 
-    /// Sets an age limit that applies even to held records. Once an expired record is older than
-    /// `age`, the log deletes it even if a consumer still needs it.
+    /// Sets an age limit that overrides a consumer's hold. Normally, the log keeps held records
+    /// even when they exceed the other limits. Once a record is older than `age`, a hold no longer
+    /// protects it.
     #[must_use]
     pub fn max_held_age(mut self, age: Duration) -> Retention {
         self.held.age = Some(age);
         self
     }
 
-    /// Returns an error if a limit in `held` is lower than the same limit in `usual`.
+    /// Returns an error if a limit in `held` is lower than the corresponding limit in `usual`.
     pub(crate) fn check(&self) -> Result<()> {
         let (usual, held) = (&self.usual, &self.held);
         let is_less =
@@ -128,7 +129,7 @@ pub struct Held {
     pub consumer: String,
     /// The offsets of the records.
     pub offsets: Range<u64>,
-    /// The total size of the segments that contain these records, in bytes. Other consumers may
+    /// The total size of the segments that contain the held records, in bytes. Other consumers may
     /// hold records in the same segments.
     pub bytes: u64,
     /// The number of held records that exceed the limits of [`Retention`]. Without a hold, the log

@@ -1,7 +1,7 @@
 //! Reads sealed segments at a limited rate, to find damage before a reader needs the records.
 //!
-//! A scrub bypasses the page cache if possible, because the cache can hide damage on the disk.
-//! Invariants: a scrub never reports records that were truncated or marked as lost. After finding
+//! A scrub bypasses the page cache if possible, because the cache can hide damage on the disk. A
+//! scrub never reports damage in records that were truncated or marked as lost. After finding
 //! damage, a scrub still checks the rest of the segment.
 
 use std::collections::VecDeque;
@@ -24,12 +24,11 @@ use crate::sync::thread;
 /// The default for [`Scrub::max_rate`], in bytes per second.
 const DEFAULT_RATE: u64 = 32 << 20;
 
-/// Reads all complete segments once, and returns the damage that it finds. See
-/// [`Log::scrub`](crate::Log::scrub).
+/// Reads every sealed segment once, and returns any damage. See [`Log::scrub`](crate::Log::scrub).
 #[derive(Debug)]
 pub struct Scrub {
     core: CoreRef,
-    /// All complete segments below this offset have been read.
+    /// The scrub has read all sealed segments below this offset.
     next: u64,
     rate: u64,
     bytes: u64,
@@ -58,7 +57,7 @@ impl Scrub {
         self
     }
 
-    /// All complete segments below this offset have been read.
+    /// The scrub has read all sealed segments below this offset.
     pub fn offset(&self) -> u64 {
         self.next
     }
@@ -68,7 +67,7 @@ impl Scrub {
         self.bytes
     }
 
-    /// Reads the next complete segment, or returns `false` if there is none.
+    /// Reads the next sealed segment, or returns `false` if there is none.
     fn read_next(&mut self) -> Result<bool> {
         let core = self.core.check()?;
         let view = core.view.load_full();
@@ -97,8 +96,8 @@ impl Scrub {
 impl Iterator for Scrub {
     type Item = Result<Damage>;
 
-    /// Reads segments until it finds damage. Returns `None` after the last complete segment, and
-    /// after an error.
+    /// Reads segments until it finds damage. Returns `None` after the last sealed segment. An error
+    /// also ends the iteration.
     fn next(&mut self) -> Option<Result<Damage>> {
         loop {
             if let Some(damage) = self.found.pop_front() {
@@ -119,14 +118,14 @@ impl Iterator for Scrub {
     }
 }
 
-/// Returns the offset after the last record of a complete segment.
+/// Returns the offset after the last record of a sealed segment.
 fn end_of(core: &Core, segment: &Segment) -> Option<u64> {
     let sealed = segment.sealed.map(|sealed| sealed.next_offset);
     if mutant::on(Mutant::ScrubUnsealed) { sealed.or(Some(core.offsets().end)) } else { sealed }
 }
 
-/// Reads one segment, and returns the damage in it. Every record in the offset range `wanted` must
-/// be present. A missing record counts as damage.
+/// Reads one segment, and returns the damage in it. A missing record counts as damage if its offset
+/// is in `wanted`.
 fn look(core: &Core, segment: &Segment, wanted: Range<u64>, rate: u64) -> Result<Vec<Damage>> {
     let damage = |store: &Store, position, offsets, what: String| Damage {
         directory: core.place.directory.clone(),

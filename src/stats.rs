@@ -16,7 +16,8 @@ pub struct SegmentInfo {
     pub base: u64,
     /// The offset after the segment's last record.
     pub end: u64,
-    /// Whether the segment is complete. Only the last segment takes new records.
+    /// Whether the segment is sealed, which means that it accepts no more records. Only the last
+    /// segment accepts new records.
     pub sealed: bool,
     /// The segment's size on disk in bytes, without preallocated space.
     pub length: u64,
@@ -45,7 +46,7 @@ impl SegmentInfo {
 pub struct Stats {
     /// The number of accepted records.
     pub records: u64,
-    /// The number of payload bytes in the accepted records.
+    /// The total payload size of all records that the log has accepted, in bytes.
     pub payload_bytes: u64,
     /// The number of writes to segment files.
     pub writes: u64,

@@ -19,12 +19,12 @@ use crate::format::frame::PayloadChecksum;
 use crate::sync::PoisonError;
 use crate::ticket::{Ticket, poll_group};
 
-/// Records that are being submitted. The records may have to wait until the log has room for them.
+/// A request to append records. The request stays pending until the log has room for the records.
 /// See [`Log::submit`](crate::Log::submit).
 ///
-/// To wait, use `.await` on any runtime, or call the blocking [`Submit::wait`]. Both return the
-/// [`Ticket`]. If the log has room, `submit` accepts the records immediately. Otherwise, the log
-/// accepts them only if you wait.
+/// To get the [`Ticket`], use `.await` on any runtime, or call the blocking [`Submit::wait`]. If
+/// the log has room, it accepts the records during the `submit` call. Otherwise, the log accepts
+/// them only during your `.await` or `wait` call.
 #[derive(Debug)]
 #[must_use = "without waiting, records for which there was no room are not accepted"]
 pub struct Submit {
@@ -38,8 +38,8 @@ enum State {
     NoRoom(Waiting),
 }
 
-/// A batch that the log could not accept at once. The records are copied, so that the log can
-/// accept them later.
+/// A batch that the log could not accept immediately. This struct owns a copy of the records for
+/// the next attempt.
 #[derive(Debug)]
 struct Waiting {
     records: Vec<(Vec<u8>, PayloadChecksum)>,

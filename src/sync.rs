@@ -10,22 +10,23 @@
 //!
 //! - Never hold a `std` lock across a scheduling point, because the test could deadlock. `SimDisk`
 //!   uses a `std` lock, but always releases it before returning.
-//! - Shuttle cannot see operations on [`OnceLock`] and [`ArcSwap`], so this module wraps both
-//!   types. The wrappers add a scheduling point before each use. Some caches use the plain `std`
-//!   `OnceLock`, because it does not matter which thread fills them.
-//! - Counters and index entries use `std` atomics, which shuttle cannot see. Shuttle can still
-//!   switch threads before each index lookup, because the lookup starts by reading a shuttle
-//!   atomic.
-//! - Shuttle does not simulate time. When the engine checks a deadline, the deadline always appears
-//!   expired. However, a blocked thread never times out.
-//! - All atomic operations are sequentially consistent. So shuttle cannot find errors that occur
-//!   only with a weaker memory ordering.
+//! - [`OnceLock`] and [`ArcSwap`] have no scheduling points of their own. So this module wraps both
+//!   types, and adds a scheduling point before each use. Some caches use the unwrapped `OnceLock`,
+//!   because it does not matter which thread fills a cache.
+//! - Counters and index entries use `std` atomics, which have no scheduling points. But each index
+//!   lookup starts by reading one `shuttle` atomic. So shuttle can still switch threads before a
+//!   lookup.
+//! - Shuttle does not simulate time. Code that checks a deadline always finds it expired. But a
+//!   blocking call such as `park_timeout` ignores its timeout.
+//! - Shuttle treats every atomic operation as `SeqCst`. So it cannot find bugs that depend on a
+//!   weaker memory ordering, such as `Relaxed`.
 //!
-//! `shuttle` is deliberately a cfg flag, not a cargo feature. Any crate could turn on a feature for
-//! the whole build.
+//! `shuttle` is deliberately a cfg flag. If it were a cargo feature, any crate could enable it for
+//! the whole build by accident.
 
-/// Whether this build runs under shuttle. Under shuttle, buffers and segments are tiny, so tests
-/// need only a few records to fill them. Shorter tests have fewer thread schedules to explore.
+/// Whether this build runs under shuttle. Under shuttle, buffers and segments are tiny, so a test
+/// can fill them with a few records. Using few records limits the number of thread schedules that
+/// shuttle must explore.
 pub(crate) const EXPLORED: bool = cfg!(shuttle);
 
 #[cfg(not(shuttle))]
@@ -45,8 +46,8 @@ pub(crate) mod thread {
     pub(crate) use std::thread::{Builder, Thread, ThreadId, current, park, park_timeout, sleep, yield_now};
 }
 
-/// Scoped threads. They always come from `std`: shuttle tests run on a simulated disk, where the
-/// log starts no scoped threads.
+/// Scoped threads from `std`. Shuttle tests need no replacement for them: these tests use a
+/// simulated disk, where the log starts no scoped threads.
 pub(crate) mod scoped {
     pub(crate) use std::thread::{Builder, available_parallelism, scope};
 }
@@ -134,8 +135,8 @@ pub(crate) mod time {
 /// Under shuttle, lets other threads run.
 #[cfg(shuttle)]
 pub(crate) fn scheduling_point() {
-    // A destructor can call this function after the shuttle test has ended. No other threads exist
-    // at that time.
+    // Do nothing if the shuttle test has ended, because no other threads remain. A destructor can
+    // still call this function at that time.
     if shuttle::current::try_get_current_task().is_some() {
         shuttle::thread::sleep(std::time::Duration::ZERO);
     }

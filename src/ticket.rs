@@ -1,8 +1,8 @@
 //! A ticket tells the caller when a disk operation has finished.
 //!
-//! To wait for a ticket, a caller can block, use `.await`, or set a callback. Invariants: waiting
-//! triggers the pending operation (for example, a commit) in every durability mode. Polling a
-//! ticket never waits for the disk. Dropping a ticket does not cancel the operation.
+//! To wait for a ticket, a caller can block, use `.await`, or set a callback. In every durability
+//! mode, waiting makes the log start the pending operation, for example a commit. Polling a ticket
+//! never waits for the disk. Dropping a ticket does not cancel the operation.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -14,8 +14,8 @@ use crate::engine::group::{Group, Waiter, Work};
 use crate::error::Result;
 use crate::sync::{Mutex, PoisonError};
 
-/// A handle to an operation that may not be durable yet. The operation can append records, change
-/// named values, or sync, truncate, or close the log.
+/// A handle to an operation that may not be durable yet. The operation is an append, a sync, a
+/// truncation, a close, or a change to named values.
 ///
 /// To wait for the operation, call [`Ticket::wait`] or use `.await` on any runtime. You can also
 /// set a callback with [`Ticket::on_done`]. Polling a ticket never waits for the disk. Dropping a
@@ -37,15 +37,16 @@ impl<T> Ticket<T> {
         Ticket { core, group, work, value, polled: false }
     }
 
-    /// Whether the work is durable. Returns `false` if the work is in progress or has failed.
+    /// Whether the operation is durable. Returns `false` if the operation is in progress or has
+    /// failed.
     pub fn is_durable(&self) -> bool {
         self.core.is_ours() && matches!(self.group.outcome(), Some(Ok(())))
     }
 
-    /// Waits until the work is durable, in any durability mode.
+    /// Waits until the operation is durable, regardless of the durability mode.
     ///
     /// # Errors
-    /// Returns an error if the work failed.
+    /// Returns an error if the operation failed.
     pub fn wait(self) -> Result<T> {
         self.core.check()?;
         match self.work {
@@ -77,8 +78,8 @@ impl<T> Ticket<T> {
 }
 
 impl Ticket {
-    /// The offsets of the submitted records. Wait for the ticket before you use them. If the write
-    /// fails, the log may reuse the offsets for other records.
+    /// The offsets of the submitted records. The offsets are provisional until the ticket reports
+    /// success. If the write fails, the log may reuse the offsets for other records.
     pub fn offsets(&self) -> Range<u64> {
         self.value.clone()
     }

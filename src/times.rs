@@ -33,12 +33,13 @@ impl Log {
     /// # }
     /// ```
     ///
-    /// A record gets its timestamp when the log writes it to the file. All records in one write
-    /// share one timestamp. With [`Durability::Always`](crate::Durability::Always), the write
-    /// happens during the append. In the other modes, the write can happen much later.
+    /// A record gets its timestamp when the log writes the record to a file. Records that are
+    /// written together share one timestamp. With
+    /// [`Durability::Always`](crate::Durability::Always), the write happens during the append. In
+    /// the other modes, the write can happen long after the append.
     ///
-    /// Timestamps never decrease. If the clock goes back, new records reuse the last timestamp
-    /// until the clock catches up.
+    /// Timestamps never decrease. If the clock jumps backward, new records reuse the last timestamp
+    /// until the clock passes that timestamp.
     ///
     /// # Errors
     /// [`Error::Io`](crate::Error::Io), [`Error::Damaged`](crate::Error::Damaged).
@@ -67,8 +68,8 @@ impl Log {
     }
 
     /// Returns the time when the record at `offset` was written. See [`Log::offset_at`]. Returns
-    /// `None` if the log has not yet written the record to a file. A record that `log-repair
-    /// salvage` recovered without a timestamp also gives `None`.
+    /// `None` if the log has not yet written the record to a file. Also returns `None` if
+    /// `log-repair salvage` recovered the record without its timestamp.
     ///
     /// # Errors
     /// [`Error::OutOfRange`](crate::Error::OutOfRange), [`Error::Io`](crate::Error::Io).

@@ -1,8 +1,9 @@
 //! Backs up the data directory of a node. The node may be running.
 //!
 //! Invariants: In the backup, the log contains every entry that the checkpoint covers. The snapshot
-//! covers everything before the log's first entry. The node's identity is copied last. Without the
-//! identity, a half-written new backup cannot be mistaken for a complete data directory.
+//! covers everything before the log's first entry. The node's identity is copied last. So an
+//! interrupted first backup has no identity, and nobody can mistake it for a complete data
+//! directory.
 
 use std::io;
 use std::path::Path;
@@ -28,8 +29,8 @@ const MOST_ATTEMPTS: u32 = 16;
 /// only member of a new cluster.
 ///
 /// # Errors
-/// [`Error::Config`] if `directory` is not the data directory of a node. [`Error::Io`] if a file
-/// cannot be read or written.
+/// Returns [`Error::Config`] if `directory` is not the data directory of a node. Returns
+/// [`Error::Io`] if a file cannot be read or written.
 pub fn backup(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
     let (directory, to) = (directory.as_ref(), to.as_ref());
     let failed = Error::io("backing up a node");
@@ -50,8 +51,8 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
     };
     let path = Path::new("logs").join(log);
     for _ in 0..MOST_ATTEMPTS {
-        // Keep these steps in this order. If the backup is interrupted, its files must look as if a
-        // node had crashed.
+        // Do not reorder the steps below. Their order ensures that an interrupted backup looks like
+        // the data directory of a crashed node.
         let checkpoint = file(directory, "checkpoint").load()?;
         let snapshot = file(directory, "snapshot").load()?;
         if let Some(bytes) = &snapshot {
@@ -59,8 +60,8 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
         }
         let entries = Options::new().disk(disk.clone()).open_read_only(directory.join(&path))?;
         entries.backup_to(to.join(&path))?;
-        // A changed snapshot means that the node may have removed entries during the copy, so try
-        // again. A node always saves a new snapshot before it removes entries.
+        // A node always saves a new snapshot before it removes entries. If the snapshot has
+        // changed, the copy may lack entries, so try again.
         if file(directory, "snapshot").load()? != snapshot {
             continue;
         }
@@ -69,8 +70,8 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
     Err(io::Error::other(format!("log {log} kept removing entries while it was copied. Try again")))
 }
 
-/// Creates a directory and its missing parents. The new directories become durable when the first
-/// log is backed up.
+/// Creates a directory and its missing parents, but does not sync them. The backup of the first log
+/// makes them durable.
 fn create(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<()> {
     let mut above: Vec<&Path> = directory.ancestors().filter(|path| !path.as_os_str().is_empty()).collect();
     above.reverse();

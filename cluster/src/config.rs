@@ -84,9 +84,9 @@ impl Config {
         self
     }
 
-    /// Lets this node replace the member with the same id. Use this option if the member has lost
-    /// its disk. Set it only for the first start of the new node. If the directory contains data,
-    /// the option has no effect.
+    /// Lets this node replace a cluster member that has lost its disk. Give this node the id of
+    /// that member. Set the option only for this node's first start. If the directory contains
+    /// data, the option has no effect.
     pub fn replace_member(mut self) -> Config {
         self.replace = true;
         self
@@ -141,8 +141,8 @@ impl Config {
     }
 
     /// The disk space that this node keeps free for `truncate_front` (16 MiB by default). If free
-    /// space falls below this value, the cluster rejects new records. As a second reserve, the node
-    /// creates a file of the same size.
+    /// space falls below `bytes`, the cluster rejects new records. The node also reserves extra
+    /// space by creating a file of size `bytes`.
     pub fn reserve_bytes(mut self, bytes: u64) -> Config {
         self.reserve_bytes = bytes;
         self
@@ -181,8 +181,8 @@ impl Config {
             // entries.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: 0,
-            // A restarted leader must begin a new term. In a crash, it may have lost entries that
-            // its followers still have.
+            // A restarted leader must begin a new term. It cannot continue its old term, because it
+            // may have lost entries that its followers still have.
             enable_leader_restore: Some(broken(Rule::NewTermAfterStart)),
             enable_pre_vote: Some(true),
             ..openraft::Config::default()

@@ -8,8 +8,8 @@ use crate::log::ReplicatedLog;
 
 /// A named position in a log. See [`ReplicatedLog::consumer`].
 ///
-/// [`Config::retention`](crate::Config::retention) keeps the records at or after this position. The
-/// limits `max_held_bytes` and `max_held_age` override this protection.
+/// [`Config::retention`](crate::Config::retention) normally keeps the records at or after this
+/// position. It can delete them only if the log exceeds `max_held_bytes` or `max_held_age`.
 #[derive(Debug, Clone)]
 pub struct Consumer {
     log: ReplicatedLog,
@@ -39,12 +39,13 @@ impl Consumer {
     /// Moves the position from `expected` to `position`. `expected` is the value that
     /// [`Consumer::position`] returned. `position` is the offset of the next record to process.
     ///
-    /// If another worker has already moved the position, the call fails. So a slow worker cannot
-    /// move the position back.
+    /// If another worker has already moved the position, the call fails. This check prevents a slow
+    /// worker from undoing the progress of another worker.
     ///
     /// # Errors
-    /// [`Error::StalePosition`] if another worker has moved the position. [`Error::TimedOut`] if
-    /// the outcome is unknown. After a timeout, repeat the call.
+    /// Returns [`Error::StalePosition`] if another worker has moved the position. Returns
+    /// [`Error::TimedOut`] if it is unknown whether the commit succeeded. After a timeout, repeat
+    /// the call.
     pub async fn commit(&self, expected: Option<u64>, position: u64) -> Result<()> {
         let operation = Operation::Commit { consumer: self.name.clone(), expected, position };
         match self.log.operate(operation, self.log.deadline()).await? {
@@ -57,7 +58,7 @@ impl Consumer {
     /// Removes the consumer.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] if no leader answers. In this case, repeat the call.
+    /// Returns [`Error::TimedOut`] if no leader answers. After a timeout, repeat the call.
     pub async fn remove(&self) -> Result<()> {
         let operation = Operation::Forget { consumer: self.name.clone() };
         self.log.operate(operation, self.log.deadline()).await.map(drop)

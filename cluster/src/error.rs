@@ -32,7 +32,7 @@ pub enum Error {
         log: String,
     },
 
-    /// This node did not receive the required entries in time.
+    /// This node did not receive the newest records within the timeout.
     #[error(
         "this node did not receive the newest records of log {log} within the timeout. Check its connection to \
          the other nodes. Then call again"
@@ -141,7 +141,7 @@ impl Error {
 #[derive(Clone)]
 pub struct Unresolved(Arc<dyn Retry>);
 
-/// Repeats an append that has no answer yet.
+/// Retries an append whose outcome is unknown.
 pub(crate) trait Retry: fmt::Debug + Send + Sync {
     fn retry(&self) -> BoxFuture<'_, Result<Range<u64>>>;
 }
@@ -155,10 +155,10 @@ impl Unresolved {
     /// appends the records twice.
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`] if the outcome is still unknown. The cluster remembers appends
-    /// only for the 4,096 most recently used log handles. Once the cluster has forgotten your
-    /// handle, every retry returns `OutcomeUnknown`. To learn the outcome in that case, search the
-    /// log for your records.
+    /// Returns [`Error::OutcomeUnknown`] if the outcome is still unknown. The cluster remembers the
+    /// appends of at most 4,096 log handles, and forgets the least recently used handle first. Once
+    /// the cluster has forgotten your handle, every retry returns `OutcomeUnknown`. To learn the
+    /// outcome in that case, search the log for your records.
     pub async fn retry(&self) -> Result<Range<u64>> {
         self.0.retry().await
     }

@@ -61,8 +61,8 @@ impl Follower {
     /// skips no record.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if the record was deleted. To continue after this error,
-    /// call [`Follower::seek`]. Other errors are [`Error::Closed`] and [`Error::Io`].
+    /// Returns [`Error::OutOfRange`] if the record was deleted. To continue after this error, call
+    /// [`Follower::seek`]. The other possible errors are [`Error::Closed`] and [`Error::Io`].
     pub async fn next(&mut self) -> Result<Record> {
         if let Some(pending) = &mut self.pending {
             let (position, record) = pending.await;

@@ -1,8 +1,7 @@
 //! Runs blocking disk operations from async code.
 //!
-//! With a real disk, the operations run in tokio's blocking thread pool. With a simulated disk,
-//! they run in the current task. Avoiding threads keeps a simulation deterministic: the same seed
-//! always gives the same run.
+//! With a real disk, the operations run through tokio's `spawn_blocking`. With a simulated disk,
+//! they run in the current task, because threads would make the simulation nondeterministic.
 
 use std::io;
 

@@ -1,8 +1,9 @@
 //! The API of a replicated log.
 //!
-//! Each handle of a log has a *producer*, which gives every append a sequence number. A retry keeps
-//! the same number. The leader recognises the number, and appends the records only once. Invariant:
-//! an error other than `OutcomeUnknown` means that nothing was appended.
+//! Each handle of a log has a *producer*, which gives every append a sequence number. A retry
+//! reuses the number of the original append. So the leader can detect the duplicate, and appends
+//! the records only once. Invariant: an error other than `OutcomeUnknown` means that nothing was
+//! appended.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -44,7 +45,8 @@ impl AppendOptions {
         AppendOptions::default()
     }
 
-    /// The time limit. By default, the node's [timeout](crate::Config::timeout).
+    /// Sets the time limit of the append. The default is the node's
+    /// [timeout](crate::Config::timeout).
     pub fn timeout(mut self, timeout: Duration) -> AppendOptions {
         self.timeout = Some(timeout);
         self
@@ -65,8 +67,8 @@ impl AppendOptions {
     }
 }
 
-/// A token for the log state that a caller has seen. You can convert the token to text, and send it
-/// to another node. See [`ReplicatedLog::position`].
+/// A token that says how much of a log the caller has seen. You can convert the token to text, and
+/// send it to another node. See [`ReplicatedLog::position`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(u64);
 
@@ -99,8 +101,8 @@ struct Shared {
     window: Arc<Semaphore>,
     session: Mutex<Session>,
     registering: tokio::sync::Mutex<()>,
-    /// The newest offset range that this handle has seen. Reads wait until the local node has
-    /// caught up with that range.
+    /// The newest offset range that this handle has seen. If the local node lags behind this range,
+    /// a read waits.
     seen: Mutex<Range<u64>>,
 }
 
@@ -151,8 +153,8 @@ impl ReplicatedLog {
     /// have the record on disk.
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`] if the record may have been appended. After any other error, the
-    /// record was not appended.
+    /// Returns [`Error::OutcomeUnknown`] if the record may have been appended. Any other error
+    /// means that the record was not appended.
     pub async fn append(&self, record: impl AsRef<[u8]>) -> Result<u64> {
         Ok(self.append_with([record], AppendOptions::default()).await?.start)
     }
@@ -185,7 +187,7 @@ impl ReplicatedLog {
     /// Appends records with the given options, for example with a time limit.
     ///
     /// # Errors
-    /// The same errors as [`ReplicatedLog::append`] and [`ReplicatedLog::append_at`].
+    /// Returns the same errors as [`ReplicatedLog::append`] and [`ReplicatedLog::append_at`].
     pub async fn append_with<R: AsRef<[u8]>>(
         &self,
         records: impl IntoIterator<Item = R>,
@@ -213,8 +215,8 @@ impl ReplicatedLog {
             let Some(write) = self.number(producer, &records, &options) else { continue };
             let open = Open { shared, producer, number: write.number };
             match self.try_write(&write, deadline, false).await {
-                // The producer expired while it was idle. Nothing was appended, so try again with a
-                // new producer.
+                // The cluster has evicted this idle producer. Nothing was appended, so try again
+                // with a new producer.
                 Err(Refused::Expired) => open.abandon(),
                 Err(Refused::Error(error)) => {
                     if matches!(error, Error::OutcomeUnknown(_)) {
@@ -257,8 +259,8 @@ impl ReplicatedLog {
         }
     }
 
-    /// Assigns the producer's next sequence number to a new write. Returns `None` if the handle now
-    /// uses another producer.
+    /// Creates a write with the next sequence number of `producer`. Returns `None` if the handle no
+    /// longer uses `producer`.
     fn number(&self, producer: u64, records: &[Bytes], options: &AppendOptions) -> Option<Write> {
         let mut session = lock(&self.shared.session);
         if session.producer != Some(producer) {
@@ -331,18 +333,19 @@ impl ReplicatedLog {
         *seen = seen.start.max(offsets.start)..seen.end.max(offsets.end);
     }
 
-    /// Waits until the local node has caught up with the offsets in `seen`.
+    /// Waits until the local log has reached the offsets in `seen`.
     async fn caught_up(&self) -> Result<(Arc<Group>, Progress)> {
         let seen = lock(&self.shared.seen).clone();
         let reached = |now: &Progress| now.first_offset >= seen.start && now.next_offset >= seen.end;
         let (group, now) = self.shared.node.reach(self.name(), self.deadline(), reached).await?;
-        // Remember these offsets, so that later reads never see an older state, even after the log
+        // Remember these offsets. No later read may see a state older than `now`, even if the log
         // restarts.
         self.saw(now.offsets());
         Ok((group, now))
     }
 
-    /// Waits until this node has applied everything that was acknowledged before this call.
+    /// Waits until this node has applied all entries that the cluster acknowledged before this
+    /// call.
     pub(crate) async fn up_to_date(&self) -> Result<(Arc<Group>, Progress)> {
         let (group, now) = self.shared.node.latest(self.name(), self.deadline()).await?;
         self.saw(now.first_offset..now.next_offset);
@@ -353,7 +356,7 @@ impl ReplicatedLog {
         self.shared.node.group(self.name(), self.deadline()).await
     }
 
-    /// The offset after the last record that this node knows to be committed.
+    /// The offset after the last committed record, as far as this node knows.
     ///
     /// # Errors
     /// The same errors as [`ReplicatedLog::offsets`].
@@ -365,8 +368,9 @@ impl ReplicatedLog {
     /// that this handle has appended.
     ///
     /// # Errors
-    /// [`Error::Behind`] if this node does not catch up in time. [`Error::Unavailable`] if this
-    /// node does not serve the log. [`Error::Closed`] if this node was shut down.
+    /// Returns [`Error::Behind`] if this node does not receive the records within the timeout.
+    /// Returns [`Error::Unavailable`] if this node does not serve the log. Returns
+    /// [`Error::Closed`] if this node was shut down.
     pub async fn offsets(&self) -> Result<Range<u64>> {
         Ok(self.caught_up().await?.1.offsets())
     }
@@ -375,8 +379,9 @@ impl ReplicatedLog {
     /// can be read.
     ///
     /// # Errors
-    /// [`Error::Behind`] if this node does not catch up in time. [`Error::Unavailable`] if this
-    /// node does not serve the log. [`Error::Closed`] if this node was shut down.
+    /// Returns [`Error::Behind`] if this node does not receive the records within the timeout.
+    /// Returns [`Error::Unavailable`] if this node does not serve the log. Returns
+    /// [`Error::Closed`] if this node was shut down.
     pub async fn wait_for(&self, end: u64) -> Result<Range<u64>> {
         let reached = |now: &Progress| now.next_offset >= end;
         let (_, now) = self.shared.node.reach(self.name(), self.deadline(), reached).await?;
@@ -385,8 +390,8 @@ impl ReplicatedLog {
     }
 
     /// Returns a token for this handle's current view of the log. Pass the token to
-    /// [`ReplicatedLog::catch_up`] on another node. Later reads on that node never show an older
-    /// state.
+    /// [`ReplicatedLog::catch_up`] on another node. After `catch_up` returns, a read on that node
+    /// sees this view or a newer one.
     ///
     /// # Errors
     /// The same errors as [`ReplicatedLog::offsets`].
@@ -480,8 +485,8 @@ enum Refused {
     Error(Error),
 }
 
-/// Marks a write's sequence number as unanswered. The mark is removed when the write has an answer,
-/// or when its caller stops waiting.
+/// A guard that keeps a write's sequence number in `Session::open`. The guard is dropped when the
+/// answer arrives, or when the caller stops waiting.
 struct Open<'a> {
     shared: &'a Shared,
     producer: u64,
@@ -489,8 +494,8 @@ struct Open<'a> {
 }
 
 impl Open<'_> {
-    /// Stops using this producer, because an unanswered write could block it. The next write will
-    /// register a new producer.
+    /// Stops using this producer, because an unanswered write could block the producer's later
+    /// writes. The next write will register a new producer.
     fn abandon(self) {
         let mut session = lock(&self.shared.session);
         if session.producer == Some(self.producer) {

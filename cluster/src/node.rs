@@ -23,7 +23,7 @@ use crate::net::server::serve;
 use crate::replica::group::Shared;
 use crate::status::Status;
 
-/// A node of a cluster, in this process.
+/// A cluster node that runs inside your process.
 ///
 /// Call [`Node::shutdown`] before the process ends. `shutdown` transfers the leadership to other
 /// nodes before this node stops. If you drop a node without `shutdown`, it stops immediately. The
@@ -38,8 +38,8 @@ impl Node {
     /// cluster, the nodes create one together. This function waits until the node is a member.
     ///
     /// # Errors
-    /// [`Error::Config`] if the configuration is invalid. [`Error::Refused`] if the cluster rejects
-    /// this node. [`Error::Io`] if the disk or the network fails.
+    /// Returns [`Error::Config`] if the configuration is invalid. Returns [`Error::Refused`] if the
+    /// cluster rejects this node. Returns [`Error::Io`] if the disk or the network fails.
     pub async fn start(config: Config) -> Result<Node> {
         let config = Arc::new(config);
         let raft = config.raft()?;
@@ -81,12 +81,12 @@ impl Node {
         Ok(node)
     }
 
-    /// Opens the log with this name. A missing log is created on all members. To create a log, a
-    /// majority of the members must be running.
+    /// Opens the log with this name. If the log does not exist, the call creates it on all members.
+    /// Creating a log works only while a majority of the members is running.
     ///
     /// # Errors
-    /// [`Error::Config`] if the name is invalid. Other errors are [`Error::TimedOut`] and
-    /// [`Error::Unavailable`].
+    /// Returns [`Error::Config`] if the name is invalid. The other possible errors are
+    /// [`Error::TimedOut`] and [`Error::Unavailable`].
     pub async fn log(&self, name: &str) -> Result<ReplicatedLog> {
         check_name(name)?;
         let deadline = Instant::now() + self.host.timeout();
@@ -118,8 +118,8 @@ impl Node {
     /// its vote to complete the removal.
     ///
     /// # Errors
-    /// [`Error::Refused`] if `id` is the last member. [`Error::TimedOut`] if the removal is not
-    /// complete in time. In this case, call this function again.
+    /// Returns [`Error::Refused`] if `id` is the only member. Returns [`Error::TimedOut`] if the
+    /// removal does not finish within the timeout. After a timeout, repeat the call.
     pub async fn remove_member(&self, id: u64) -> Result<()> {
         self.host.remove_member(id, Instant::now() + self.host.timeout()).await
     }

@@ -4,8 +4,8 @@
 //! nodes is permanently lost. Invariant: `start_alone` never removes entries. It only adds entries
 //! that make this node the only member.
 //!
-//! The leader appends one batch of operations at a time, and waits until that batch is committed
-//! and applied. So if the log contains a batch, all records before that batch are committed.
+//! The leader appends a new batch of operations only after the previous batch is committed and
+//! applied. So each batch in the log proves that all records before it are committed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -47,11 +47,11 @@ pub struct DumpedRecord {
 pub struct Position {
     /// The log's name.
     pub log: String,
-    /// The term of the log's last entry. If several nodes survive, choose the node with the highest
-    /// term, even if it has fewer entries.
+    /// The Raft term of the log's last entry. Run `start_alone` on the surviving node with the
+    /// highest term, even if another node has more entries.
     pub term: u64,
-    /// The Raft index of the log's last entry. If several nodes have the same term, choose the node
-    /// with the highest index.
+    /// The Raft index of the log's last entry. If several nodes share the highest term, run
+    /// `start_alone` on the one with the highest index.
     pub entry: u64,
     /// The files in this directory prove that all records below this offset are committed.
     pub committed_offset: u64,
@@ -70,7 +70,7 @@ fn state(disk: &Arc<dyn Disk>, directory: &Path, log: &str) -> std::io::Result<S
 /// Reads the records of a log from a node's data directory. The node may be running.
 ///
 /// # Errors
-/// [`Error::Io`] if the log cannot be read.
+/// Returns [`Error::Io`] if the log cannot be read.
 pub fn dump(
     disk: Arc<dyn Disk>,
     directory: impl AsRef<Path>,
@@ -103,7 +103,7 @@ struct Dump<I> {
 }
 
 impl<I: Iterator<Item = std::io::Result<Entry>>> Dump<I> {
-    /// Moves the records of the last entry to `ready`.
+    /// Moves the records from `self.last` to `self.ready`.
     fn release(&mut self, committed: bool) {
         let Some(last) = self.last.take() else { return };
         let committed = committed || last.index() < self.committed;
@@ -146,7 +146,7 @@ impl<I: Iterator<Item = std::io::Result<Entry>>> Iterator for Dump<I> {
 /// The names of the logs in a node's data directory.
 ///
 /// # Errors
-/// [`Error::Io`] if the directory cannot be read.
+/// Returns [`Error::Io`] if the directory cannot be read.
 pub fn logs(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Vec<String>> {
     let listed = retry_interrupted(|| disk.list(&directory.as_ref().join("logs")));
     let listed = listed.map_err(Error::io("listing the logs"))?;
@@ -163,7 +163,7 @@ fn open(disk: &Arc<dyn Disk>, directory: &Path, log: &str) -> std::io::Result<St
 /// newest records, compare the results of all surviving nodes.
 ///
 /// # Errors
-/// [`Error::Io`] if a log cannot be opened, for example because the node is running.
+/// Returns [`Error::Io`] if a log cannot be opened, for example because the node is running.
 pub fn positions(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Vec<Position>> {
     let directory = directory.as_ref();
     let position = |log: String| {
@@ -188,15 +188,16 @@ pub fn positions(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Ve
 /// Makes a stopped node the only member of a new cluster. The node keeps all its records. The other
 /// nodes of the old cluster cannot join with their old data. Start them with empty directories.
 ///
-/// The new cluster loses every record that this node has not received, even an acknowledged record.
-/// The lost records begin at [`Position::next_offset`]. The new cluster may also contain records
-/// that were never acknowledged. These records are at or after [`Position::committed_offset`].
+/// The new cluster contains only the records that this node has received. Any records from
+/// [`Position::next_offset`] onwards are lost, even if the old cluster acknowledged them. The new
+/// cluster may also contain records that were never acknowledged. Those records are at or after
+/// [`Position::committed_offset`].
 ///
-/// If the process ends during this call, call the function again.
+/// If a crash interrupts this call, repeat the call.
 ///
 /// # Errors
-/// [`Error::Config`] if the node is running, or if `directory` is not the data directory of a node.
-/// [`Error::Io`] if a file cannot be read or written.
+/// Returns [`Error::Config`] if the node is running, or if `directory` is not a data directory.
+/// Returns [`Error::Io`] if a file cannot be read or written.
 pub fn start_alone(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Vec<Position>> {
     let directory = directory.as_ref();
     let failed = Error::io("making the node the only member");
@@ -214,8 +215,8 @@ pub fn start_alone(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<
     })?;
     let mut identity = Identity::decode(bytes).map_err(damaged).map_err(&failed)?;
     let old = identity.raft;
-    // The lost nodes may come back. Choose a new Raft id and cluster id, so that those nodes cannot
-    // connect.
+    // The other nodes of the old cluster may start again. Choose a new Raft id and cluster id, so
+    // that they cannot connect.
     identity.raft = disk.random().max(1);
     identity.cluster = Some(u128::from(disk.random()) << 64 | u128::from(disk.random()));
     identity.founding = 0;
@@ -275,7 +276,7 @@ fn take_over(
     store.close()
 }
 
-/// The state after the last entry, even if that entry is not committed.
+/// Returns the catalogue's state with all entries applied, including uncommitted entries.
 fn everything(disk: &Arc<dyn Disk>, directory: &Path, store: &Store) -> std::io::Result<State> {
     let mut state = state(disk, directory, CATALOGUE)?;
     let next = state.applied.map_or(0, |applied| applied.index().saturating_add(1));

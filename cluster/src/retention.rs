@@ -8,8 +8,8 @@ use crate::error::{Error, Result};
 /// oldest records. Without a limit, a log keeps all records. See
 /// [`Config::retention`](crate::Config::retention).
 ///
-/// Retention keeps a record until every [`Consumer`](crate::Consumer) has processed it. To limit
-/// this protection, set [`max_held_bytes`](Retention::max_held_bytes) or
+/// Retention keeps a record until every [`Consumer`](crate::Consumer) has processed it. To let
+/// retention delete unprocessed records too, set [`max_held_bytes`](Retention::max_held_bytes) or
 /// [`max_held_age`](Retention::max_held_age).
 ///
 /// ```
@@ -45,8 +45,9 @@ impl Retention {
         Retention::default()
     }
 
-    /// The maximum size of a log on the leader's disk. Only complete segments are deleted. So
-    /// [`Config::segment_bytes`](crate::Config::segment_bytes) should be much smaller than this limit.
+    /// The maximum size of a log on the leader's disk. Retention deletes only whole, sealed
+    /// segments. To keep the log close to this limit, make
+    /// [`Config::segment_bytes`](crate::Config::segment_bytes) much smaller than the limit.
     pub fn max_bytes(mut self, bytes: u64) -> Retention {
         self.usual.bytes = Some(bytes);
         self
@@ -65,15 +66,15 @@ impl Retention {
         self
     }
 
-    /// Like [`max_bytes`](Retention::max_bytes), for records that a consumer still needs. Set this
-    /// limit or [`max_held_age`](Retention::max_held_age). Otherwise, a stopped consumer can fill
-    /// the disks.
+    /// Like [`max_bytes`](Retention::max_bytes), but applies to records that a consumer still
+    /// needs. Set this limit or [`max_held_age`](Retention::max_held_age). Otherwise, a stopped
+    /// consumer blocks deletion, and the disks can become full.
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
         self.held.bytes = Some(bytes);
         self
     }
 
-    /// Like [`max_age`](Retention::max_age), for records that a consumer still needs.
+    /// Like [`max_age`](Retention::max_age), but applies to records that a consumer still needs.
     pub fn max_held_age(mut self, age: Duration) -> Retention {
         self.held.age = Some(age);
         self

@@ -1,5 +1,5 @@
 //! Rules that keep the nodes consistent. Tests break these rules on purpose, to check that the
-//! simulation finds the error.
+//! simulation detects each violation.
 //!
 //! Outside of this crate's tests, [`broken`] is always `false`. So the compiler removes the
 //! rule-breaking code.
@@ -9,14 +9,14 @@
 pub(crate) enum Rule {
     /// A node sends its vote only after the vote is on disk.
     VoteSynced,
-    /// Before an entry is committed, a majority of the nodes must have it on disk. The leader
-    /// counts itself only after the entry is on its own disk.
+    /// Before an entry is committed, a majority of the nodes must have it on disk. The leader is
+    /// part of that majority only after it has synced the entry to its own disk.
     FlushedOnly,
-    /// A restarted leader begins a new term, because it may have lost entries that its followers
-    /// still have.
+    /// A restarted leader begins a new term. It cannot continue its old term, because it may have
+    /// lost entries that its followers still have.
     NewTermAfterStart,
-    /// A leader appends only after it has applied an entry of its own term. Until then, the leader
-    /// may not know all earlier writes.
+    /// A new leader appends records only after it has applied an entry from its own term. Until
+    /// then, its state may lack writes from previous terms.
     SettledLeader,
     /// A write keeps its sequence number across retries.
     SameNumber,

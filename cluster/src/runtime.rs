@@ -1,4 +1,4 @@
-//! The async runtime. It extends tokio with two features for simulations.
+//! The async runtime: tokio, plus seeded random numbers and task tracking for simulations.
 //!
 //! A simulation runs many nodes in one thread and derives all random numbers from a seed. It tracks
 //! which node started each task, so a test can kill or pause a whole node. Seeding and task
@@ -91,7 +91,7 @@ impl Tasks {
         self.slow_disk.store(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Pauses the node, as SIGSTOP does. The clock continues.
+    /// Pauses the node, as SIGSTOP does. Time still passes during the pause.
     #[cfg(test)]
     pub(crate) fn stop(&self) {
         lock(&self.stopped).get_or_insert_default();

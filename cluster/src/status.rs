@@ -1,4 +1,4 @@
-//! Reports the state of a node as values, as metrics, and as events.
+//! Reports the state of a node through the `Status` struct, metrics, and events.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use openraft::{LogIdOptionExt, ServerState};
 use crate::format::state::CATALOGUE;
 use crate::host::core::{Host, Serving};
 
-/// The role of a node in a log.
+/// The Raft role that a node has for one log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
@@ -86,8 +86,8 @@ pub struct FollowerStatus {
     pub id: u64,
     /// Whether the member can vote.
     pub voter: bool,
-    /// The number of Raft entries that the member still lacks. One entry can contain the records of
-    /// several thousand appends.
+    /// The number of Raft entries that the member still lacks. The number of missing records can be
+    /// much higher, because one entry can contain thousands of appends.
     pub lag: u64,
 }
 

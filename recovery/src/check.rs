@@ -2,8 +2,8 @@
 //!
 //! A check has two passes. The first pass reads every byte to find damage, and the second predicts
 //! whether the log will open. If the log changes during a check, an unfinished write can look like
-//! damage. In that case, the command repeats the check. It reports the damage only if two
-//! consecutive checks find it.
+//! damage. In that case, the command repeats the whole check, and reports only damage that appears
+//! in two consecutive checks.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -122,7 +122,8 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
     };
     let bytes_read = disk.bytes_read();
     let is_damaged = report.worst() == Some(Severity::Damage);
-    // An undamaged log can be an outdated copy. Other files may contain its later records.
+    // Even an undamaged log can lack its newest records, because it may be an outdated copy. Other
+    // files may contain those records.
     let has_other_files = !report.findings.listing.strange.is_empty() || !places.is_empty();
     let may_go_on = has_other_files
         || report.has(Code::TailStray)
@@ -189,8 +190,8 @@ fn look_once(
     Ok(Report { opening, holder, changed, list, lost, records, bytes_read: 0, orphans, outlook, findings })
 }
 
-/// Handles a directory that has no MANIFEST and no stores. Looks for log data in its files and
-/// subdirectories. If there is any, returns an error that tells the user which command to run.
+/// Handles a directory that has no MANIFEST and no stores. Searches the directory recursively for
+/// data from a log. If the search finds such data, returns an error that suggests the next command.
 fn elsewhere(
     disk: &dyn Disk,
     findings: &Findings,
@@ -227,9 +228,9 @@ fn elsewhere(
     }
 }
 
-/// The state of a log during one pass. If two passes see different states, the log has changed.
-/// `Closed` describes only the MANIFEST, because the second pass does not read a closed log's
-/// stores.
+/// The state of a log, as one pass of the check sees it. If the two passes see different states,
+/// the log has changed between them. `Closed` describes only the MANIFEST, because the second pass
+/// does not read a closed log's stores.
 #[derive(PartialEq, Eq)]
 enum State {
     NoManifest(usize),
@@ -294,7 +295,8 @@ impl Report {
         self.list.first().map(|finding| finding.code.severity())
     }
 
-    /// Adds `notes`, and removes the general notes about the same files.
+    /// Adds `notes` to the report. Each note replaces any generic `Code::Strange` finding for its
+    /// file.
     fn replace_notes(&mut self, notes: Vec<Finding>) {
         let files: BTreeSet<_> = notes.iter().map(|note| &note.file).collect();
         self.list
@@ -509,8 +511,8 @@ fn show_finding(
     found: &[String],
     next: Option<&str>,
 ) -> io::Result<()> {
-    /// The maximum number of `repair` lines per finding. `log-repair plan --all` lists all
-    /// recoverable records.
+    /// The report prints at most this many lines with the label `repair` for each finding.
+    /// `log-repair plan --all` lists all recoverable records.
     const MOST_FOUND: usize = 5;
     let style = match finding.code.severity() {
         Severity::Damage => BAD,

@@ -4,8 +4,8 @@
 //! an exit code or an error message. Only `repair` and `undo` change a log, and only with
 //! `--apply`. The commands that inspect a log use `ReadOnlyDisk`, which rejects every write.
 //!
-//! This crate has a library so that tests can run the commands without starting a new process.
-//! Programs should use the crate `stonelog`, not this library.
+//! This crate has a library target only so that tests can run the commands in-process. Applications
+//! should use the crate `stonelog` instead.
 
 #![warn(
     missing_docs,
@@ -89,8 +89,8 @@ enum Colour {
     Never,
 }
 
-// Do not add doc comments to these variants. clap would show them instead of the help text from
-// each command's argument struct.
+// Do not add doc comments to these variants. In `clap`, such a comment overrides the command's help
+// text, which comes from its `Arguments` struct.
 #[derive(Debug, Subcommand)]
 enum Verb {
     Check(check::Arguments),
@@ -218,7 +218,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, streams: Streams) -> u
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
-            // Ignore a write error, because there is no way to report it.
+            // If printing the message fails, there is no way to report that failure. So ignore it.
             let _ = streams.explain(&error);
             return if error.use_stderr() { USAGE } else { 0 };
         }

@@ -1,7 +1,7 @@
 //! Detects whether a program has the log open for writing. This module never takes the lock.
 //!
-//! Testing the lock by taking it could stop another program from opening the log. Instead, this
-//! module reads `/proc/locks`. That file exists only on Linux, and does not show programs in other
+//! Taking the lock even briefly could prevent another program from opening the log. So this module
+//! reads `/proc/locks` instead. That file exists only on Linux, and does not show programs in other
 //! containers. As a fallback, `check` detects a writer by reading the log twice and comparing the
 //! results.
 
@@ -12,8 +12,8 @@ use stonelog::internals::names;
 
 use crate::read_only::ReadOnlyDisk;
 
-/// The maximum number of bytes to read from the kernel's list of locks. Normally, the list is much
-/// shorter.
+/// The maximum number of bytes to read from `/proc/locks`. That file is normally much smaller than
+/// this limit.
 const MOST_BYTES: usize = 4 << 20;
 
 /// A program that has the log open for writing.
@@ -24,9 +24,11 @@ pub(crate) struct Holder {
 }
 
 /// Finds the program that has locked the log in `directory`. Returns `None` if `/proc/locks` shows
-/// no lock on the log. The log may still be locked, for example from another container.
+/// no lock on the log. Even with `None`, the log may be locked, for example by a program in another
+/// container.
 pub(crate) fn holder(directory: &Path) -> Option<Holder> {
-    // Use a separate `ReadOnlyDisk`, so that the caller's `bytes_read` does not grow.
+    // Use a separate `ReadOnlyDisk`, so that these reads are not counted in the caller's
+    // `bytes_read`.
     let disk = &ReadOnlyDisk::of(directory);
     let path = directory.join(names::LOCK);
     let said = read(disk, &path, 16)?;
@@ -37,10 +39,9 @@ pub(crate) fn holder(directory: &Path) -> Option<Holder> {
 }
 
 /// Finds the lock holder in `/proc/locks`. A line must match both `inode` and `said` (the process
-/// id from the lock file). The inode alone is not enough, because files on different devices can
-/// have the same inode number. The process id alone is not enough, because one process may lock
-/// several logs. Device numbers do not help: on btrfs and overlayfs, `/proc/locks` and `stat`
-/// report different ones.
+/// id in the LOCK file). Both are needed: inode numbers repeat across devices, and one process may
+/// lock several logs. This function ignores the device number, because `/proc/locks` and `stat`
+/// disagree about it on btrfs and overlayfs.
 fn find(locks: &str, inode: Option<u64>, said: Option<u32>) -> Option<Holder> {
     // 1: FLOCK  ADVISORY  WRITE 16225 fe:00:10010655 0 EOF
     locks.lines().find_map(|line| {
@@ -48,7 +49,7 @@ fn find(locks: &str, inode: Option<u64>, said: Option<u32>) -> Option<Holder> {
         let (class, _, access) = (fields.next()?, fields.next()?, fields.next()?);
         let (pid, file) = (fields.next()?.parse::<u32>().ok(), fields.next()?);
         let locked = file.rsplit(':').next().and_then(|text| text.parse::<u64>().ok());
-        // Accept `POSIX`, because the kernel shows an `flock` on NFS as a `POSIX` lock.
+        // Accept `POSIX` too. On NFS, the kernel reports locks from `flock` as `POSIX` locks.
         let exclusive = matches!(class, "FLOCK" | "POSIX" | "OFDLCK") && access == "WRITE";
         let same_file = locked.is_some() && locked == inode;
         let pid = pid.filter(|pid| *pid != 0);

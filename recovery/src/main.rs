@@ -4,10 +4,10 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // Exiting on Ctrl-C is safe at any point. Most commands write nothing. An interrupted salvage
-    // leaves no MANIFEST, so no program can open the incomplete log. An interrupted repair resumes
-    // from its journal on the next run. An error from `set_handler` is harmless, because the
-    // handler only sets the exit code.
+    // Exiting on Ctrl-C is safe at any point, even for commands that write files. An interrupted
+    // salvage has not written its MANIFEST yet, so no program can open the incomplete log. An
+    // interrupted repair resumes from its journal on the next run. If `set_handler` fails, Ctrl-C
+    // still stops the process, but with a different exit code.
     let _ = ctrlc::set_handler(|| std::process::exit(log_repair::CANCELLED));
     ExitCode::from(log_repair::run(std::env::args_os(), log_repair::Streams::of_process()))
 }

@@ -19,8 +19,8 @@ pub(crate) struct Arguments {
     /// Prints the manual page for COMMAND. The default is the main page of log-repair.
     #[arg(value_name = "COMMAND", conflicts_with = "out")]
     verb: Option<String>,
-    /// Writes all pages to this directory. Creates the directory if necessary, and replaces older
-    /// pages.
+    /// Writes all pages to this directory. Creates the directory if necessary, and overwrites
+    /// existing pages.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }

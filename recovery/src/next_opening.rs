@@ -15,11 +15,11 @@ pub(crate) enum NextOpening {
     Begins,
     /// Stonelog will open the log.
     Opens(Box<Recovery>),
-    /// By default, Stonelog will refuse to open the log. With `DamagePolicy::Serve`, a program can
-    /// read and write.
+    /// By default, Stonelog will refuse to open the log. With `DamagePolicy::Serve`, the log opens
+    /// for both reading and writing.
     OnlyServing(Box<Recovery>),
-    /// By default, Stonelog will refuse to open the log. With `DamagePolicy::Serve`, a program can
-    /// only read.
+    /// By default, Stonelog will refuse to open the log. With `DamagePolicy::Serve`, the log opens,
+    /// but only for reading.
     ReadsOnly,
     /// Stonelog will refuse to open the log, even with `DamagePolicy::Serve`.
     Refuses(Box<stonelog::Damage>),
@@ -62,7 +62,7 @@ impl NextOpening {
         }
     }
 
-    /// Describes in one sentence what will happen.
+    /// Describes in one sentence what will happen when the log is opened.
     pub(crate) fn describe(&self) -> String {
         match self {
             NextOpening::Begins => "opening the log creates a new, empty log".to_string(),

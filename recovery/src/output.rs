@@ -1,8 +1,8 @@
 //! Prints all output of this tool. Handles streams, colours, line wrapping, and value formatting.
 //!
-//! Only this module writes to stdout and stderr. It returns every stdout error to the caller, so
-//! that the command stops when a pipe closes. Log data is untrusted, so the module escapes the data
-//! before printing it as text.
+//! Only this module writes to stdout and stderr. If a write to stdout fails, the caller gets the
+//! error. This lets a command stop when its pipe closes. The contents of a log are untrusted, so
+//! this module escapes them before printing them as text.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
@@ -15,7 +15,7 @@ use anstyle::{AnsiColor, Style};
 use serde::Serialize;
 use stonelog::internals::names;
 
-/// The version of all JSON output. A new version means that a field has changed its meaning.
+/// The schema version of all JSON output. The version increases when a field changes its meaning.
 pub(crate) const SCHEMA_VERSION: u32 = 1;
 
 pub(crate) const GOOD: Style = AnsiColor::Green.on_default().bold();
@@ -60,7 +60,7 @@ impl Streams {
         }
     }
 
-    /// Prints a command line error, or the help that the user requested.
+    /// Prints a usage error, or the help text that the user requested.
     pub(crate) fn explain(self, error: &clap::Error) -> io::Result<()> {
         let (to, choice) = match error.use_stderr() {
             true => (self.stderr, self.choices.1),
@@ -173,8 +173,8 @@ impl Output {
         wrapped(text, self.text_columns()).into_iter().try_for_each(|line| self.line(styled(style, line)))
     }
 
-    /// Prints a command that an operator can copy. A long command is split into lines with
-    /// backslashes.
+    /// Prints a command that an operator can copy. Wraps a long command, and ends each continued
+    /// line with a backslash.
     pub(crate) fn command(&mut self, command: &str) -> io::Result<()> {
         command_lines(command).into_iter().try_for_each(|line| self.line(line))
     }
@@ -188,7 +188,7 @@ impl Output {
         self.writer.write_all(text.as_bytes())
     }
 
-    /// Prints a JSON document over several lines.
+    /// Pretty-prints a JSON document.
     pub(crate) fn document(&mut self, value: &impl Serialize) -> io::Result<()> {
         self.line(json(&serde_json::to_string_pretty(value).map_err(io::Error::from)?))
     }
@@ -245,7 +245,7 @@ const NAME: &str = "log-repair";
 const TEXT_COLUMNS: usize = 100;
 /// The width of a label in characters.
 const LABEL_COLUMNS: usize = 13;
-/// The prefix of a suggested command at the end of a message.
+/// In a message, this text introduces a suggested command. The command is the rest of the message.
 const RUN: &str = "run: ";
 
 /// Splits `text` into lines of at most `width` characters. A word that is longer than `width` is
@@ -298,8 +298,8 @@ fn broken(line: &str) -> String {
     text
 }
 
-/// Splits a long command into lines that can be copied. Breaks only before an option or an
-/// operator. Every line except the last ends with a backslash.
+/// Wraps a long command so that it still works when pasted into a shell. Each new line starts with
+/// an option or a shell operator. Every line except the last ends with a backslash.
 fn command_lines(command: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     let mut parts: Vec<String> = Vec::new();
@@ -410,7 +410,8 @@ pub(crate) fn records(offsets: &Range<u64>) -> String {
     }
 }
 
-/// Says which records are durable, and why. Some proofs already say which records are durable.
+/// Returns the text "all records below offset `end`, because `proof`". If `proof` already names
+/// those records, returns only `proof`.
 pub(crate) fn durable(end: u64, proof: &str) -> String {
     let records = format!("all records below offset {end}");
     if proof.contains(&records) { proof.to_string() } else { format!("{records}, because {proof}") }
@@ -476,8 +477,8 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// Escapes the control characters that serde leaves unchanged (those above U+001F). They occur only
-/// inside JSON strings, where `\u` escapes are valid.
+/// Escapes the control characters above U+001F, which serde leaves unchanged. The result is still
+/// valid JSON, because these characters occur only inside strings.
 fn json(text: &str) -> Cow<'_, str> {
     let is_hidden = |character: char| character >= ' ' && names::is_hidden(character);
     if !text.chars().any(is_hidden) {
@@ -495,8 +496,8 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            // Keep quotes unchanged. `escape_debug` doubles each backslash, so a backslash in the
-            // data never looks like an escape sequence.
+            // Skip `escape_debug` for quotes, because they need no escaping. Backslashes do need
+            // it, so that literal data never looks like an escape sequence.
             if matches!(character, '\'' | '"') {
                 text.push(character)
             } else {

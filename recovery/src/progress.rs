@@ -128,7 +128,8 @@ impl Drop for Progress {
 /// The approximate number of bytes in a file, or in a directory and its subdirectories. Errors are
 /// ignored here, because the command reports them later.
 fn total(path: &Path) -> u64 {
-    /// The maximum directory depth. This limit affects only the total of the progress bar.
+    /// The maximum directory depth. Files beyond this depth are omitted from the progress bar's
+    /// total, which is harmless.
     const MOST_DEPTH: usize = 16;
     let disk = ReadOnlyDisk::of(path);
     let (mut bytes, mut left) = (0u64, vec![(path.to_path_buf(), 0)]);
@@ -150,8 +151,9 @@ fn total(path: &Path) -> u64 {
 
 /// Wraps the operating system's disk, and reports each read to the progress bar.
 ///
-/// The methods `enter` and `like` must delegate to `inner`. Without `enter`, a repair would follow
-/// symlinks inside the log. Without `like`, running a repair as root would create root-owned files.
+/// The methods `enter` and `like` must delegate to `inner`. `inner.enter` prevents a repair from
+/// following symlinks inside the log. `inner.like` prevents root-owned files when the repair runs
+/// as root.
 struct CountedDisk {
     inner: Arc<dyn Disk>,
     on_read: OnRead,

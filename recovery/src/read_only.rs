@@ -1,12 +1,12 @@
 //! Read-only file access: `ReadOnlyDisk` for commands, and `StoreSource` for the scanner.
 //!
-//! [`ReadOnlyDisk`] passes read requests to the operating system. It refuses to create, write,
+//! [`ReadOnlyDisk`] forwards each read to the operating system. It refuses to create, write,
 //! rename, remove, lock or map a file. So a read-only command cannot change a log, even if the
 //! library has a bug.
 //!
-//! `ReadOnlyDisk` keeps the log's directory open, and never follows symlinks inside it. The reason
-//! is that the tool may run as root. With a symlink, the log's owner could trick the tool into
-//! reading a secret file.
+//! The tool may run as root. The log's owner could then use a symlink to trick the tool into
+//! reading a secret file. To prevent this attack, `ReadOnlyDisk` keeps the log's directory open,
+//! and never follows symlinks inside it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,8 @@ pub(crate) struct ReadOnlyDisk {
 impl ReadOnlyDisk {
     /// A disk for the log in `directory`.
     pub(crate) fn of(directory: &Path) -> ReadOnlyDisk {
-        // Ignore an error here. The next access to the directory reports it.
+        // Ignore an error here, because the next access to the directory will report the same
+        // error.
         let log = disk::retry_interrupted(|| OsDisk.enter(directory)).ok().flatten().map(Arc::new);
         ReadOnlyDisk { named: directory.to_path_buf(), log, ..ReadOnlyDisk::default() }
     }
@@ -52,8 +53,8 @@ impl ReadOnlyDisk {
         self.bytes_read.load(Ordering::Relaxed)
     }
 
-    /// Calls `read` with the right disk for `path`. A path inside the log uses the open directory
-    /// handle. Any other path uses `OsDisk`.
+    /// Calls `read` with the disk that handles `path`. Paths inside the log's directory go through
+    /// the open handle `self.log`. All other paths go through `OsDisk`.
     fn at<T>(&self, path: &Path, read: impl Fn(&dyn Disk, &Path) -> io::Result<T>) -> io::Result<T> {
         match (&self.log, path.strip_prefix(&self.named)) {
             (Some(log), Ok(below)) => read(log.disk.as_ref(), &log.directory.join(below)),
@@ -190,8 +191,8 @@ impl DiskFile for ReadOnlyFile {
         refused()
     }
 
-    /// Never maps the file, because an I/O error in a memory map kills the process. `read_at`
-    /// returns the error instead.
+    /// Never maps the file, because an I/O error in a memory map kills the process. Callers fall
+    /// back to `read_at`, which returns I/O errors normally.
     fn map(&self, _length: u64) -> io::Result<Option<Map>> {
         Ok(None)
     }
@@ -222,7 +223,8 @@ impl StoreSource {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// The raw bytes of the head and base sectors. If the file ends early, the result is shorter.
+    /// The raw bytes of the head and base sectors. If the file is shorter than two sectors, returns
+    /// the whole file.
     pub(crate) fn sectors(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; usize::try_from(store::FIRST_FRAME).unwrap_or(1024)];
         let got = disk::read_up_to(self.file.as_ref(), &mut bytes, 0)?;

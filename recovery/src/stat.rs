@@ -1,8 +1,8 @@
 //! `stat`: a summary of a log.
 //!
 //! `stat` is fast even for a large log, because it reads only enough to open the log. It takes the
-//! sizes of sealed segments from the MANIFEST. The payload size is an upper bound, because the
-//! exact size would require reading every frame.
+//! sizes of sealed segments from the MANIFEST. For the payload size, it prints only an upper bound.
+//! To get the exact size, it would have to read every frame.
 
 use std::io;
 use std::path::Path;
@@ -161,7 +161,8 @@ fn sizes(disk: &ReadOnlyDisk, findings: &Findings, segments: &[Segment]) -> Byte
     let headers = records.saturating_mul(HEADER_BYTES);
     let stores = findings.listing.stores.values().copied().fold(0, u64::saturating_add);
     let indexes = findings.listing.indexes.values().copied().fold(0, u64::saturating_add);
-    // Ignore a listing error. It means that the log was deleted while `stat` was running.
+    // Ignore an error from `list`. The error means that the log was deleted while `stat` was
+    // running.
     let entries = disk.list(&findings.directory).unwrap_or_default();
     let manifest = entries.iter().filter(|e| e.name == manifest::FILE_NAME || e.name == manifest::NEXT_NAME);
     let manifest = manifest.map(|entry| entry.length).fold(0, u64::saturating_add);
@@ -198,8 +199,8 @@ impl Written {
     }
 }
 
-/// Finds the last known recovery or truncation. The evidence is a segment with copied records, or a
-/// file in quarantine/.
+/// Finds the most recent recovery or truncation. Looks for segments with copied records, and for
+/// files in quarantine/.
 fn last_recovery(disk: &ReadOnlyDisk, findings: &Findings, state: &State) -> Option<LastRecovery> {
     let copies = findings.segments.iter().filter_map(|segment| {
         // A store's head shows whether a recovery created the store. `inspect` skipped sealed
@@ -303,7 +304,7 @@ fn show(json: &Json, output: &mut Output) -> io::Result<()> {
     show_segments(&json.segments, output)
 }
 
-/// Describes which records were durable, and gives the proof.
+/// Describes which records were durable, and how `stat` knows this.
 fn durable(json: &Json) -> String {
     let proven = output::durable(json.proven_end, &json.proof);
     match json.valid_end.saturating_sub(json.proven_end) {

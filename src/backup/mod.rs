@@ -1,9 +1,9 @@
 //! Backups: copies of a log in another directory. A program can append records during a backup.
 //!
-//! [`target`] runs the steps of a backup in the right order. [`transfer`] adds one segment to the
-//! backup, as a copy or as a hard link. Invariants: after a crash, the directory contains the
-//! earlier backup, the new backup, or an "unfinished" marker file. Nothing writes to a backup's
-//! store files, not even a log that shares them through hard links.
+//! [`target`] runs the steps of a backup. [`transfer`] adds one segment to the backup, as a copy or
+//! as a hard link. Invariants: after a crash, the directory contains the previous backup, the new
+//! backup, or an "unfinished" marker file. A backup's stores are never modified. This rule also
+//! applies to stores that the backup shares with a log through hard links.
 
 mod target;
 mod transfer;
@@ -24,8 +24,8 @@ pub(crate) use target::parts;
 pub(crate) use transfer::Part;
 pub(crate) use transfer::Trouble;
 
-/// The maximum number of new snapshots during one backup. A new snapshot is necessary if a store
-/// file changes while it is copied.
+/// The maximum number of new snapshots during one backup. The backup needs a new snapshot if a
+/// store changes during the copy.
 const MOST_LOOKS: u32 = 16;
 
 /// The result of [`Log::backup_to`](crate::Log::backup_to).
@@ -85,14 +85,13 @@ impl<'a, L: Fn() -> Result<Snapshot>> Looks<'a, L> {
         Ok(Looks { source, snapshot: look()?, look, left: MOST_LOOKS })
     }
 
-    /// Takes a new snapshot, because the store `id` does not match the old snapshot. A truncation
-    /// can change a store. A store also changes when the log overwrites the bytes of a failed
-    /// write.
+    /// Takes a new snapshot, because the store `id` does not match the old snapshot. A healthy
+    /// store can change: the log may truncate it, or overwrite the bytes of a failed write.
     ///
     /// # Errors
-    /// Returns [`Error::Damaged`] if both snapshots show the same state for the segment. In that
-    /// case, the log did not change the store, so only damage explains the mismatch. After
-    /// `MOST_LOOKS` new snapshots, the call gives up with the same error.
+    /// Returns [`Error::Damaged`] if the segment is the same in the old and the new snapshot. In
+    /// that case, the log did not cause the mismatch, so the store is damaged. The call also
+    /// returns `Error::Damaged` after `MOST_LOOKS` new snapshots.
     pub(crate) fn again(&mut self, id: u64, what: &str) -> Result<()> {
         let before = std::mem::replace(&mut self.snapshot, (self.look)()?);
         self.left = self.left.saturating_sub(1);

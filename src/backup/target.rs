@@ -1,12 +1,12 @@
 //! The directory to which a backup is written.
 //!
-//! If the directory has no backup yet, the first step creates an "unfinished" marker file. The
-//! MANIFEST is written after all segments.
+//! The first backup into a directory has three steps. It creates an "unfinished" marker file, adds
+//! all segments, and writes the MANIFEST.
 //!
-//! If the directory already has a backup, the first step reserves the new segment ids in the old
-//! MANIFEST. Stonelog ignores files with reserved ids, so the old backup stays usable while the new
-//! files are added. When all new files are complete, a new MANIFEST replaces the old one. The last
-//! step removes the files that the new MANIFEST does not list.
+//! To update an existing backup, Stonelog first reserves the ids of the new segments in the
+//! backup's MANIFEST. Stonelog ignores files with reserved ids, so adding the new files does not
+//! affect the existing backup. When all new files are complete, Stonelog writes a new MANIFEST.
+//! Finally, it removes the files that the new MANIFEST does not list.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -167,7 +167,7 @@ impl Target {
         let unfinished = listing.temporary.iter().filter(|name| *name != manifest::NEXT_NAME).cloned();
         let names: Vec<String> = stores.chain(indexes).chain(unfinished).collect();
         let removed = names.iter().try_for_each(|name| remove_if_present(disk, &self.place.path(name)));
-        // Without this sync, a power cut could bring the removed files back.
+        // Without this sync, the removed files could reappear after a power cut.
         let synced = if names.is_empty() { Ok(()) } else { disk::sync_dir(disk, &self.place.directory) };
         if let Err(error) = removed.and(synced.map_err(|e| Error::failed_sync(&self.place.directory, e))) {
             tracing::warn!(%error, "old files could not be deleted from the backup yet");
@@ -202,20 +202,22 @@ fn unfit(earlier: &State, log: &State) -> Option<String> {
     Some(why.to_string())
 }
 
-/// Returns the reason to refuse `directory` if it contains an unfinished backup of another log.
+/// Checks whether `directory` contains an unfinished backup of another log. Returns an error
+/// message if it does.
 fn other_backup(disk: &dyn Disk, directory: &Path, log: &State) -> Result<Option<String>> {
     let path = directory.join(names::UNFINISHED_BACKUP);
     let mut uuid = [0; 16];
     let length = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read))
         .and_then(|file| disk::read_up_to(file.as_ref(), &mut uuid, 0))
         .map_err(|error| Error::io("reading", &path, None, error))?;
-    // Ignore an incomplete marker file. It means that a backup crashed before it wrote any data.
+    // Ignore an incomplete marker file. In that case, the previous backup crashed before it copied
+    // any data.
     let is_other = length == uuid.len() && uuid != [0; 16] && uuid != log.uuid;
     Ok(is_other.then(|| "it contains an unfinished backup of another log".to_string()))
 }
 
-/// Checks whether a directory without a MANIFEST can take a backup. Returns the reason to refuse
-/// it, or `None`.
+/// Checks that a directory without a MANIFEST is empty. Returns an error message if the check
+/// fails.
 fn occupied(listing: &Listing) -> Option<String> {
     let stores = listing.stores.keys().map(|id| names::store(*id));
     let indexes = listing.indexes.keys().map(|id| names::index(*id));

@@ -1,9 +1,9 @@
 //! Adds one segment to a backup. The backup hard-links the store if possible, and copies it
 //! otherwise.
 //!
-//! Invariants: a store file gets its final name in the backup only after its bytes are durable. The
-//! backup reads and checks a copied file before renaming it. If a new file replaces a file of the
-//! earlier backup, both must begin with the same bytes.
+//! Invariants: a store gets its final name in the backup only after its bytes are durable. The
+//! backup verifies each copied file before renaming it. If the backup replaces a file, the old and
+//! the new file must begin with the same bytes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::segment::{self, Place, SealedEnd};
 
 /// Files are copied in chunks of this size.
 const PIECE_BYTES: usize = 1 << 20;
-/// The size of the sample that `has_store` compares in two stores, in addition to their headers.
+/// To compare two stores, `has_store` reads the header and a sample of this size from each store.
 /// The sample ends where the shorter store ends.
 const SAMPLE_BYTES: u64 = 4 << 10;
 
@@ -42,9 +42,9 @@ impl From<Error> for Trouble {
 pub(crate) enum Had {
     /// The file was already in the earlier backup.
     Kept,
-    /// The file is a hard link, and has this length in bytes.
+    /// The file is a hard link. The value is the file's length in bytes.
     Linked(u64),
-    /// The file is a copy, and has this length in bytes.
+    /// The file is a copy. The value is the file's length in bytes.
     Copied(u64),
 }
 
@@ -250,8 +250,8 @@ impl Transfer<'_> {
                 };
             }
         }
-        // Check that the new link points to `file.original`. Since that file was opened, a rename
-        // may have put another file at `file.from`.
+        // Check that the new link points to `file.original`. A concurrent rename may have replaced
+        // the file at the path `file.from`.
         let identity = |linked: Arc<dyn DiskFile>| linked.identity();
         let linked =
             disk::retry_interrupted(|| disk.open(&file.temporary, OpenMode::Read).and_then(identity));

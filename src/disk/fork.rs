@@ -1,8 +1,8 @@
 //! Protects open logs when the process is forked.
 //!
-//! A forked child has copies of its parent's logs, but it does not have the parent's threads. A
-//! parent thread may hold a lock during the fork. In the child, that lock is never released. So the
-//! child must not use the parent's logs. [`Origin`] detects whether a log belongs to the parent.
+//! A forked child inherits its parent's logs, but not the parent's threads. If one of these threads
+//! holds a lock during the fork, the lock is never released in the child. To avoid a deadlock, the
+//! child must not use the inherited logs. [`Origin`] detects whether a log is inherited.
 //!
 //! The child also inherits the descriptors of the parent's locked files. These descriptors would
 //! keep the files locked after the parent exits. To prevent that, a fork handler closes the files
@@ -31,8 +31,8 @@ pub(crate) struct Origin(u32);
 impl Origin {
     /// This process.
     pub(crate) fn here() -> Origin {
-        // Ignoring the error is safe, because opening the log directory reports the same error.
-        // Without the fork handler, Stonelog cannot detect a forked child.
+        // Stonelog needs the fork handler to detect a forked child. An error can be ignored here,
+        // because Stonelog reports the same error when it opens the log directory.
         #[cfg(unix)]
         let _ = unix::install();
         Origin(GENERATION.load(Ordering::Relaxed))
@@ -125,7 +125,7 @@ mod unix {
     /// By default, file descriptors on Linux are below `MOST_FILES`.
     static REGISTRY: [AtomicU64; MOST_FILES / 64] = [const { AtomicU64::new(0) }; MOST_FILES / 64];
     const MOST_FILES: usize = 1 << 20;
-    /// The index of the first unused word of the registry. All later words are unused too.
+    /// In `REGISTRY`, all elements at or after this index are unused.
     static UNUSED_FROM: AtomicUsize = AtomicUsize::new(0);
 
     /// While this value exists, the file's bit is set in the registry.
@@ -151,8 +151,8 @@ mod unix {
 
     impl Drop for Entry {
         fn drop(&mut self) {
-            // Do not clear the bit in a forked child. The fork handler has already cleared it, and
-            // it may belong to another file now.
+            // Do not clear the bit in a forked child. The fork handler has already cleared the bit,
+            // and another file may have reused the descriptor.
             if self.origin.is_here() {
                 self.word.fetch_and(!self.bit, Ordering::SeqCst);
             }
@@ -197,7 +197,7 @@ mod unix {
 mod other {
     use std::io;
 
-    /// Non-Unix systems have no forks, so a file is never shared.
+    /// Non-Unix systems have no `fork`, so this wrapper does nothing.
     #[derive(Debug)]
     pub(in crate::disk) struct Unshared<T>(T);
 

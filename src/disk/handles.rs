@@ -1,12 +1,12 @@
 //! Closes files that are not in use, and opens them again when they are needed.
 //!
-//! A process may have only a limited number of open files, often 1,024. A log can have thousands of
-//! files. [`Closing`] wraps a disk. The files of a `Closing` disk share a [`Pool`]. If too many
-//! files are open, the pool closes the files that were not used recently.
+//! The operating system limits the number of open files per process, often to 1,024. A log can have
+//! thousands of files. [`Closing`] wraps a disk, and tracks the disk's open files in a [`Pool`]. If
+//! too many files are open, the pool closes the files that were not used recently.
 //!
-//! Invariants: a file with unsynced changes stays open, because syncing a reopened file could miss
-//! earlier write errors. A file also stays open between `hold` and `release`. When the pool reopens
-//! a file, it checks that the file's identity has not changed.
+//! Invariants: a file with unsynced changes stays open. If the file were reopened, a sync might not
+//! report errors from writes through the old handle. A file also stays open between `hold` and
+//! `release`. When the pool reopens a file, it checks that the path still refers to the same file.
 
 use std::collections::VecDeque;
 use std::io;
@@ -71,8 +71,8 @@ impl Pool {
             looked_at.push(file);
         }
         drop(open);
-        // The files close when `closed` is dropped, outside the lock. Closing a deleted file is
-        // slow, because the filesystem must free its space.
+        // Dropping `closed` closes the files. The pool's lock is already released, because closing
+        // can be slow: the filesystem must free the space of deleted files.
         !closed.is_empty()
     }
 
@@ -197,8 +197,8 @@ struct ClosingFile {
     handle: RwLock<Option<Arc<dyn DiskFile>>>,
     used: AtomicBool,
     holds: AtomicU32,
-    /// `changes` is the number of modifications that require a sync. `synced` tells how many of
-    /// them are already synced.
+    /// `changes` counts the changes to the file. `synced` counts the changes that are already
+    /// synced.
     changes: AtomicU64,
     synced: AtomicU64,
 }
@@ -261,7 +261,7 @@ impl ClosingFile {
     }
 
     /// Closes the file if it is idle. An idle file is fully synced, has no `hold`, and was not used
-    /// since the last check.
+    /// since the previous `close_if_idle`.
     fn close_if_idle(&self) -> Option<Arc<dyn DiskFile>> {
         if self.used.swap(false, Ordering::Relaxed) {
             return None;
@@ -323,8 +323,8 @@ impl DiskFile for ClosingFile {
         self.change(|file| file.set_length(length))
     }
 
-    /// Reserved space needs no sync. If the disk writes zeros to reserve space, losing the zeros
-    /// does no harm.
+    /// Reserving space needs no sync. The disk may write zeros to reserve the space, but these
+    /// zeros do not need to be durable.
     fn reserve(&self, length: u64) -> io::Result<()> {
         self.with(|file| file.reserve(length))
     }

@@ -7,9 +7,9 @@
 //! published end. In Rust, changing the bytes behind a `&[u8]` is undefined behaviour, even if
 //! nobody reads them.
 //!
-//! A process uses maps only after it has locked the log, because another process could break the
-//! invariants. For example, if another process shortens a mapped file, reading the missing pages
-//! raises `SIGBUS`. A failing disk can cause `SIGBUS` too.
+//! A process must lock the log before it maps any file. Otherwise, another process could break the
+//! invariants, for example by truncating a mapped file. Reading the removed pages would raise
+//! `SIGBUS`. A failing disk can cause `SIGBUS` too.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,8 +1,8 @@
 //! Limits the number of memory maps in the process.
 //!
 //! Linux allows about 65,000 maps per process, and the memory allocator needs some of them. When
-//! the count reaches `LIMIT`, this module asks each log ([`Owner`]) to close its idle files. If the
-//! count reaches `2 * LIMIT`, this module creates no new maps.
+//! the number of maps reaches `LIMIT`, this module asks each log ([`Owner`]) to unmap its idle
+//! files. At `2 * LIMIT` maps, this module refuses to create more.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -65,7 +65,8 @@ pub(crate) fn add_owner(owner: Weak<dyn Owner>) {
 /// Maps a file for random reads. Returns `None` if the disk does not support maps.
 ///
 /// # Errors
-/// Returns an error if no more maps are possible. The caller can then read the file without a map.
+/// Returns an error if the process has too many maps. The caller can still read the file without a
+/// map.
 pub(crate) fn map(file: &dyn DiskFile, length: u64) -> io::Result<Option<Map>> {
     let limit = LIMIT.load(Ordering::Relaxed);
     if count() >= limit {
@@ -93,12 +94,12 @@ fn give_back(wanted: usize) {
     let owners: Vec<Arc<dyn Owner>> = match OWNERS.get(Arc::default).try_lock() {
         Ok(owners) => owners.iter().filter_map(Weak::upgrade).collect(),
         Err(TryLockError::Poisoned(owners)) => owners.into_inner().iter().filter_map(Weak::upgrade).collect(),
-        // Another thread has locked `OWNERS`. A later call tries again.
+        // Another thread has locked `OWNERS`. Do not wait: the next call of `give_back` will try
+        // again.
         Err(TryLockError::WouldBlock) => return,
     };
-    // Visit each log twice. `close_unread` keeps only the files that were read since its previous
-    // call. So the first visit closes the idle files, and the second visit closes nearly all
-    // others.
+    // Call `close_unread` twice for each log. The first call closes the idle files, and marks the
+    // remaining files as idle. So the second call closes nearly all remaining files.
     for owner in owners.iter().chain(&owners) {
         if count() <= wanted {
             return;

@@ -26,7 +26,7 @@ pub use sim::SimDisk;
 
 use crate::mutant::{self, Mutant};
 
-/// The size of a sector in bytes. A device writes a whole sector or nothing.
+/// The size of a sector in bytes. A device writes each sector atomically.
 pub const SECTOR_BYTES: u64 = 512;
 
 /// How a file is opened.
@@ -77,8 +77,8 @@ pub struct Identity {
 pub enum Background {
     /// Stonelog's own threads.
     Threads,
-    /// The calling threads do the background work. [`Disk::random`] decides when, so a simulated
-    /// run with the same seed repeats exactly.
+    /// The program's own threads do the background work when they call the log. [`Disk::random`]
+    /// decides when the work runs, so the same seed always produces the same simulation.
     Inline,
 }
 
@@ -94,13 +94,14 @@ pub enum LockAttempt {
     },
 }
 
-/// An advisory lock. The lock ends when this value is dropped, or when the process ends.
+/// An advisory lock. It is released when this value is dropped, or when the process exits.
 pub trait DiskLock: Send + Sync + fmt::Debug {}
 
 /// Provides files, a clock, the process id, and random numbers.
 ///
-/// All methods return plain [`io::Error`]s. The callers add the name of the file, and tell the user
-/// what to do. Any call may return `ErrorKind::Interrupted`. The callers then repeat the call.
+/// All methods return plain [`io::Error`]s. The caller adds context to the error: the file name,
+/// and advice for the user. Any method may return `ErrorKind::Interrupted`. In that case, the
+/// caller retries.
 pub trait Disk: Send + Sync + fmt::Debug {
     /// Opens an existing log directory. Returns a new disk, which can access only this directory.
     ///
@@ -124,9 +125,9 @@ pub trait Disk: Send + Sync + fmt::Debug {
         None
     }
 
-    /// Returns a view of this disk that uses the file at `path` as a template. New files get the
-    /// template's owner and mode. If the program has set a mode explicitly, they get that mode
-    /// instead. Returns `None` if this disk does not support file owners.
+    /// Returns a view of this disk. Files created through the view get the same owner and mode as
+    /// the file at `path`. A mode set with `with_file_mode` takes priority. Returns `None` if this
+    /// disk does not support file owners.
     fn like(&self, path: &Path) -> io::Result<Option<Arc<dyn Disk>>> {
         let _ = path;
         Ok(None)
@@ -142,21 +143,22 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Checks whether earlier syncs really wrote their data.
+    /// Checks whether the completed syncs really made their data durable.
     ///
-    /// On ext4, a sync can report success although its data is lost. The cause is another sync that
-    /// fails at the same time (see docs/GUARANTEES.md, A1). [`sync_file`] and [`sync_dir`] call
-    /// this method after every sync, and treat an error as a failed sync. A disk that cannot check
-    /// its syncs returns `Ok`.
+    /// On ext4, a failing sync can cause a concurrent sync to wrongly report success (see
+    /// docs/GUARANTEES.md, A1). To detect this case, [`sync_file`] and [`sync_dir`] call this
+    /// method after every sync. If this method returns an error, the sync counts as failed. A disk
+    /// that does not support the check returns `Ok`.
     fn confirm_sync(&self) -> io::Result<()>;
 
-    /// Renames a file. An existing file with the new name is replaced.
+    /// Renames a file. If `to` already exists, it is replaced.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Creates a hard link: the file `from` gets the second name `to`. The name `to` must not exist
     /// yet. `from` may be in another directory of the same filesystem.
     ///
-    /// Returns `Unsupported` if the disk has no hard links. Callers then copy the file.
+    /// Returns `Unsupported` if the disk does not support hard links. In that case, the caller
+    /// copies the file instead.
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
         let _ = (from, to);
         Err(io::ErrorKind::Unsupported.into())
@@ -165,8 +167,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Removes a name. The file is deleted when its last name is removed.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Deletes an empty directory. Returns `Unsupported` if the disk cannot delete directories. The
-    /// directory then stays.
+    /// Deletes an empty directory. Returns `Unsupported` if the disk cannot delete directories.
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         let _ = path;
         Err(io::ErrorKind::Unsupported.into())
@@ -225,15 +226,15 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Reads up to `buffer.len()` bytes at `position`. Returns 0 at the end of the file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
 
-    /// Like [`read_at`](Self::read_at), but for bytes that are read only once, such as reserved
-    /// zeros. The disk may bypass its cache.
+    /// Like [`read_at`](Self::read_at), but may bypass the page cache. Use it for bytes that are
+    /// read only once, such as the zeros in preallocated space.
     fn read_past_cache_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.read_at(buffer, position)
     }
 
-    /// Skips a hole in the file, like `SEEK_DATA`. Searches from `position`, and returns where the
-    /// next data may begin. All skipped bytes are zeros. Returns the file's length if no data
-    /// follows. An implementation is allowed to skip nothing and return `position`.
+    /// Skips the hole at `position`, like `SEEK_DATA`, and returns the position after the hole. All
+    /// skipped bytes are zeros. Returns the file's length if no data follows. Skipping is optional:
+    /// an implementation may always return `position`.
     fn next_data(&self, position: u64) -> io::Result<u64> {
         Ok(position)
     }
@@ -253,9 +254,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Shortens the file to `length`, or extends the file with zeros. Does not reserve space.
     fn set_length(&self, length: u64) -> io::Result<()>;
 
-    /// Reserves space up to `length`, and makes the file at least that long. New bytes are zeros.
-    /// Later writes to reserved bytes cannot run out of space. Fails with `StorageFull` on a full
-    /// disk.
+    /// Preallocates the first `length` bytes of the file, so that writing to them cannot run out of
+    /// space. If the file is shorter than `length`, extends it with zeros. Fails with `StorageFull`
+    /// on a full disk.
     fn reserve(&self, length: u64) -> io::Result<()>;
 
     /// Maps the first `length` bytes of the file for reading. The file may be shorter than
@@ -275,7 +276,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         Ok(None)
     }
 
-    /// Tells the disk that the file was renamed to `path`. The disk uses this name when it reopens
+    /// Tells the disk that the file was renamed to `path`. The disk needs the new path to reopen
     /// the file.
     fn renamed(&self, path: &Path) {
         let _ = path;
@@ -361,7 +362,7 @@ pub(crate) fn read_exact_past_cache_at(
 /// less than `buffer.len()` only at the end of the file.
 ///
 /// # Errors
-/// The errors of the disk, except `EINTR`.
+/// Returns the disk's errors. `EINTR` causes a retry instead.
 pub fn read_up_to(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     let mut done = 0;
     while let Some(rest) = buffer.get_mut(done..).filter(|rest| !rest.is_empty()) {
@@ -396,18 +397,18 @@ pub fn write_all_at(file: &dyn DiskFile, bytes: &[u8], position: u64) -> io::Res
 /// Opens a log directory. If `Disk::enter` returns `None`, the result contains the original `disk`.
 ///
 /// # Errors
-/// The errors of the disk, except `EINTR`.
+/// Returns the disk's errors. `EINTR` causes a retry instead.
 pub fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Entered> {
     let entered = retry_interrupted(|| disk.enter(directory))?;
     Ok(entered.unwrap_or_else(|| Entered { disk: disk.clone(), directory: directory.to_path_buf() }))
 }
 
-/// Syncs a file, and checks whether the sync really wrote the data. After a failed sync, the
-/// content of the disk is unknown. Do not repeat the sync, because a second sync may return success
-/// without writing anything.
+/// Syncs a file, and checks whether the sync really wrote the data. After a failed sync, the file's
+/// content on the disk is unknown. Never retry a failed sync: the retry may report success without
+/// writing anything.
 ///
 /// # Errors
-/// The errors of the disk, except `EINTR`.
+/// Returns the disk's errors. `EINTR` causes a retry instead.
 pub fn sync_file(disk: &dyn Disk, file: &dyn DiskFile) -> io::Result<()> {
     retry_interrupted(|| file.sync())?;
     confirm(disk)
@@ -432,11 +433,11 @@ pub(crate) fn check_named(disk: &dyn Disk, file: &dyn DiskFile, path: &Path) -> 
     Err(io::Error::new(io::ErrorKind::NotFound, "the file was deleted while the log was open"))
 }
 
-/// Syncs the names in a directory, and checks whether the sync really wrote them. See
+/// Syncs a directory, and checks whether the sync really wrote the directory's entries. See
 /// [`sync_file`].
 ///
 /// # Errors
-/// The errors of the disk, except `EINTR`.
+/// Returns the disk's errors. `EINTR` causes a retry instead.
 pub fn sync_dir(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     retry_interrupted(|| disk.sync_dir(path))?;
     confirm(disk)
@@ -449,7 +450,7 @@ fn confirm(disk: &dyn Disk) -> io::Result<()> {
 /// Deletes a file if it exists.
 ///
 /// # Errors
-/// The errors of the disk, except `NotFound`.
+/// Returns the disk's errors, but ignores `NotFound`.
 pub(crate) fn remove_if_present(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     match retry_interrupted(|| disk.remove(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

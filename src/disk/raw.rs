@@ -10,9 +10,9 @@ use memmap2::MmapRaw;
 
 /// Returns the bytes of `map` in `range`, or `None` if the range is out of bounds.
 ///
-/// The returned slice is sound only while these bytes are in the file and do not change. The
-/// compiler cannot check this condition. The callers of [`Map::publish`](super::Map::publish)
-/// guarantee that the condition is true.
+/// The bytes in `range` must stay in the file, unchanged, while the returned slice exists. The
+/// compiler cannot check this rule. The callers of [`Map::publish`](super::Map::publish) are
+/// responsible for it.
 #[inline]
 pub(super) fn map_bytes(map: &MmapRaw, range: Range<usize>) -> Option<&[u8]> {
     if range.start > range.end || range.end > map.len() {
@@ -43,9 +43,9 @@ pub(super) fn on_fork(
     }
 }
 
-/// Closes the file behind the descriptor `number`, and points the descriptor at `/` instead. The
-/// descriptor can no longer be used to read, write, or lock. A plain `close` would let another file
-/// reuse the number. Dropping the original `File` would then close that other file.
+/// Closes a file, but keeps its descriptor `number` occupied by redirecting it to `/`. The
+/// descriptor can no longer read, write, or lock. After a plain `close`, an unrelated file could
+/// reuse the descriptor. Dropping the original `File` would close that unrelated file.
 ///
 /// Call this function only in a forked child, and do not use the descriptor afterwards. The
 /// function is async-signal-safe.
@@ -62,7 +62,7 @@ pub(super) fn make_harmless(number: usize) {
     unsafe {
         let mut harmless = libc::open(c"/".as_ptr(), FLAGS);
         if harmless < 0 {
-            // No file handle is free, so close this file and try again.
+            // `open` needs a free descriptor. Close `handle` to free one, and try again.
             libc::close(handle);
             harmless = libc::open(c"/".as_ptr(), FLAGS);
         }

@@ -11,7 +11,8 @@
 //!   only if its calls always arrive in the same order.
 //! - After a crash, no call changes the disk until the next boot. When a process ends, its handles
 //!   and locks become invalid.
-//! - Every I/O call of [`Disk`] and [`DiskFile`] is exactly one step.
+//! - The simulation counts its progress in *steps*. One step is one I/O call on [`Disk`] or
+//!   [`DiskFile`].
 //!
 //! The disk exists only in memory. A test can copy the disk at any time, and simulate a crash of
 //! the copy. The copy and the crash take only microseconds.
@@ -95,8 +96,9 @@ pub struct SimDisk {
 struct State {
     medium: Medium,
     faults: Faults,
-    /// The random generator for the disk's own decisions. The code under test has a separate
-    /// generator, `random`, so that injected faults do not change its numbers.
+    /// The random generator for the disk's own decisions. The code under test uses a separate
+    /// generator, `random`. So that code gets the same random numbers with or without injected
+    /// faults.
     chance: Chance,
     random: Chance,
     millis: u64,
@@ -152,8 +154,7 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Sets which threads do background work, and returns the disk. The default is
-    /// [`Background::Inline`].
+    /// Sets which threads run the background work. The default is [`Background::Inline`].
     #[must_use]
     pub fn with_background(self, background: Background) -> Self {
         self.set_background(background);
@@ -177,10 +178,9 @@ impl SimDisk {
         self.state().millis = millis;
     }
 
-    /// Returns an independent copy of the disk. The copy has the same bytes, names, pending
-    /// changes, seeds, counters, faults, and planned crash. The copy has no open handles, no locks,
-    /// and no recorded `Moment` values. Copying is cheap, because both disks share their bytes
-    /// until one of them changes.
+    /// Returns an independent copy of the disk, including its pending changes, seeds, counters,
+    /// faults, and planned crash. Open handles, locks, and recorded `Moment` values are not copied.
+    /// The call is cheap, because the disks use copy-on-write.
     #[must_use]
     pub fn fork(&self) -> Self {
         let mut state = self.state();
@@ -197,7 +197,8 @@ impl SimDisk {
     // ---- crashes -----------------------------------------------------------------------------
 
     /// Simulates a crash of the process, and starts a new process. All open handles and locks
-    /// become invalid. Written bytes can still be read, but a later power loss can remove them.
+    /// become invalid. Unsynced writes stay in the cache, so they are readable but still not
+    /// durable.
     pub fn process_crash(&self) {
         self.state().boot();
     }
@@ -217,11 +218,11 @@ impl SimDisk {
         self.state().medium.pending()
     }
 
-    /// Plans a crash at the `nth` mutating call from now (see [`Operation::is_mutation`]). 1 means
-    /// the next mutating call, and 0 cancels a planned crash. The crashing call and all later calls
+    /// Schedules a crash for the `nth` call that changes the disk (see [`Operation::is_mutation`]).
+    /// Pass 1 for the next call, or 0 to cancel the crash. The `nth` call and all calls after it
     /// fail with "simulated crash". To restart the machine, call
     /// [`process_crash`](Self::process_crash) or [`power_loss`](Self::power_loss). A restart
-    /// cancels any planned crash.
+    /// cancels any scheduled crash.
     pub fn crash_at_mutation(&self, nth: u64) {
         self.state().crash_in = (nth > 0).then_some(nth);
     }
@@ -251,15 +252,15 @@ impl SimDisk {
     }
 
     /// A hash of the disk's visible content: names, lengths, and bytes. The hash does not show how
-    /// much space is used, or which changes are still pending. If two disks have equal digests
-    /// right after a power loss, they behave the same from then on. The exception is
-    /// [`UnwrittenBytes::Stale`]: another power loss can leave different stale bytes on each disk.
+    /// much space is used, or which changes are still pending. Right after a power loss, two disks
+    /// with equal digests are equivalent. Exception: with [`UnwrittenBytes::Stale`], the next power
+    /// loss can leave different stale bytes on each disk.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.state().medium.digest(false)
     }
 
-    /// The digest that the disk would have after it lost all pending changes.
+    /// Like `digest`, but hashes only the durable content, without the pending changes.
     #[must_use]
     pub fn durable_digest(&self) -> u64 {
         self.state().medium.digest(true)
@@ -289,10 +290,9 @@ impl SimDisk {
     /// Sets the disk's capacity in bytes. Files use space in whole pages of 4096 bytes. With
     /// `None`, the limit is 4 GiB.
     ///
-    /// Only written or reserved pages count toward the capacity. File names and holes from
-    /// `set_length` take no space. A write that only partly fits becomes a short write. If no byte
-    /// fits, the write fails with `StorageFull`. `reserve` either reserves all requested bytes or
-    /// changes nothing.
+    /// Only written or reserved pages count toward the capacity. File names and holes take no
+    /// space. A write stores as many bytes as fit on the disk. If no byte fits, the write fails
+    /// with `StorageFull`. `reserve` either reserves all requested bytes or changes nothing.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().medium.capacity = bytes;
     }

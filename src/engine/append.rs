@@ -1,8 +1,8 @@
 //! Appends batches, and reads records.
 //!
-//! [`Core::append`] gives each record its offset, and encodes the records. Depending on the
-//! durability mode, the function then waits for the commit. Invariant: a record gets an offset only
-//! if the buffers and the segment have room for it.
+//! [`Core::append`] gives each record its offset, and encodes the records. With
+//! `Durability::Always`, it also waits for the commit. Invariant: before a record gets an offset,
+//! there is room for it in the buffers and in the segment.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ pub(crate) enum Accepted<G> {
     NotBefore(Obstacle),
 }
 
-/// The reason why a batch cannot be accepted yet. Every obstacle requires waiting for disk I/O.
+/// The reason why the log cannot accept a batch yet. In every case, the batch must wait for disk
+/// I/O.
 pub(crate) enum Obstacle {
     /// The log is being truncated or closed.
     Paused,
@@ -67,8 +68,8 @@ impl Core {
     /// Waits until the log has room for a batch. Then gives each record its offset, and encodes the
     /// records.
     ///
-    /// The callback `take` receives the `Group` of the batch's commit. Clone the group only if you
-    /// will wait for the commit. The clone costs as much as locking `tail`.
+    /// The callback `take` receives the `Group` that will report the commit's result. Clone the
+    /// group only if you need to wait for the commit. Cloning is as slow as locking `tail`.
     pub(crate) fn accept<G>(
         &self,
         batch: &[Hashed<'_>],
@@ -141,8 +142,9 @@ impl Core {
             Obstacle::Paused => self.manifest().map(drop),
             Obstacle::Unwritten(bytes) => self.relieve(bytes),
             Obstacle::NoSpaceReserved(space) => match space.store.reserve(space.end, space.most) {
-                // The disk has no room for the records that a crash recovery would copy. Commit now
-                // to reduce the number of those records.
+                // The log reserves extra space so that crash recovery can copy the newest records.
+                // The disk is too full for that reservation. Commit now, so that less extra space
+                // is needed.
                 Err(error) if error.is_no_space() && space.or_commit => self.commit_now(),
                 reserved => self.or_remove_files(reserved),
             },
@@ -151,8 +153,8 @@ impl Core {
     }
 
     /// Tries to free disk space if `outcome` is `NoSpace`. Deletes the segment files that are
-    /// queued for removal. If there are none, removes expired records. Returns `Ok` if anything was
-    /// deleted, and the caller must then retry its operation.
+    /// queued for removal. If the queue is empty, removes expired records instead. If anything was
+    /// deleted, returns `Ok` to make the caller retry its operation.
     fn or_remove_files(&self, outcome: Result<()>) -> Result<()> {
         match outcome {
             Err(error)
@@ -174,7 +176,8 @@ impl Core {
             let view = self.view.load();
             match self.read_from(&view, offset, end) {
                 Ok(payload) => return Ok(payload),
-                // The segments have changed during the read, so the error may be wrong. Try again.
+                // The view changed during the read, so the outdated view may have caused the error.
+                // Try again with the new view.
                 Err(_) if !Arc::ptr_eq(&view, &self.view.load()) => {}
                 Err(error) => return Err(self.truncated_or(offset, error)),
             }

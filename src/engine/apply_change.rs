@@ -1,8 +1,8 @@
 //! Applies a `Change`, which updates named values and can truncate the log.
 //!
-//! Concurrent callers share one write to the manifest, and one sync. The first caller becomes the
-//! leader, and writes the changes of all callers. Invariant: the log writes a value only after all
-//! earlier records are durable.
+//! Concurrent callers share one write to the manifest, and one sync. One caller, the leader, writes
+//! the changes of all callers. Invariant: if a record was appended before a value was set, the
+//! record becomes durable first.
 //!
 //! Lock order: `values.stage`, `manifest`, all other locks.
 
@@ -41,8 +41,7 @@ impl Core {
         self.check_poison()
     }
 
-    /// Truncates the log. Writes the truncation and all queued values in one batch of manifest
-    /// edits.
+    /// Truncates the log. Writes the truncation and all queued values to the manifest in one batch.
     fn truncate(&self, truncation: Truncation, change: &Change) -> Result<()> {
         let writing = self.write_values();
         let allowed = self.changing().and_then(|manifest| {
@@ -74,14 +73,14 @@ impl Core {
         outcome
     }
 
-    /// Makes all earlier records and values durable.
+    /// Syncs all records and values that were added before this call.
     pub(crate) fn sync(&self) -> Result<()> {
         self.values.take_lost().map_or(Ok(()), Err)?;
         if self.values.is_idle() { self.sync_records() } else { self.wait_for_values(&self.values.group()) }
     }
 
-    /// Starts a sync. Returns the `Group` to wait on, and the `Work` that must run. The group
-    /// reports success when all earlier records and values are durable.
+    /// Starts a sync of all records and values that were added before this call. Returns a `Group`,
+    /// which reports the result of the sync, and the `Work` that the sync requires.
     pub(crate) fn start_sync(&self) -> Result<(Arc<Group>, Work)> {
         self.values.take_lost().map_or(Ok(()), Err)?;
         if !self.values.is_idle() {
@@ -102,9 +101,9 @@ impl Core {
     /// Returns the `Group` of the next commit, or `None` if all records are durable.
     pub(crate) fn records_to_sync(&self) -> Result<Option<Arc<Group>>> {
         let tail = lock(&self.tail);
-        // Hold the tail's lock during `check_poison`. Without the lock, another thread could poison
-        // the log just after the check. The caller would then wait for ever, because its new group
-        // would never get a result.
+        // Hold the `tail` lock during `check_poison`. Otherwise, another thread could poison the
+        // log between the check and the call to `tail.group()`. The returned group would never get
+        // a result, so the caller would wait forever.
         self.check_poison()?;
         Ok((tail.next_offset() != self.durable_end()).then(|| tail.group().clone()))
     }
@@ -125,7 +124,8 @@ impl Core {
         true
     }
 
-    /// Writes queued values on behalf of async callers, which cannot act as the leader.
+    /// Writes the queued values for async callers. These callers must not block, so they cannot
+    /// write the values themselves.
     pub(crate) fn store_waiting_values(&self) {
         self.store_values(lock(&self.values.stage));
     }

@@ -1,9 +1,8 @@
 //! Delays a commit briefly, so that more threads can join it.
 //!
-//! When a commit finishes, its threads wake up and usually append again at once. If the fastest
-//! thread started the next commit immediately, about half of the threads would miss it. To avoid
-//! that, the early threads wait briefly for the late ones. The last thread to arrive leads the
-//! commit.
+//! After a commit, the waiting threads wake up, and most of them append again at once. If the
+//! fastest thread started the next commit immediately, only about half of the threads could join
+//! that commit. So each thread waits briefly for the others. The last thread runs the commit.
 //!
 //! Invariants: this module decides only when a commit starts, not which records the commit
 //! contains. The maximum delay is twice the duration of the last commit, capped at 1 ms.
@@ -29,29 +28,30 @@ use crate::sync::time::Instant;
 const LONGEST: Duration = Duration::from_millis(1);
 /// The maximum backoff (`Plan::penalty`), in commits.
 const MOST_SKIPPED: u32 = 64;
-/// A commit waits for at most this many threads. Waking a larger group takes about as long as a
-/// sync. It is faster to start the sync and let the remaining threads wake up in parallel.
+/// A commit waits for at most this many threads. Waking more threads would take about as long as a
+/// sync. So the sync starts while the remaining threads are still waking up.
 const ENOUGH: u64 = 32;
 
 /// Decides when the next commit starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Plan {
-    /// The arrival count at the start of the last commit.
+    /// The value of `Arrivals::count` when the previous commit started.
     taken: u64,
-    /// The next commit starts when the arrival count reaches this value. 0 means no delay.
+    /// The next commit starts when `Arrivals::count` reaches this value. With 0, the commit starts
+    /// without a delay.
     expected: u64,
-    /// The length of the backoff, in commits. If too few threads arrive during a delay, the next
-    /// `penalty` commits skip the delay. Each wasted delay doubles `penalty`, and each useful delay
-    /// halves it.
+    /// The length of the backoff, in commits. A delay is wasted if too few threads join the commit.
+    /// After a wasted delay, `penalty` doubles, and the next `penalty` commits start without a
+    /// delay. After a useful delay, `penalty` is halved.
     penalty: u32,
     /// The number of commits that remain in the current backoff.
     skipped: u32,
 }
 
 impl Plan {
-    /// Returns the plan for the next commit. `taken` is the arrival count at the start of the last
-    /// commit. `arrived` is the current count. The plan expects every thread of the last commit to
-    /// wake up and append again.
+    /// Returns the plan for the next commit. Assumes that all threads from the previous commit will
+    /// append again. `taken` is the value of `Arrivals::count` when the previous commit started.
+    /// `arrived` is the current value.
     fn next(self, taken: u64, arrived: u64) -> Plan {
         let came = taken.saturating_sub(self.taken);
         let wanted = self.expected.saturating_sub(self.taken);
@@ -69,8 +69,8 @@ impl Plan {
     }
 }
 
-/// Counts the threads that wait for commits. The counters affect only timing, so shuttle does not
-/// need to model them. They always use `std` atomics and a `std` mutex.
+/// Counts the threads that wait for commits. This struct uses `std` atomics and a `std` mutex, even
+/// in `shuttle` tests. `shuttle` does not need to control them, because they affect only timing.
 #[derive(Debug)]
 pub(crate) struct Arrivals {
     count: AtomicU64,
@@ -119,8 +119,8 @@ impl Arrivals {
             return None;
         }
         if EXPLORED {
-            // The clock does not advance under shuttle, so the deadline would never pass. Wait only
-            // once instead.
+            // In `shuttle` tests, the clock does not advance, so the deadline would never pass.
+            // Ignore the deadline, and let the caller wait exactly once.
             return (!again).then_some(Duration::ZERO);
         }
         let left = self.deadline.load(Ordering::SeqCst).saturating_sub(self.now());
@@ -149,8 +149,8 @@ impl Arrivals {
 mod tests {
     use super::*;
 
-    /// Returns the plan after one commit. `covered` counts the threads in the commit. `since`
-    /// counts the threads that arrived during the commit.
+    /// Returns the plan after one commit. `covered` is the number of threads that arrived before
+    /// the commit started. `since` is the number that arrived while it was running.
     fn after(covered: u64, since: u64) -> Plan {
         Plan::default().next(covered, covered + since)
     }

@@ -1,9 +1,9 @@
 //! The background work of one log.
 //!
-//! Four tasks run on the shared [`threads`](crate::engine::threads). The `commit` task commits
-//! records when no caller is waiting, and the `values` task writes named values. The `keep` task
-//! prepares, seals, and removes segments. The `write` task flushes buffered records while appends
-//! continue. A simulated disk has no background threads, so callers run the tasks at random times.
+//! Each log has four background tasks, which run on the shared [`threads`](crate::engine::threads).
+//! `commit` commits records, and `values` writes named values. `keep` prepares, seals, and removes
+//! segments. `write` writes buffered records to the store. With a simulated disk, the program's own
+//! threads run these tasks at random times.
 //!
 //! Invariant: a task may run at any time, even after the log was closed. In a closed log, a task
 //! has nothing to do.
@@ -75,8 +75,8 @@ pub(crate) fn run(core: &Arc<Core>, job: impl FnOnce() -> Result<()> + Send + 's
     let users = core.tasks.users.clone();
     jobs(core).run_beside(move || {
         let _using = users.enter();
-        // `running` holds a reference to `Core`, and must be dropped before `_using`. Rebinding it
-        // here ensures that order.
+        // `running` holds a reference to `Core`, so it must be dropped before `_using`. Declare it
+        // after `_using`, because Rust drops local variables in reverse order.
         let running = running;
         running.settle(&job());
     });
@@ -115,8 +115,8 @@ impl Drop for Running {
 
 fn commit(core: &Core) {
     if core.has_uncommitted() {
-        // Ignore the error here, because the waiting threads get the same error. Later callers get
-        // an error too, because the log is poisoned.
+        // The error can be ignored here. The waiting threads receive it through their `Group`. It
+        // also poisons the log, so future calls will fail.
         let _ = core.commit_now();
     }
 }

@@ -1,8 +1,8 @@
 //! Lists the background threads that are using a log.
 //!
-//! A background thread keeps the log's files open, which prevents unmounting the filesystem. For
-//! that reason, dropping the last log handle blocks until the background threads finish. Invariant:
-//! if a background thread drops the last handle, it waits only for the other threads.
+//! While a background thread uses a log, the log's files stay open, and the filesystem cannot be
+//! unmounted. So dropping the last handle of the log waits for the background threads. Invariant: a
+//! background thread that drops the last handle never waits for itself.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,13 +10,12 @@ use std::time::Duration;
 use crate::sync::EXPLORED;
 use crate::sync::thread::{self, ThreadId};
 
-/// The maximum time that `drop` waits for the background threads. A background thread may run an
-/// application's waker, and that waker may be waiting for `drop` to return. Without a timeout, the
-/// two would deadlock.
+/// The maximum time that `drop` waits for the background threads. The timeout prevents a deadlock.
+/// A background thread can call the application's `Waker`, which might block until `drop` returns.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The background threads that are using a log. `state` is locked only briefly, and is a `std`
-/// mutex even under shuttle.
+/// The background threads that are using a log. `state` is locked only briefly. It is a `std`
+/// mutex, even in `shuttle` tests.
 #[derive(Default)]
 pub(crate) struct Users {
     state: Mutex<State>,
@@ -48,8 +47,8 @@ impl Users {
         Some(Use(self.clone()))
     }
 
-    /// Stops further background threads from using the log, and waits for the current ones to
-    /// finish.
+    /// Makes all future `enter` calls return `None`. Waits for the background threads that are
+    /// still using the log.
     pub(crate) fn end(&self) {
         let me = thread::current().id();
         let mut state = self.lock();

@@ -1,16 +1,17 @@
 //! Group commit: writes encoded records, syncs them, and wakes the threads that wait.
 //!
-//! One waiting thread becomes the leader. It writes the records, syncs the stores, and updates
-//! `durable_end`. It holds `sync_stage` throughout, so commits never overlap. Two overlapping syncs
-//! could give different results for the same records.
+//! One waiting thread becomes the leader. The leader writes the records, syncs the stores, and
+//! updates `durable_end`. It holds the `sync_stage` lock during all three steps, so commits never
+//! overlap. If two syncs of the same records overlapped, one could fail while the other reports
+//! success.
 //!
-//! Invariants: a record counts as durable only after every changed store was synced successfully.
-//! Each sync must have begun after the record was written. After a failed sync, no more records are
-//! acknowledged.
+//! Invariants: a record counts as durable only after every changed store was synced successfully. A
+//! sync covers only the records that were written before the sync started. After a failed sync, the
+//! log acknowledges no more records.
 //!
-//! A waiting caller leads the commit, because a background thread would add two context switches
-//! per record. A background thread writes the records when no caller is waiting. See
-//! docs/decisions/0015-a-scribe-writes-ahead.md.
+//! One of the waiting callers runs the commit. Using a background thread instead would cost two
+//! context switches per record. If no caller is waiting, a background thread writes the records.
+//! See docs/decisions/0015-a-scribe-writes-ahead.md.
 //!
 //! A thread that takes several locks must take them in this order: `manifest`, `sync_stage`,
 //! `write_stage`, `tail`.
@@ -34,9 +35,10 @@ use crate::segment::store::Store;
 use crate::sync::atomic::Ordering;
 use crate::sync::{MutexGuard, TryLockError, thread};
 
-/// The log syncs after this many bytes in every durability mode, so that a recovery is always fast.
+/// In every durability mode, the log syncs after it has written this many bytes. Limiting the
+/// unsynced data keeps crash recovery fast.
 pub(crate) const SYNC_EVERY_BYTES: u64 = 16 << 20;
-/// If there are more unsynced bytes than this, an append waits for a sync.
+/// When the number of unsynced bytes exceeds this limit, `append` waits for a sync.
 pub(crate) const MOST_UNSYNCED_BYTES: u64 = 4 * SYNC_EVERY_BYTES;
 
 impl Core {
@@ -85,16 +87,16 @@ impl Core {
             }
             match early {
                 Some(time) => group.nap(time),
-                // Try again before parking, to avoid a lost wakeup. If the leader finished just
-                // before our `register` call, it will not wake us. If it finishes after that call,
-                // it will.
+                // Call `try_lead` again before parking, to avoid a lost wakeup. The leader wakes
+                // only registered threads, and it may have finished just before this thread
+                // registered.
                 None if try_lead() => {}
                 None => thread::park(),
             }
         }
     }
 
-    /// Leads a commit, unless another thread is leading.
+    /// Runs a commit on this thread. Returns `false` if another thread is already the leader.
     fn try_lead(&self) -> bool {
         let sync = match self.sync_stage.try_lock() {
             Ok(sync) => sync,
@@ -139,7 +141,7 @@ impl Core {
             stage.zero_ahead();
             stage.syncing_bytes = std::mem::take(&mut stage.unsynced_bytes);
             // Leave the groups in `stage` until the sync ends. If this thread panics, `poison`
-            // looks there for the groups to notify.
+            // reports the error to all groups in `stage`.
             (std::mem::take(&mut stage.dirty), stage.written_groups.len(), end, arrivals)
         };
         let unsynced = match dirty.len() {
@@ -177,8 +179,8 @@ impl Core {
         Ok(())
     }
 
-    /// Frees the unused preallocated space of a sealed store, unless the gain is small. Syncs the
-    /// new file length, so that it survives a crash.
+    /// Truncates a sealed store to free its unused preallocated space, and then syncs the store.
+    /// Does nothing if only a little space is unused.
     pub(crate) fn trim(&self, store: &Store, end: u64) {
         const WORTH: u64 = 512;
         if store.reserved().saturating_sub(end) <= end / WORTH {
@@ -238,9 +240,9 @@ impl Core {
         Ok(taken.end)
     }
 
-    /// Tries to roll back a failed write: zeroes its records and frees their offsets. A rollback is
-    /// possible only while all affected `append` calls are still waiting. Poisons the log if it
-    /// cannot roll back.
+    /// Tries to roll back a failed write. The rollback overwrites the records with zeros, and lets
+    /// new records reuse their offsets. It is possible only while the `append` calls for these
+    /// records are still waiting. If a rollback is impossible, this function poisons the log.
     fn write_failed(
         &self,
         stage: &mut WriteStage,
@@ -250,8 +252,8 @@ impl Core {
         wakes: &mut Wakes,
     ) -> Error {
         // A rollback has three conditions. The mode must be `Durability::Always`, where `append`
-        // returns only after the sync. The write must touch only the active segment. All earlier
-        // writes must be synced.
+        // returns only after the sync. The failed write must affect only the active segment.
+        // Everything before the failed write must already be synced.
         let cuts_group_only = |tail: &Tail| {
             self.options.durability == Durability::Always
                 && alone
@@ -259,7 +261,7 @@ impl Core {
                 && tail.is_active(&chunk.store)
         };
         // Check `cuts_group_only` both before and after `cut`. `cut` runs without the `tail` lock,
-        // so the active segment can change in between.
+        // so another thread can start a new segment between the two checks.
         let disk = self.place.disk.as_ref();
         let is_cut = cuts_group_only(&lock(&self.tail))
             && chunk.store.cut(disk, chunk.position, chunk.bytes.len()).is_ok();
@@ -284,15 +286,15 @@ impl Core {
     }
 
     /// Writes a mark after the last record, without a sync. A mark is an empty frame that means
-    /// "all earlier records are durable". Crash recovery reads it, and so do followers in other
-    /// processes. The next frame overwrites the mark.
+    /// "all records before this frame are durable". Crash recovery and followers in other processes
+    /// use this information. The next frame overwrites the mark.
     fn leave_mark(&self, stage: &WriteStage, end: u64) {
         let Some((store, position, ordinal)) = &stage.mark_place else { return };
         if !stage.dirty.is_empty() || self.durable_end() != end {
             return;
         }
-        // Skip the mark if another commit follows at once. The frames of that commit prove that the
-        // records below `end` are durable.
+        // The mark is unnecessary if another commit follows at once. The frame headers of that
+        // commit will show that the records below `end` are durable.
         if self.options.durability == Durability::Always && lock(&self.tail).has_pending() {
             return;
         }
@@ -316,9 +318,9 @@ impl Core {
         self.write_bounded(|tail| tail.is_full(bytes))
     }
 
-    /// Starts a write once the buffers hold `WRITE_EVERY_BYTES`. A background task writes small
-    /// frames. The calling thread writes `large` frames itself, unless a write is already in
-    /// progress.
+    /// Starts writing the buffered frames. Call it when the buffers have reached
+    /// `WRITE_EVERY_BYTES`. If `large` is false, a background task writes the frames. Otherwise,
+    /// the calling thread writes them. It skips that write if another thread is already writing.
     pub(crate) fn write_piece(&self, large: bool) -> Result<()> {
         if !large {
             self.tasks.write.demand();
@@ -341,7 +343,7 @@ impl Core {
         if self.write_only(wanted)? > MOST_UNSYNCED_BYTES { self.commit_now() } else { Ok(()) }
     }
 
-    /// Writes encoded records without a sync. The predicate `wanted` decides whether to write. It
+    /// Writes the encoded records without a sync, but only if `wanted` returns `true`. `wanted`
     /// runs under the `write_stage` lock. Returns the number of unsynced bytes.
     pub(crate) fn write_only(&self, wanted: impl FnOnce(&Tail) -> bool) -> Result<u64> {
         let mut wakes = self.wakes();
@@ -405,11 +407,12 @@ impl Core {
 
     /// Writes all buffered records without a sync, and then runs `change`. During this call, no
     /// other thread can encode, write, or sync records. `change` may remove records, and must sync
-    /// the remaining ones with [`Core::sync_written`]. If `change` succeeds, every waiting caller
-    /// gets `Ok`. That includes callers whose records were removed.
+    /// the remaining records with [`Core::sync_written`]. If `change` succeeds, all waiting
+    /// `append` calls return `Ok`. They return `Ok` even for records that `change` removed.
     ///
-    /// The caller must hold the manifest lock, because paused appends wait on that lock. If an
-    /// error leaves the files in an unknown state, this function poisons the log.
+    /// The caller must hold the manifest lock, because `append` uses that lock to wait until this
+    /// function returns. If an error leaves the files in an unknown state, this function poisons
+    /// the log.
     pub(crate) fn while_written<T>(
         &self,
         change: impl FnOnce(&mut WriteStage) -> Result<T, Failure>,

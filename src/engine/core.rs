@@ -32,8 +32,8 @@ use crate::segment::Place;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::{ArcSwap, Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// The counters for `Log::stats`. They do not affect the engine, so shuttle does not need to model
-/// them. They always use `std` atomics.
+/// The counters for `Log::stats`. They are `std` atomics, even in `shuttle` tests, because they do
+/// not affect the log's behavior.
 #[derive(Default)]
 pub(crate) struct Counters {
     pub(crate) written_bytes: std::sync::atomic::AtomicU64,
@@ -45,9 +45,9 @@ pub(crate) struct Counters {
 /// The background tasks of a log. The module `background` describes each task.
 #[derive(Default)]
 pub(crate) struct Tasks {
-    /// Commits records when no caller is waiting to lead the commit.
+    /// Commits records if no caller runs the commit itself.
     pub(crate) commit: Arc<Task>,
-    /// Writes named values when no caller is waiting to lead the write.
+    /// Writes named values if no caller writes them itself.
     pub(crate) values: Arc<Task>,
     /// Seals segments, prepares new ones, and removes files.
     pub(crate) keep: Arc<Task>,
@@ -86,12 +86,12 @@ pub(crate) struct Core {
     pub(crate) opened_end: u64,
     /// The offset after the last written record.
     pub(crate) written_end: AtomicU64,
-    /// Whether records may have expired since the last check.
+    /// Whether retention needs to run again, because more records may have expired.
     pub(crate) may_expire: AtomicBool,
-    /// The records below this offset had expired at the last check.
+    /// The result of the last retention check: all records below this offset have expired.
     pub(crate) expired_end: AtomicU64,
-    /// When `submit` finds no room, a background job makes room. This `Group` receives the result
-    /// of the latest job.
+    /// If the log has no room for a batch, `submit` starts a background job to make room. This
+    /// `Group` receives the result of the most recent job.
     pub(crate) room: Mutex<Option<Arc<Group>>>,
     poison: OnceLock<Arc<Error>>,
     pub(crate) tasks: Tasks,
@@ -103,9 +103,9 @@ pub(crate) struct Core {
 
 /// A shared reference to `Core`, held by `Log`, readers, and tickets.
 ///
-/// A forked child inherits these references, but must not use them. Any lock that was held during
-/// the fork stays locked forever in the child. Always call [`CoreRef::check`] before using `Core`:
-/// it returns an error in the child. The child never frees `Core`.
+/// A forked child inherits each `CoreRef`, but must not use it. Any lock that was held during the
+/// fork stays locked forever in the child. Always call [`CoreRef::check`] before using `Core`. In a
+/// forked child, `check` returns an error. The child never frees `Core`.
 #[derive(Debug, Clone)]
 pub(crate) struct CoreRef {
     core: Arc<Core>,
@@ -226,8 +226,8 @@ impl Core {
     pub(crate) fn check_over(&self) -> Result<()> {
         self.check_poison()?;
         let tail = lock(&self.tail);
-        // Closing the log commits the remaining records. Report `Closed` only after they are
-        // durable.
+        // While the log closes, it still commits its remaining records. Return `Closed` only after
+        // these records are durable.
         let is_whole = self.manifest.is_none() || tail.next_offset() == self.durable_end();
         if tail.gate == Gate::Closed && is_whole {
             return Err(Error::Closed);
@@ -322,18 +322,18 @@ impl Core {
         Some(self.holders.guard(lock(self.manifest.as_ref()?)))
     }
 
-    /// Creates an empty list of threads and tasks to wake. Dropping the list wakes them. The caller
-    /// must release its locks before it drops the list.
+    /// Creates an empty `Wakes` list. When the list is dropped, it wakes all threads and tasks that
+    /// were added to it. The caller must release its locks before it drops the list.
     pub(crate) fn wakes(&self) -> Wakes<'_> {
         Wakes::new(&self.holders)
     }
 
-    /// Waits for all ongoing changes to the log's files to finish. The log must already be closed.
-    /// After this function returns, another process may open the log.
+    /// Waits until no thread is changing the log's files. The log must already be closed. After
+    /// this function returns, another process may open the log.
     ///
-    /// This function waits only for the locks, because waiting for the background tasks could
-    /// deadlock. A task may run an application's waker, and that waker may be waiting for this
-    /// function to return.
+    /// This function waits by taking and releasing the log's locks. Waiting for the background
+    /// tasks instead could deadlock. A task can call the application's `Waker`, which might block
+    /// until this function returns.
     pub(crate) fn end_work(&self) {
         drop(self.lock_manifest());
         drop(lock(&self.sync_stage));

@@ -1,8 +1,8 @@
 //! The followers that wait for new durable records.
 //!
-//! Invariant: no follower misses a wakeup. A follower registers itself, and then checks
-//! `durable_end` again. A commit updates `durable_end`, and then checks for registered followers.
-//! With this order, at least one side sees the other's change.
+//! Invariant: no follower misses a wakeup. A follower first registers itself, and then reads
+//! `durable_end`. The committing thread first updates `durable_end`, and then wakes the registered
+//! followers. So each follower either sees the new `durable_end` or is woken.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ const NOBODY: u64 = u64::MAX;
 
 /// The waiting followers of one open log.
 pub(crate) struct Followers {
-    /// The lowest offset that any follower is waiting for. A commit reads it to avoid locking
-    /// `list` when there is nobody to wake.
+    /// The lowest offset that any follower is waiting for. With this value, the committing thread
+    /// can check for followers to wake without locking `list`.
     lowest: AtomicU64,
     list: Mutex<List>,
-    /// The last background read for async followers.
+    /// The most recent prefetch for async followers.
     pub(crate) fetch: Mutex<Option<Fetch>>,
 }
 
@@ -30,12 +30,12 @@ pub(crate) struct Fetch {
     pub(crate) start: u64,
     /// The offset after the last prefetched record.
     pub(crate) reached: Arc<AtomicU64>,
-    /// This group gets the result when the background read ends.
+    /// Receives the result of the prefetch.
     pub(crate) group: Arc<Group>,
 }
 
-/// The waiting followers. The key is (awaited offset, sequence number), because several followers
-/// can wait for the same offset.
+/// The waiting followers, keyed by `(offset, sequence number)`. The sequence number distinguishes
+/// followers that wait for the same offset.
 #[derive(Default)]
 struct List {
     next_number: u64,

@@ -5,9 +5,9 @@
 //! Waking a thread takes a few microseconds, so the leader wakes at most 32 threads. Those threads
 //! wake the rest (see [`Waiting`]). The leader wakes all async tasks itself.
 //!
-//! A waiting thread must check its group's result, not `durable_end`. If its write fails, other
-//! records can reuse its offsets. `durable_end` would then pass those offsets, although the
-//! thread's records were lost.
+//! A waiting thread must check its group's result, not `durable_end`. For example, suppose that
+//! writing record 7 fails, and another record reuses offset 7. `durable_end` becomes 8, although
+//! the original record is lost.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -50,7 +50,7 @@ struct GroupState {
     waiters: Vec<Waiter>,
 }
 
-/// The fan-out of wakeups: each thread wakes at most this many others.
+/// The maximum number of threads that one thread wakes.
 const WAKES_EACH: usize = if EXPLORED { 2 } else { 32 };
 
 /// The result of one commit.
@@ -76,8 +76,8 @@ impl std::fmt::Debug for Group {
     }
 }
 
-/// A thread holds this guard while it waits for a group. On drop, the guard passes the wakeup on to
-/// more threads of the group.
+/// A thread holds this guard while it waits for a group. When dropped, the guard wakes up to
+/// `WAKES_EACH` other threads that wait for the same group.
 pub(crate) struct Waiting<'a>(pub(crate) &'a Group);
 
 impl Drop for Waiting<'_> {
@@ -136,8 +136,8 @@ impl Group {
         next
     }
 
-    /// Registers a waiter, or returns the result if the group already has one. Set `again` on
-    /// repeated calls, to avoid registering the same waiter twice.
+    /// Registers a waiter. If the group already has a result, returns the result instead. Pass
+    /// `again = true` if the waiter may already be registered, to avoid a duplicate.
     pub(crate) fn register(&self, waiter: Waiter, again: bool) -> Option<Result<()>> {
         let mut state = self.state();
         if state.outcome.is_none() {
@@ -153,8 +153,9 @@ impl Group {
         state.outcome.clone()
     }
 
-    /// Parks the calling thread, which must already be registered. Timers are expensive, so only
-    /// one thread per group sets one. That thread wakes up after `time` and can lead the commit.
+    /// Parks the calling thread, which must already be registered. Only one thread per group parks
+    /// with a timeout, because timers are expensive. That thread wakes up after `time`, and can run
+    /// the commit.
     pub(crate) fn nap(&self, time: Duration) {
         if self.has_timer.swap(true, Ordering::SeqCst) {
             return thread::park();

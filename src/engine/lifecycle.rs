@@ -1,8 +1,8 @@
 //! Prepares and seals segments, and closes the log.
 //!
-//! Invariants: a new file and its name must be durable before the manifest lists the file. A file
-//! is deleted only after its removal from the manifest is durable. If a manifest operation fails
-//! halfway, the log is poisoned.
+//! Invariants: a new file and its name must be durable before the manifest lists the file. Before
+//! deleting a file, the log removes it from the manifest and syncs the manifest. If a manifest
+//! operation fails halfway, the log is poisoned.
 
 use std::sync::Arc;
 
@@ -54,26 +54,26 @@ impl Core {
     /// Appends edits to the manifest. Poisons the log if the outcome of the write is unknown.
     pub(crate) fn edit(&self, manifest: &mut ManifestFile, edits: Vec<Edit>) -> Result<()> {
         let appended = self.append_edits(manifest, edits);
-        // Restore the manifest's reserved space even after an error, because a failed edit may have
-        // used it up.
+        // Call `keep_ballast` even after an error. A failed edit may have consumed the disk space
+        // that was reserved for the manifest.
         self.keep_ballast(manifest);
         lock(&self.tail).has_ballast = manifest.has_ballast();
         appended.map_err(|failure| self.failed(failure))?;
         Ok(())
     }
 
-    /// Restores the *ballast* if it is missing. The ballast is disk space reserved for the next
-    /// manifest. Without it, reopening the log could fail on a full disk. To make room, this
-    /// function deletes the files of dropped segments.
+    /// Recreates the *ballast* if it is missing. The ballast is disk space that is reserved for
+    /// writing a new manifest. It lets the log reopen on a full disk. To free space for the
+    /// ballast, this function deletes the files of dropped segments.
     pub(crate) fn keep_ballast(&self, manifest: &mut ManifestFile) {
         if !manifest.has_ballast() && self.removal.remove_all(&self.place) {
             manifest.restock();
         }
     }
 
-    /// Prepares segments in advance, so that appends do not have to wait for them. Seals full
-    /// segments, creates spare ones, and reserves space. Writes all manifest edits in one batch. If
-    /// an append is blocked, `needed` says how many spare segments it requires.
+    /// Seals full segments, creates spare segments, and reserves disk space. The log does this work
+    /// in advance, so that `append` does not have to wait. Writes all manifest edits in one batch.
+    /// A blocked `append` sets `needed` to the number of spare segments that it requires.
     ///
     /// # Errors
     /// Returns [`Error::NoSpace`] if the disk has no room for the required spare segments.
@@ -105,8 +105,8 @@ impl Core {
         }
     }
 
-    /// Reserves space after the last record. Ignores a full disk, because the next append returns
-    /// that error.
+    /// Reserves space after the last record. Ignores errors. If the disk is full, `append` will
+    /// report the error when it needs the space.
     fn reserve_ahead(&self) {
         let (store, position) = match &lock(&self.tail).active {
             Some(active) => (active.store.clone(), active.position),
@@ -118,9 +118,9 @@ impl Core {
         }
     }
 
-    /// Creates stores for new segments and makes their names durable. Adds one edit per store to
-    /// `edits`, which the caller must write to the manifest. If the disk fills up, returns the
-    /// stores created so far and the `NoSpace` error.
+    /// Creates stores for new segments, and syncs the directory. For each store, adds an edit to
+    /// `edits`. The caller must write these edits to the manifest. If the disk becomes full, the
+    /// result contains both the completed stores and the `NoSpace` error.
     fn prepare(
         &self,
         manifest: &ManifestFile,
@@ -225,8 +225,8 @@ impl Core {
         Ok(sealed)
     }
 
-    /// Makes readers use each sealed segment's index file instead of its in-memory index. The
-    /// `Seal` edits must already be durable.
+    /// Switches the sealed segments from their in-memory indexes to their index files. The `Seal`
+    /// edits must already be durable.
     fn finish_seals(&self, sealed: Vec<(Rolled, Seal)>) {
         if !sealed.is_empty() {
             self.report_consumers();

@@ -1,8 +1,8 @@
 //! Caches the durable named values, and queues changes to them.
 //!
 //! `Log::meta` reads durable values from memory. Invariants: a value can be read only after it is
-//! durable. Batches are written one after another, in order. If a batch fails, all later changes in
-//! the queue fail too, because they may depend on the failed batch.
+//! durable. The log writes changes in order, one batch at a time. If a batch fails, all queued
+//! changes fail too, because they may depend on that batch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,12 +36,12 @@ pub(crate) struct Values {
 #[derive(Default)]
 struct Queue {
     waiting: Changed,
-    /// Delivers the result of writing the changes in `self.waiting` to their callers.
+    /// Tells the callers whether the changes in `waiting` were written successfully.
     group: Arc<Group>,
     writing: Option<(Changed, Arc<Group>)>,
     /// Whether the queue contains a lazy change. No caller waits for a lazy change.
     lazy: bool,
-    /// If an error discards lazy changes, it is saved here. The next sync returns it.
+    /// The error that caused the log to discard lazy changes. The next `sync` returns this error.
     lost: Option<Error>,
     /// The total size of all names and values, with the queued changes applied.
     total: usize,
@@ -132,8 +132,7 @@ impl Values {
         queue.waiting.is_empty() && queue.writing.is_none()
     }
 
-    /// A failed write can lose named values that were set lazily. This function returns the error
-    /// of that write, and clears it.
+    /// Takes the error that caused the log to discard lazy changes, if there is one.
     pub(crate) fn take_lost(&self) -> Option<Error> {
         lock(&self.queue).lost.take()
     }

@@ -1,8 +1,9 @@
 //! Opens a log. After a crash, this module also recovers the log.
 //!
-//! The module `recovery` decides how to recover a log. This module opens the log's directory once,
-//! and accesses all files through that handle. Invariants: the log accepts and returns records only
-//! after the new MANIFEST is durable. Opening a log read-only takes no lock and writes nothing.
+//! This module opens the log's directory once, and accesses all files through the directory's
+//! handle. The module `recovery` decides how to recover a log. Invariants: recovery writes a new
+//! MANIFEST, which must be durable before the log accepts or returns records. In read-only mode,
+//! opening a log takes no lock and writes nothing.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -68,8 +69,8 @@ pub(crate) fn open(options: &Options, directory: &Path) -> Result<Opened> {
     Ok(Opened { core, recovery, lock: Some(held) })
 }
 
-/// Opens `directory` and creates a `Disk` that is restricted to it. Returns a copy of `options`
-/// with the new `Disk`, and the directory path to use with that `Disk`.
+/// Opens `directory`, and creates a `Disk` that can access only this directory. Returns a copy of
+/// `options` that uses the new `Disk`. Also returns the directory's path on that `Disk`.
 fn enter(options: &Options, directory: &Path) -> Result<(Options, PathBuf)> {
     let entered = log_directory::enter(&options.disk_to_use(), directory)?;
     Ok((Options { disk: entered.disk, ..options.clone() }, entered.directory))
@@ -89,7 +90,8 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path) -> Result<Open
         match try_read_only(options, directory) {
             Err(error) if is_missing(&error, directory) => return Err(no_log()),
             // Retry, because the writer may have deleted the file after this process read the
-            // MANIFEST. A file that is really lost is reported as damage.
+            // MANIFEST. If the current MANIFEST still lists the missing file, the next attempt
+            // reports damage.
             Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
                 thread::yield_now();
             }
@@ -101,8 +103,8 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path) -> Result<Open
 
 fn try_read_only(options: &Options, directory: &Path) -> Result<Opened> {
     let findings = settled_findings(options.disk.as_ref(), directory);
-    // Check for a repair only after all files were read. A repair moves files, and may have started
-    // in the meantime.
+    // A repair may have started and moved files while this process was reading them. So check for a
+    // repair after reading, not before.
     if !mutant::on(Mutant::RepairOpenUnrefused) {
         refuse_unfinished(options.disk.as_ref(), directory)?;
     }
@@ -236,8 +238,8 @@ fn recover(
     Ok((core, plan.recovery))
 }
 
-/// Starts a new epoch if the log is a backup. From the epoch's first offset on, the backup and the
-/// original log may contain different records.
+/// Starts a new epoch if the log is a backup. The epoch marks the offset where the backup may start
+/// to differ from the original log.
 fn begin_epoch_of_copy(options: &Options, plan: &mut Plan) {
     if let Some(end) = plan.state.copied.take()
         && !mutant::on(Mutant::BackupEpochKept)
@@ -273,8 +275,8 @@ fn sealed_view(place: &Arc<Place>, state: &State) -> View {
     View { segments, front: state.front, damaged, lost, history: Arc::new(state.history.clone()) }
 }
 
-/// Inspects a log while another process may write to it. Repeats the inspection if the files have
-/// changed in the meantime. Confirms any damage with a second inspection.
+/// Inspects a log while another process may write to it. If the MANIFEST changes during the
+/// inspection, starts again. Reports damage only if a second inspection finds it too.
 fn settled_findings(disk: &dyn Disk, directory: &Path) -> Result<Findings> {
     let mut before: Option<(u64, u64, u64)> = None;
     for _ in 0..MOST_ATTEMPTS {
@@ -287,8 +289,8 @@ fn settled_findings(disk: &dyn Disk, directory: &Path) -> Result<Findings> {
             _ => false,
         };
         let Some(assessment) = &findings.assessment else { return Ok(findings) };
-        // While a writer is active, a frame that is only half written looks like damage. So damage
-        // is reported only if it is found twice.
+        // A frame looks damaged while the writer is still writing it. So report damage only if two
+        // consecutive inspections give the same result.
         let seen = (*generation, assessment.valid_end, assessment.proven_end);
         let damaged =
             assessment.verdict == Verdict::Damage || recovery::lost_edit(&findings, state).is_some();

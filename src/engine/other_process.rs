@@ -1,13 +1,14 @@
 //! Reads the files of a log while another process writes to these files.
 //!
-//! Invariant: the MANIFEST decides which segments belong to the log. But the MANIFEST does not know
-//! the first offset of a spare segment, so this module reads it from the store. The segment is
-//! accepted only if it begins exactly where the previous segment ends.
+//! Invariant: the MANIFEST decides which segments belong to the log. When the writer starts to use
+//! a spare segment, the segment's first offset is not in the MANIFEST yet. This module reads that
+//! offset from the segment's store. It accepts the segment only if the previous segment ends at the
+//! same offset.
 //!
-//! After a commit, the writer adds a frame: either a mark or a record of the next commit. So this
-//! module detects commits by reading at the position of the next frame. After a crash, the files
-//! may not prove that the last records are durable. The writer's recovery copies these records into
-//! a new store, and replaces the MANIFEST.
+//! After each commit, the writer adds a frame that proves the commit is durable. This frame is
+//! either a mark or a new record. So this module detects commits by looking for new frames. If the
+//! writer crashes, the proof for the last records may be missing. Crash recovery copies these
+//! records into a new store, and replaces the MANIFEST.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ pub(crate) struct Live {
     pub(crate) files: Mutex<Option<Files>>,
     /// Whether a thread polls the files. See `watch`.
     pub(crate) is_watched: AtomicBool,
-    /// Followers get this error after several refreshes have failed.
+    /// The error to report to followers. It is set after `refresh` has failed several times.
     pub(crate) trouble: Mutex<Option<Error>>,
 }
 
@@ -88,8 +89,9 @@ impl Files {
             };
             let base = match segment.base {
                 Some(base) => Some(base),
-                // If the segment does not begin where the previous segment ends, the log was
-                // truncated. The next MANIFEST will contain the right offset.
+                // A segment normally begins where the previous segment ends. A mismatch means that
+                // the log was truncated. In that case, ignore the segment until the MANIFEST
+                // contains its first offset.
                 None => other_process::base_of(&store)?
                     .filter(|base| *base == read_end(&self.growing, &self.state)),
             };
@@ -153,7 +155,8 @@ impl Files {
                 segments.push(known.clone());
                 continue;
             }
-            // The open file stays readable, even if the writer deletes it.
+            // Reuse the store that is already open. It stays readable even if the writer deletes
+            // the file.
             let store = known.filter(|known| known.memory_index().is_some());
             let store = store.and_then(|known| known.store().ok()).cloned();
             store.iter().for_each(|store| store.publish(sealed.length));

@@ -1,8 +1,9 @@
 //! Updates a read-only log after another process has changed its files.
 //!
 //! [`other_process`](crate::engine::other_process) reads the files. Invariants: a record is visible
-//! only after the files prove that it is durable. After a truncation, new records can reuse old
-//! offsets. An existing reader gets an error before it can see those new records.
+//! only after the files prove that it is durable. After a truncation, new records can reuse the
+//! offsets of removed records. A reader created before the truncation returns an error instead of
+//! these new records.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ use crate::mutant::{self, Mutant};
 use crate::sync::atomic::Ordering;
 use crate::sync::thread;
 
-/// The maximum number of attempts for one refresh. A refresh starts again if another process
-/// deletes a file meanwhile.
+/// The maximum number of attempts in `refresh`. It retries if another process deletes a file during
+/// an attempt.
 const MOST_ATTEMPTS: usize = 64;
 
 impl Core {
@@ -30,8 +31,8 @@ impl Core {
             let looked = self.look(&mut lock(&live.files), &mut wakes);
             attempt += 1;
             match looked {
-                // The writer deleted the file after the MANIFEST was read. The new MANIFEST does
-                // not contain this file.
+                // The writer deleted the file after this process read the MANIFEST. Retry with the
+                // new MANIFEST, which no longer lists the file.
                 Err(Error::Io { source, .. })
                     if source.kind() == std::io::ErrorKind::NotFound && attempt < MOST_ATTEMPTS =>
                 {
@@ -42,11 +43,12 @@ impl Core {
         }
     }
 
-    /// Refreshes a read-only log, so that readers do not mistake a deleted file for damage. Does
-    /// nothing until an earlier refresh has set `live.files`.
+    /// Like `refresh`, but does nothing if `live.files` is not set yet. Readers call it after an
+    /// error, to distinguish damage from a file that the writer deleted.
     pub(crate) fn refresh_known(&self) {
         if self.live.as_ref().is_some_and(|live| lock(&live.files).is_some()) {
-            // Ignore this error, because the reader already has a more precise error.
+            // Ignore an error from `refresh`. The calling reader already has its own error to
+            // report, with more details.
             let _ = self.refresh();
         }
     }
@@ -69,8 +71,8 @@ impl Core {
         files.prove(end);
         let cut = Some(self.cut_by(files, end)).filter(|cut| *cut < before && !mutant::on(Mutant::CutUntold));
         if let Some(cut) = cut {
-            // Lower the end offsets before calling `truncations.note`. The writer uses the same
-            // order.
+            // Decrease the three offsets before calling `truncations.note`. A truncation in the
+            // writing process uses the same order.
             for lowered in [&self.written_end, &self.next_offset, &self.durable_end] {
                 lowered.fetch_min(cut, Ordering::AcqRel);
             }
@@ -103,8 +105,8 @@ impl Core {
     /// Returns the lowest offset whose record may have changed since the last refresh.
     fn cut_by(&self, files: &Files, end: u64) -> u64 {
         let epoch = self.view.load().history.current().id;
-        // If the end offset decreased without a new epoch, somebody replaced the files with an
-        // older copy.
+        // `min(end)` handles a log that became shorter without a new epoch. This case occurs if
+        // somebody replaces the files with an old copy.
         files.state.history.holds_to(epoch).unwrap_or(files.state.front).min(end)
     }
 }

@@ -1,9 +1,9 @@
-//! Files that wait to be deleted or closed.
+//! A queue of files to delete or close.
 //!
-//! A background task deletes the files, because freeing 64 MiB would block a caller for about ten
-//! milliseconds. Invariants: a file is queued only after its removal from the MANIFEST is durable.
-//! Files left by a crash are deleted when the log is reopened. The log deletes all queued files
-//! before it reports a full disk.
+//! A background task deletes the files, because deleting a 64 MiB file takes about ten
+//! milliseconds. Invariants: a file enters the queue only when the durable MANIFEST no longer lists
+//! it. After a crash, reopening the log deletes any leftover files. The log deletes all queued
+//! files before it reports a full disk.
 
 use std::sync::Arc;
 
@@ -31,14 +31,14 @@ impl Removal {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).ids.extend(ids);
     }
 
-    /// Adds files that are unlinked but still open. `files` must contain the last open handles, so
-    /// that closing them frees the space.
+    /// Queues files that are unlinked but still open. Closing them frees their disk space, so the
+    /// caller must not keep other handles to them.
     pub(crate) fn add_unlinked(&self, files: Vec<Arc<dyn DiskFile>>) {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).unlinked.extend(files);
     }
 
-    /// Deletes and closes all queued files. Returns `true` if space may have been freed during the
-    /// call, even by another thread.
+    /// Deletes and closes all queued files. Returns `true` if this thread or another thread may
+    /// have freed disk space during the call.
     pub(crate) fn remove_all(&self, place: &Place) -> bool {
         let (waited, _removing) = match self.removing.try_lock() {
             Ok(removing) => (false, removing),
@@ -63,8 +63,8 @@ impl Removal {
         !waiting.ids.is_empty() || !waiting.unlinked.is_empty()
     }
 
-    /// Waits for any running deletion, and closes the unlinked files to free their space. The other
-    /// queued files stay on disk until the log is reopened.
+    /// Waits for any running deletion, and closes the unlinked files to free their space. Files
+    /// that are still queued for deletion stay on disk until the log is reopened.
     pub(crate) fn end(&self) {
         let _removing = self.removing.lock().unwrap_or_else(PoisonError::into_inner);
         let waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));

@@ -1,8 +1,8 @@
 //! Deletes records that exceed the limits of the log's [`Retention`](crate::retention::Retention).
 //!
-//! Invariants: one front truncation deletes all expired records, so the deletion is atomic even in
-//! a crash. `Consumer::hold` protects expired records, but only up to the limits in
-//! `Retention::held`.
+//! Invariants: a single front truncation deletes all expired records, so a crash cannot cause a
+//! partial deletion. A consumer can keep expired records with `Consumer::hold`. The log deletes
+//! even those records when they exceed the limits in `Retention::held`.
 
 use std::ops::Range;
 
@@ -76,8 +76,9 @@ impl Core {
         first
     }
 
-    /// Returns the first offset to keep. The result is normally `expired`. Consumers can keep older
-    /// records with `Consumer::hold`, up to the limits in `Retention::held`.
+    /// Returns the first offset to keep. The result is normally `expired`. It is lower than
+    /// `expired` if a consumer keeps expired records with `Consumer::hold`. `Retention::held`
+    /// limits how many records a consumer can keep.
     fn held_back(&self, expired: u64) -> Result<u64> {
         let Some((position, consumer)) = self.holds().into_iter().min() else { return Ok(expired) };
         if position >= expired || mutant::on(Mutant::RetainPastHold) {
@@ -115,7 +116,7 @@ impl Core {
         }
     }
 
-    /// Returns the records that each consumer holds.
+    /// Returns the records that each consumer protects from deletion with `Consumer::hold`.
     pub(crate) fn held(&self) -> Vec<Held> {
         let view = self.view.load();
         let (end, expired) = (self.durable_end(), self.expired_end.load(Ordering::Relaxed));

@@ -1,8 +1,8 @@
 //! A snapshot for a backup: the state of a log at one point in time.
 //!
-//! Invariants: a snapshot contains every record that was durable at that time. If a named value in
-//! the snapshot depends on a record, the snapshot also contains this record. The bytes of the
-//! records in a snapshot never change.
+//! Invariants: a snapshot contains every record that was durable when the snapshot was taken. It
+//! also contains every record that its named values depend on. The records in a snapshot never
+//! change.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -39,8 +39,8 @@ struct Tail {
 }
 
 impl Core {
-    /// Takes a snapshot. If this process writes to the log, the snapshot contains all records that
-    /// were appended before this call.
+    /// Takes a snapshot. If this process is the log's writer, the snapshot contains all records
+    /// appended before this call.
     pub(crate) fn snapshot(&self) -> Result<Snapshot> {
         match &self.live {
             Some(live) => self.snapshot_beside_writer(live),
@@ -54,8 +54,8 @@ impl Core {
         let mut manifest = self.changing()?;
         self.seal_rolled(&mut manifest)?;
         let state = manifest.state().clone();
-        // Read `state` before the durable end, so that the snapshot includes all records that the
-        // named values depend on.
+        // Read `durable_end` after copying `state`. The named values in `state` can depend on
+        // records, and this order puts those records below `end`.
         let end = self.durable_end();
         let view = self.view.load_full();
         let mut tails = Vec::new();
@@ -76,9 +76,10 @@ impl Core {
         Ok(Snapshot::new(state, tails, end, end))
     }
 
-    /// Takes a snapshot while another process may write the log. Includes the newest records even
-    /// without proof that they are durable. The writer may already have acknowledged them, or a
-    /// named value may depend on them. An incomplete last batch is left out, as in a recovery.
+    /// Takes a snapshot while another process may write to the log. The snapshot includes all
+    /// complete batches, even if they are not known to be durable. The reason is that the writer
+    /// may already have acknowledged them. A named value may also depend on them. Like crash
+    /// recovery, this function ignores an incomplete batch at the end.
     fn snapshot_beside_writer(&self, live: &Live) -> Result<Snapshot> {
         self.refresh()?;
         let files = live.files.lock().unwrap_or_else(PoisonError::into_inner);
@@ -93,17 +94,17 @@ impl Core {
         Ok(Snapshot::new(files.state.clone(), tails, written_end.max(durable_end), durable_end))
     }
 
-    /// Syncs the MANIFEST, because another process may have written to it without a sync.
-    /// Otherwise, a power failure could remove a segment's Seal. The next recovery would then
-    /// shorten the segment's store.
+    /// Syncs the MANIFEST, because the writer may not have synced its latest edits yet. A power
+    /// failure could undo an unsynced `Seal` edit. Crash recovery would then shorten a store that
+    /// the backup treats as sealed.
     fn settle_manifest(&self) -> Result<()> {
         let (disk, directory) = (self.place.disk.as_ref(), &self.place.directory);
         let path = directory.join(manifest::FILE_NAME);
         let file = disk::retry_interrupted(|| disk.open(&path, disk::OpenMode::Read))
             .map_err(|error| Error::io("opening", &path, None, error))?;
         match disk::sync_file(disk, file.as_ref()) {
-            // Read-only filesystems such as squashfs have no fsync. These filesystems need no
-            // fsync, because nobody can write to them.
+            // Read-only filesystems such as squashfs do not support `fsync`. Ignore the error,
+            // because they have no unsynced data.
             Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::ReadOnlyFilesystem) => {
                 return Ok(());
             }

@@ -1,11 +1,12 @@
 //! Gives each new record its offset, and encodes the record into a buffer.
 //!
-//! When the active segment is full, this module activates the next segment. The switch is called
-//! *rolling*. This module does no I/O. So locking the tail never waits for the disk.
+//! When the active segment is full, this module switches to the next segment. This switch is called
+//! *rolling*. The module does no I/O, so a thread that waits for the `tail` lock never waits for
+//! the disk.
 //!
 //! Invariants: offsets have no gaps. All records of a batch are in the same segment. Disk space is
-//! reserved before a record gets its offset. The reserved space also covers a copy of the record,
-//! because a recovery may need to make one.
+//! reserved before a record gets its offset. Crash recovery may need to copy the record, so the log
+//! reserves space for that copy too.
 
 mod buffers;
 mod chunk;
@@ -34,22 +35,23 @@ use chunk::FrameAt;
 
 /// When this many encoded bytes are buffered, the log writes them without waiting for a commit.
 const WRITE_EVERY_BYTES: u64 = if EXPLORED { 128 } else { 1 << 20 };
-/// The maximum number of buffered bytes. A single batch may exceed this limit if the buffers are
-/// empty. Bytes that are being written do not count, so memory use can reach twice the limit.
+/// The maximum number of buffered bytes. If the buffers are empty, the log accepts even a batch
+/// that exceeds this limit. The limit excludes the bytes of a write in progress. So the total
+/// memory use can reach twice the limit.
 pub(crate) const MOST_PENDING_BYTES: u64 = if EXPLORED { 256 } else { 3 << 19 };
 /// The maximum number of full segments that wait to be sealed. At this limit, the log starts no new
 /// segment. A log has at most eight unsealed segments: four full, one active and three spare.
 pub(crate) const MOST_ROLLED: usize = 4;
 /// The number of spare segments for a log that will soon need a new segment.
 const MOST_SPARES: usize = 3;
-/// The number of spare segments until the log starts to grow. The log needs at least one spare to
-/// accept records.
+/// The initial number of spare segments. The log needs at least one spare segment to accept
+/// records.
 const FIRST_SPARES: usize = 1;
 /// The bytes to preallocate in each spare segment of a growing log.
 const SPARE_RESERVE: u64 = 16 << 20;
 
-/// The number of bytes to keep free for a mark frame, even in a full store. The mark proves that
-/// the store's last record is durable.
+/// The number of bytes to keep free for a mark at the end of each store. A mark is an empty frame,
+/// which proves that the records before it are durable.
 #[inline]
 fn room_for_mark() -> u64 {
     if mutant::on(Mutant::MarkWithoutRoom) { 0 } else { frame::HEADER_BYTES }
@@ -114,7 +116,8 @@ pub(crate) enum Room {
     Ready,
     /// The batch fits, but more space should be reserved soon.
     ReserveAhead,
-    /// The log must seal full segments and prepare spares. The value is the required spare count.
+    /// The log must seal full segments and create spare segments. The value is the number of spare
+    /// segments that it needs.
     NeedsSpares(usize),
     /// The batch does not fit until the buffers are written to the file. The value is the batch
     /// size in bytes.
@@ -128,8 +131,9 @@ pub(crate) struct Space {
     pub(crate) store: Arc<Store>,
     pub(crate) end: u64,
     pub(crate) most: u64,
-    /// Whether to try a commit if the space cannot be reserved. A commit reduces the space needed,
-    /// because it leaves fewer records for a recovery to copy.
+    /// Whether to try a commit if the disk is too full for this reservation. Crash recovery needs
+    /// the space to copy the newest records. A commit reduces the number of records to copy, so
+    /// less space is needed.
     pub(crate) or_commit: bool,
 }
 
@@ -143,7 +147,8 @@ pub(crate) struct Tail {
     pub(crate) spares: VecDeque<Arc<Store>>,
     pub(crate) rolled: VecDeque<Rolled>,
     chunks: Vec<Chunk>,
-    /// Guards that keep the stores of `chunks` open, so that writing needs no new file handle.
+    /// Guards that keep the stores in `chunks` open. So writing the chunks cannot fail for lack of
+    /// file handles.
     holds: Vec<Hold>,
     /// Whether `holds` contains the active store.
     is_held: bool,
@@ -155,12 +160,12 @@ pub(crate) struct Tail {
     group: Arc<Group>,
     recycled: Buffers,
     pub(crate) gate: Gate,
-    /// `true` while the log is being truncated or closed. Meanwhile, appends block on the
-    /// manifest's lock.
+    /// `true` while the log is being truncated or closed. During that time, `append` waits for the
+    /// `manifest` lock.
     pub(crate) paused: bool,
     grows: bool,
-    /// Whether space is reserved for the next manifest. Without this space, it may be impossible to
-    /// open the log again.
+    /// Whether disk space is reserved for writing a new manifest. Without this space, reopening the
+    /// log could fail on a full disk.
     pub(crate) has_ballast: bool,
     appended: bool,
     /// Counters for `stats`, which start at 0 when the log is opened.
@@ -233,9 +238,9 @@ impl Tail {
         self.active.as_ref().is_some_and(|active| Arc::ptr_eq(&active.store, store))
     }
 
-    /// Returns (spare segments to create, bytes to preallocate in each). A log gets extra spares
-    /// after it has filled a quarter of a segment. An idle log gets only `needed` spares, because a
-    /// process may have many idle logs.
+    /// Returns how many spare segments to create, and how many bytes to preallocate in each. An
+    /// unused log gets only `needed` spare segments, because a process may have many unused logs. A
+    /// log gets `MOST_SPARES` spare segments once it has filled a quarter of a segment.
     pub(crate) fn wants_spares(&self, needed: usize) -> (usize, u64) {
         let (spares, reserve) =
             if self.grows { (MOST_SPARES, SPARE_RESERVE) } else { (FIRST_SPARES, FIRST_RESERVE) };
@@ -268,7 +273,7 @@ impl Tail {
     /// segment visible to readers.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] if the log has reached the largest possible offset.
+    /// Returns [`Error::InvalidOption`] if the log has reached the largest possible offset.
     #[inline]
     pub(crate) fn make_room(
         &mut self,
@@ -310,8 +315,8 @@ impl Tail {
             }
         }
         self.grows |= self.active.is_some();
-        // One overflow check per segment is enough. The check leaves room for `u32::MAX` more
-        // offsets, and a segment has fewer records than that.
+        // Check that at least `u32::MAX` offsets remain. A segment has fewer than `u32::MAX`
+        // records, so no offset in the new segment can overflow.
         if self.next_offset > LARGEST_END - u64::from(u32::MAX) {
             return Err(Error::InvalidOption {
                 option: "offset",
@@ -341,8 +346,9 @@ impl Tail {
         Ok(Room::Ready)
     }
 
-    /// On a full disk, a recovery deletes the last spare segment to make room for copying records.
-    /// If that segment is too small, this function returns the space to preallocate in it.
+    /// Crash recovery needs disk space to copy the newest records. On a full disk, it gets that
+    /// space by deleting the last spare segment. So this segment must be at least as large as the
+    /// records. If it is too small, this function returns the space to preallocate in it.
     #[inline]
     fn lacks_for_recovery(&self, bytes: u64) -> Option<Space> {
         let spare = self.spares.back()?;
@@ -350,14 +356,14 @@ impl Tail {
         if needed <= spare.reserved() || mutant::on(Mutant::NoSpareKept) {
             return None;
         }
-        // Reserve twice as much space as needed, so that reserving is seldom necessary.
+        // Reserve twice the needed space, so that the log rarely has to reserve again.
         const LEAST_STEP: u64 = 256 << 10;
         let most = needed + needed.max(LEAST_STEP);
         Some(Space { store: spare.clone(), end: needed, most, or_commit: self.appended })
     }
 
-    /// Makes a spare segment the active segment. The base sector is written together with the first
-    /// frames.
+    /// Activates a spare segment. Its base sector, which contains the segment's first offset, is
+    /// written together with the first frames.
     fn roll(&mut self, store: Arc<Store>, on_roll: &mut impl FnMut(&Arc<Segment>)) {
         if let Some(old) = self.active.take() {
             self.rolled.push_back(Rolled {
@@ -417,11 +423,12 @@ impl Tail {
         }
         for (index, (payload, checksum)) in batch.iter().enumerate() {
             let offset = self.next_offset;
-            // `batch_bytes` has checked the length. `make_room` has checked the ordinal.
+            // These conversions cannot fail: `batch_bytes` has checked the length, and `make_room`
+            // has checked the ordinal.
             let length = u32::try_from(payload.len()).unwrap_or(frame::MAX_PAYLOAD_BYTES);
             let ordinal = u32::try_from(offset - active.segment.base).unwrap_or(u32::MAX);
-            // If a record is too large to leave room for a timestamp, it shares the timestamp of
-            // the previous record.
+            // Omit the timestamp if it would make the payload exceed `MAX_PAYLOAD_BYTES`. In that
+            // case, the record uses the previous record's timestamp.
             let timed = (chunk.last.is_none() || ordinal.is_multiple_of(frame::TIMED_EVERY))
                 && length <= frame::MAX_PAYLOAD_BYTES - frame::TIME_BYTES;
             let header = Header {
@@ -454,9 +461,9 @@ impl Tail {
         first..self.next_offset
     }
 
-    /// Removes and returns all encoded records. Recycles the buffers in `emptied`. A commit sets
-    /// `close_group`, so that later records join a new group. Call this function only once for each
-    /// write, because appends wait while the tail is locked.
+    /// Removes and returns all encoded records. Takes the buffers in `emptied` for reuse. For a
+    /// commit, pass `close_group = true`, so that records appended after this call join a new
+    /// group. Call this function only once per write, because locking the tail blocks `append`.
     pub(crate) fn take(&mut self, close_group: bool, emptied: &mut Buffers) -> Taken {
         emptied.0.drain(..).for_each(|buffer| self.recycled.keep(buffer));
         self.pending_bytes = 0;
@@ -478,8 +485,8 @@ impl Tail {
         std::mem::take(&mut self.holds)
     }
 
-    /// Deletes all encoded records, because they cannot be written any more. Returns the group of
-    /// the callers that wait for these records.
+    /// Discards all encoded records, because they can no longer be written. Returns their `Group`,
+    /// so that the caller can report the error to the waiting threads.
     pub(crate) fn give_up(&mut self) -> Arc<Group> {
         self.chunks.clear();
         self.take_holds();
@@ -488,7 +495,8 @@ impl Tail {
         std::mem::take(&mut self.group)
     }
 
-    /// Rolls back a failed write. Removes all records from the start of the given chunk onwards.
+    /// Rolls back a failed write. Removes the records in the chunk `failed`, and all records after
+    /// them.
     pub(crate) fn rewind(&mut self, failed: &Chunk) -> Arc<Group> {
         let first_frame = failed.position.max(FIRST_FRAME);
         if let Some(active) = &mut self.active {
@@ -503,7 +511,7 @@ impl Tail {
         if failed.position == store::BASE_POSITION
             && let Some(active) = &self.active
         {
-            // The base sector must be written again together with the next frames. `hold` cannot
+            // The failed write included the base sector, so queue that sector again. `hold` cannot
             // fail, because the store is still open.
             self.holds.extend(active.store.hold().ok());
             let base = Base { offset: active.segment.base, epoch: self.epoch };
@@ -520,9 +528,9 @@ impl Tail {
         group
     }
 
-    /// Ends the active segment early, so that the next record starts a new segment. The segment
-    /// must contain records and end at offset `end`. Otherwise, this function does nothing and
-    /// returns `false`.
+    /// Treats the active segment as full, so that the next record starts a new segment. The active
+    /// segment must contain records, and its end offset must be `end`. Otherwise, this function
+    /// does nothing and returns `false`.
     pub(crate) fn retire(&mut self, end: u64) -> bool {
         if self.next_offset != end || !self.chunks.is_empty() {
             return false;
@@ -535,12 +543,12 @@ impl Tail {
         true
     }
 
-    /// Sets the log's next offset, and starts a new epoch. The log continues in `active`, or in a
-    /// spare segment if `active` is `None`.
+    /// Sets the log's next offset, and starts a new epoch. New records go into the segment
+    /// `active`. If `active` is `None`, they go into a spare segment.
     pub(crate) fn restart(&mut self, epoch: Epoch, next_offset: u64, active: Option<Active>) {
         if active.is_some() {
-            // Segment ids must increase along the log. Drop the spares, because their ids are lower
-            // than the new active segment's id.
+            // Each segment must have a higher id than the segment before it. The spare segments
+            // have lower ids than `active`, so they can no longer be used.
             self.spares.clear();
         }
         self.active = active;
@@ -559,9 +567,8 @@ const fn most_time_bytes(records: usize) -> u64 {
     (records as u64 / frame::TIMED_EVERY as u64 + 2) * frame::TIME_BYTES as u64
 }
 
-/// Whether the frames of a batch are large. The thread that encodes large frames also writes them
-/// to the file. Another thread would be slower, because the bytes are in the CPU cache of the
-/// encoding thread.
+/// Whether the average frame in a batch has at least 1 KiB. The thread that encodes these large
+/// frames should also write them, because they are already in its CPU cache.
 #[inline]
 pub(crate) fn are_large(bytes: u64, records: usize) -> bool {
     const LARGE_FRAME: u64 = 1 << 10;
@@ -571,8 +578,8 @@ pub(crate) fn are_large(bytes: u64, records: usize) -> bool {
 /// Checks the size of a batch. Returns the total size of the frames in bytes.
 ///
 /// # Errors
-/// [`Error::TooLarge`] for a record that is larger than `max_record_bytes`, or a batch that is
-/// larger than [`MAX_BATCH_BYTES`].
+/// Returns [`Error::TooLarge`] if a record exceeds `max_record_bytes`, or if the batch exceeds
+/// [`MAX_BATCH_BYTES`].
 #[inline]
 pub(crate) fn batch_bytes<'a>(
     payloads: impl Iterator<Item = &'a [u8]>,

@@ -1,11 +1,12 @@
 //! The threads for the background work of all logs in this process.
 //!
-//! A *worker* runs tasks in FIFO order. A worker ends after it was idle for some seconds. The
-//! *supervisor* sleeps until the next deadline. The supervisor starts workers, and replaces workers
-//! that are stuck in a disk call.
+//! *Worker* threads run tasks in FIFO order. An idle worker exits after a few seconds. The
+//! *supervisor* thread starts workers, and replaces workers that are stuck in disk I/O. It also
+//! queues delayed tasks when they are due.
 //!
-//! Invariants: a task runs on only one thread at a time. If a running task is requested again, it
-//! runs once more afterwards. The supervisor runs a task itself only when no worker can be started.
+//! Invariants: a task runs on only one thread at a time. If a task is requested while it is
+//! running, it runs again after it finishes. The supervisor runs tasks only as a fallback, when it
+//! cannot start any worker.
 //!
 //! See docs/decisions/0022-shared-threads.md.
 #![allow(
@@ -29,20 +30,22 @@ use crate::{disk::Origin, sync::ArcSwapOption};
 
 /// The maximum number of workers. Stuck workers do not count.
 const MOST_WORKERS: usize = if EXPLORED { 3 } else { 16 };
-/// A worker is stuck if it has worked on one task for longer than this time. If other tasks wait, a
-/// new worker replaces the stuck worker.
+/// A worker counts as stuck after it has spent this much time on one task. If other tasks are
+/// waiting, the supervisor replaces the stuck worker.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// The maximum number of stuck workers. At this limit, queued tasks wait until a worker is free.
+/// The maximum number of stuck workers. At this limit, the supervisor stops replacing them, so
+/// queued tasks must wait for a free worker.
 const MOST_STUCK: usize = if EXPLORED { 1 } else { 512 };
 /// A worker ends after it was idle for this long.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// Background work. Any thread can request the work at any time, even while the thread holds a
-/// lock.
+/// A background task. Any thread can call `demand` to request the task, even while that thread
+/// holds a lock.
 pub(crate) struct Task {
     /// A combination of [`DEMANDED`], [`ACTIVE`] and [`TIMED`].
     state: AtomicU32,
-    /// `None` if callers do the work themselves, for example on a simulated disk.
+    /// The thread pool that runs this task. With `None`, the program's own threads run the task,
+    /// for example on a simulated disk.
     pool: Option<Arc<Pool>>,
     work: Box<dyn Fn() + Send + Sync>,
 }
@@ -75,8 +78,7 @@ impl Task {
         }
     }
 
-    /// Schedules the task to run after `delay`. If the task already has a deadline, that deadline
-    /// stays.
+    /// Schedules the task to run after `delay`. Does nothing if the task already has a deadline.
     #[inline]
     pub(crate) fn demand_within(self: &Arc<Self>, delay: Duration) {
         if self.state.load(Ordering::Acquire) & TIMED == 0
@@ -89,8 +91,8 @@ impl Task {
         }
     }
 
-    /// Runs a job once, on the same threads as this task. If this task has no threads, the caller's
-    /// thread runs the job at once.
+    /// Runs `job` once, on this task's thread pool. Without a pool, runs `job` immediately on the
+    /// calling thread.
     pub(crate) fn run_beside(&self, job: impl FnOnce() + Send + 'static) {
         let Some(pool) = &self.pool else { return job() };
         let job = Mutex::new(Some(job));
@@ -200,16 +202,16 @@ pub(crate) fn of_process() -> io::Result<Arc<Pool>> {
 
 #[derive(Default)]
 struct Shared {
-    /// A standard library mutex, even under shuttle. Shuttle can switch threads before each use of
-    /// the mutex.
+    /// This is a `std` mutex, even in `shuttle` tests. `shuttle` can still switch threads before
+    /// each use of the mutex.
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     queue: VecDeque<Arc<Task>>,
-    /// The tasks with a deadline, sorted by time. The `u64` in the key distinguishes tasks with the
-    /// same deadline. After a log was closed, its tasks may no longer exist.
+    /// The scheduled tasks, sorted by deadline. The `u64` in the key distinguishes tasks with the
+    /// same deadline. The references are weak, so the tasks of a closed log may no longer exist.
     deadlines: BTreeMap<(Instant, u64), Weak<Task>>,
     /// Idle workers. The pool wakes them in LIFO order, so that unneeded workers time out and exit.
     idle: Vec<Thread>,
@@ -234,8 +236,8 @@ impl State {
         self.last_number
     }
 
-    /// Returns the supervisor's thread if it would sleep past `deadline`. The caller must wake that
-    /// thread.
+    /// Returns the supervisor's thread if the supervisor plans to sleep beyond `deadline`. The
+    /// caller must wake that thread.
     fn supervisor_by(&self, deadline: Instant) -> Option<Thread> {
         // In shuttle tests, always wake the supervisor, because timeouts never fire there.
         let is_late = EXPLORED || self.next_look.is_none_or(|look| look > deadline);
@@ -247,9 +249,10 @@ impl State {
         self.queue.len().saturating_sub(self.called)
     }
 
-    /// If tasks are waiting for a worker, marks slow workers as stuck so that new workers can
-    /// replace them. A worker is slow if its current task has run for at least `PATIENCE`. The
-    /// worker counts as stuck until that task ends.
+    /// Marks workers as stuck if their current task has run for at least `PATIENCE`. Stuck workers
+    /// do not count towards `MOST_WORKERS`, so the supervisor can start replacements. A worker
+    /// stays marked until its task ends. This function acts only while tasks are waiting for a
+    /// worker.
     fn replace_stuck(&mut self, now: Instant) {
         while self.unserved() > 0
             && self.workers >= MOST_WORKERS
@@ -263,8 +266,8 @@ impl State {
         }
     }
 
-    /// Returns how many workers the caller must start now. `workers` already includes these new
-    /// workers.
+    /// Returns the number of new workers that the caller must start. Adds that number to
+    /// `self.workers`.
     fn hire(&mut self) -> usize {
         let hired = self.unserved().min(MOST_WORKERS.saturating_sub(self.workers));
         self.workers += hired;
@@ -272,8 +275,8 @@ impl State {
         hired
     }
 
-    /// Returns the supervisor's next wake-up time. It is normally the next deadline, but can be
-    /// earlier if tasks are queued.
+    /// Returns when the supervisor must wake up, which is normally at the next deadline. While
+    /// tasks are waiting for a worker, the supervisor sleeps for at most `PATIENCE`.
     fn look_again(&self, now: Instant) -> Option<Instant> {
         let deadline = self.deadlines.first_key_value().map(|((deadline, _), _)| *deadline);
         let soon = if self.unserved() > 0 { now.checked_add(PATIENCE) } else { None };

@@ -1,8 +1,8 @@
 //! Gives each record a timestamp, and finds records by timestamp.
 //!
-//! All records of one write share one timestamp, which is in the first frame. Invariant: timestamps
-//! never decrease, so a binary search can find the offset for a time. If the clock goes back, new
-//! records reuse the last timestamp until the clock catches up.
+//! Records that are written together share one timestamp, which is in their first frame. Invariant:
+//! timestamps never decrease, so a binary search can find a record by its timestamp. If the clock
+//! jumps backwards, new records reuse the last timestamp until the clock reaches that time again.
 //!
 //! Times are in nanoseconds since the Unix epoch. There is one exception: the times in a
 //! [`Seal`](crate::manifest::Seal) are in milliseconds.
@@ -16,15 +16,15 @@ use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
 use crate::sync::atomic::Ordering;
 
-/// The log warns once if the clock goes back by more than this.
+/// The log warns once if the clock jumps backwards by more than this many nanoseconds.
 const SMALL_STEP_NANOS: u64 = 1_000_000_000;
 
 impl Core {
     /// Returns the timestamp for the current write.
     pub(crate) fn time_of_write(&self, stage: &mut WriteStage) -> u64 {
         let now = self.options.disk.now_nanos();
-        // The last timestamp is cached. It is read from the files only for the first write after
-        // the log is opened.
+        // Use the cached timestamp if there is one. Otherwise, for example after opening the log,
+        // read the timestamp from the files.
         let last = stage.last_nanos.unwrap_or_else(|| self.last_time());
         if now.saturating_add(SMALL_STEP_NANOS) < last && !std::mem::replace(&mut stage.is_behind, true) {
             let seconds = (last - now) / 1_000_000_000;
@@ -97,8 +97,8 @@ impl Core {
         })
     }
 
-    /// Calls `look` with the current segments. Retries a failed call if the segments changed during
-    /// the call.
+    /// Calls `look` with the current `View`. After an error, checks whether the view has changed.
+    /// If it has, retries with the new view.
     fn while_viewing<T>(&self, look: impl Fn(&View) -> Result<T>) -> Result<T> {
         loop {
             let view = self.view.load_full();

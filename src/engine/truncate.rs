@@ -1,9 +1,9 @@
 //! Truncates a log at the front or at the back, or resets it.
 //!
-//! Invariants: a truncation takes effect when its manifest edits are durable. The log syncs the
-//! remaining records before it writes the edits. The log deletes files only after the edits are
-//! durable. Removed records are hidden from readers before they are deleted. `truncate_back` starts
-//! a new epoch.
+//! Invariants: a truncation takes effect when its manifest edits are durable. Before writing these
+//! edits, the log syncs the records that it keeps. The log deletes files only after the edits are
+//! durable. It hides records from readers before it deletes their files. `truncate_back` starts a
+//! new epoch.
 //!
 //! `truncate_back` usually creates no file: it shortens one segment and seals it. Repeated
 //! truncations can leave many small segments at the end of the log. In that case, `truncate_back`
@@ -29,11 +29,9 @@ use crate::segment::store::{self, Base, FIRST_FRAME, FIRST_RESERVE, Head, Origin
 use crate::segment::{SealedEnd, Segment};
 use crate::sync::atomic::Ordering;
 
-/// `truncate_back` merges the small segments at the end of the log when there are at least this
-/// many.
+/// When the log ends with at least this many small segments, `truncate_back` merges them.
 const MANY_SMALL: usize = 4;
-/// The maximum number of bytes that `truncate_back` merges into one store. The limit is
-/// `segment_bytes / 4` if that is smaller.
+/// `truncate_back` merges at most `min(MOST_JOINED_BYTES, segment_bytes / 4)` bytes into one store.
 const MOST_JOINED_BYTES: u64 = 8 << 20;
 
 /// The last segments of the log after `truncate_back`.
@@ -69,8 +67,9 @@ impl Core {
         }
     }
 
-    /// Returns (first uncommitted offset, name) for each consumer that has set `Consumer::hold`. A
-    /// consumer that has not committed yet holds all records.
+    /// Returns `(first uncommitted offset, name)` for each consumer that has enabled
+    /// `Consumer::hold`. Before a consumer's first commit, the returned offset is the log's first
+    /// offset.
     pub(crate) fn holds(&self) -> Vec<(u64, String)> {
         let view = self.view.load();
         let holding = self.values.consumers().into_iter().filter(|consumer| consumer.holds);
@@ -88,8 +87,9 @@ impl Core {
         if offset <= self.view.load().front {
             return self.edit(manifest, edits);
         }
-        // Make the records durable before removing them. Otherwise, after a crash, the log's first
-        // offset could be above its end offset.
+        // Commit the records below `offset` before removing them. Otherwise, a crash could lose
+        // these records but keep the truncation. The log would start at `offset`, but end before
+        // `offset`.
         if offset > self.durable_end() {
             self.commit_now()?;
             if offset > self.durable_end() {
@@ -159,8 +159,8 @@ impl Core {
         Ok(())
     }
 
-    /// Asks the background task to delete the `dropped` segments and to refill the spares. The
-    /// manifest edits must already be durable.
+    /// Asks the background task to delete the `dropped` segments and to create new spare segments.
+    /// The manifest edits must already be durable.
     fn let_go(&self, manifest: &mut Guard<'_>, dropped: &[u64]) {
         self.removal.add(dropped);
         manifest.restock();
@@ -170,8 +170,9 @@ impl Core {
         self.tasks.keep.demand();
     }
 
-    /// Hides the removed records from readers. A reader that notices the truncation must see the
-    /// new end offsets. So this function lowers the offsets before it calls `truncations.note`.
+    /// Hides the records at or after `end` from readers. First decreases `written_end`,
+    /// `next_offset`, and `durable_end`, and then calls `truncations.note`. With this order, a
+    /// reader that notices the truncation also sees the decreased offsets.
     fn readers_leave(&self, end: u64) {
         for lowered in [&self.written_end, &self.next_offset] {
             lowered.fetch_min(end, Ordering::AcqRel);
@@ -211,8 +212,9 @@ impl Core {
         let joined = segments.split_off(segments.len() - small);
         let is_joined = |store: &Store| joined.iter().any(|kept| kept.segment.id == store.id());
         self.sync_kept(stage, |store| !is_cut(store.id()) && !is_joined(store))?;
-        // A full manifest must be rewritten, which costs as many syncs as merging the segments. To
-        // avoid paying for both in one call, leave the merge to the next truncation.
+        // If the manifest has no room for the edits, the log must rewrite it. Rewriting the
+        // manifest and merging segments each need extra syncs. To avoid doing both in one call,
+        // postpone the merge until the next truncation.
         let has_room = manifest.has_room_for(&edits, dropped.len() + segments.len() + small);
         let joins = small >= MANY_SMALL && has_room;
         let copy = if joins { self.join(manifest, &view, &joined, epoch) } else { None };
@@ -245,8 +247,8 @@ impl Core {
 
         let _room = manifest.make_room(&edits)?;
         self.readers_leave(end);
-        // If this write fails, the log must be reopened. Readers already see the truncation, but it
-        // may not be on disk.
+        // Any error here poisons the log. Readers already see the truncation, but after an error,
+        // the truncation may not be on disk.
         if !mutant::on(Mutant::BackWithoutEdit) {
             let appended = self.append_edits(manifest, edits);
             appended.map_err(|failure| Failure::Unknown(failure.into_error()))?;
@@ -262,7 +264,8 @@ impl Core {
         Ok(dropped)
     }
 
-    /// Shows the truncated log to readers. `sealed` replaces the segments with the same ids.
+    /// Updates the readers' `View` after a truncation. Each segment in `sealed` replaces its old
+    /// version in the view.
     fn publish_cut(
         &self,
         end: u64,

@@ -1,8 +1,8 @@
 //! The write stage: records that are written but not synced yet.
 //!
-//! A thread must lock this stage to write records. Invariant: waiting callers stay registered here
-//! until their sync has succeeded or failed. Otherwise, `Core::poison` could not find them to
-//! report its error.
+//! A thread must hold the `write_stage` lock to write records. Invariant: a `Group` stays in
+//! `written_groups` until its sync has finished. `Core::poison` needs this list to report an error
+//! to the waiting callers.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::segment::store::Store;
 pub(crate) struct WriteStage {
     /// The stores with unsynced writes, in order.
     pub(crate) dirty: Vec<Arc<Store>>,
-    /// The groups of waiting callers whose records are completely written.
+    /// The groups whose records are completely written, but not synced yet.
     pub(crate) written_groups: Vec<Arc<Group>>,
     /// The number of bytes that were written since the last sync began.
     pub(crate) unsynced_bytes: u64,
@@ -27,20 +27,22 @@ pub(crate) struct WriteStage {
     pub(crate) emptied: Buffers,
     /// The timestamp of the last write, or `None` if it must be read from the files.
     pub(crate) last_nanos: Option<u64>,
-    /// Whether the log has already warned that the clock went back.
+    /// Whether the log has already warned that the clock jumped backwards.
     pub(crate) is_behind: bool,
-    /// `true` during a write. The flag stays set if the writing thread panics. It warns the next
-    /// lock holder that records are missing from the file.
+    /// `true` while a thread writes records. If that thread panics, the flag stays `true`. The next
+    /// thread that takes the lock sees the flag, and knows that the write is incomplete.
     pub(crate) writing: bool,
 }
 
 impl WriteStage {
-    /// Writes zeros after the last record, to make later syncs faster. See [`Store::zero_ahead`].
-    /// Large commits and small stores do not benefit, so this function skips them.
+    /// Writes zeros after the last record, because syncing overwritten blocks is faster than
+    /// syncing new blocks. See [`Store::zero_ahead`]. Does nothing for large commits and small
+    /// stores, where the zeros do not help.
     pub(crate) fn zero_ahead(&self) {
         const LARGEST_GROUP: u64 = 128 << 10;
         const SMALLEST_STORE: u64 = 32 << 10;
-        // Writing more zeros would only delay the current commit. Later syncs would be no faster.
+        // The number of zero bytes to write. A larger number would delay the current commit without
+        // making future syncs faster.
         const AHEAD: u64 = 256 << 10;
         let Some((store, end, _)) = &self.mark_place else { return };
         if (1..=LARGEST_GROUP).contains(&self.unsynced_bytes)

@@ -1,8 +1,8 @@
 //! The segments that readers can see.
 //!
-//! Readers use an immutable snapshot ([`View`]). They check [`Truncations`] to learn whether the
-//! end of the log was cut off. Invariants: segments are sorted by offset. A reader always gets an
-//! error if `truncate_back` cuts the log below the reader's position.
+//! Readers use an immutable snapshot of the log ([`View`]). They check [`Truncations`] to detect a
+//! `truncate_back`. Invariants: segments are sorted by offset. After `truncate_back(end)`, every
+//! reader whose offset is above `end` gets an error.
 
 use std::sync::Arc;
 
@@ -66,8 +66,8 @@ impl View {
         .into()
     }
 
-    /// Searches from `offset` for the first record that may be readable. Returns that record's
-    /// offset, or `end` if the search finds nothing.
+    /// Starts at `offset`, and skips records that are known to be damaged or missing. Returns the
+    /// offset of the next record, or `end` if no record remains.
     pub(crate) fn readable_from(&self, offset: u64, end: u64) -> u64 {
         let mut offset = offset.max(self.front);
         while offset < end {
@@ -128,13 +128,14 @@ impl View {
     }
 }
 
-/// Remembers the truncations that removed records from the end of the log. Readers use the list to
-/// detect a truncation below their position.
+/// A list of the truncations that removed records from the end of the log. A reader uses the list
+/// to check whether records before its position were removed.
 #[derive(Debug, Default)]
 pub(crate) struct Truncations {
     epoch: AtomicU64,
-    /// One pair for each truncation: (sequence number, new end offset). The pairs are sorted by end
-    /// offset. A new pair replaces all pairs whose end offset is equal or higher.
+    /// Each entry describes a truncation as `(sequence number, new end offset)`. The entries are
+    /// sorted by offset. For example, a truncation to offset 5 replaces all entries with offset 5
+    /// or higher.
     ends: Mutex<Vec<(u64, u64)>>,
 }
 
@@ -156,8 +157,9 @@ impl Truncations {
         ends.retain(|(_, before)| *before < end);
         ends.push((epoch, end));
         if ends.len() > MOST_REMEMBERED {
-            // Merging keeps the newer sequence number and the lower end offset. So no reader misses
-            // a truncation. But an unaffected reader may get a spurious `Truncated` error.
+            // Merge the first two entries into one. Keep the higher sequence number and the lower
+            // offset, so that every affected reader still detects a truncation. The drawback is
+            // that an unaffected reader may get a `Truncated` error too.
             let lowest = ends.remove(0);
             if let Some(next) = ends.first_mut() {
                 next.1 = lowest.1;

@@ -1,7 +1,7 @@
 //! Wakes the threads and tasks that wait for a result.
 //!
-//! A waker runs application code, which may call the log or drop its last handle. Invariant: a
-//! thread releases all of the log's locks before it runs a waker.
+//! A `Waker` runs application code. That code may call the log's methods, or drop the log's last
+//! handle. Invariant: a thread releases all of the log's locks before it calls a `Waker`.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -77,9 +77,9 @@ impl DerefMut for ManifestGuard<'_> {
     }
 }
 
-/// Tracks which threads hold the `manifest` lock or the `values.stage` lock. These threads may
-/// commit, and a commit wakes tasks. But wakers must not run under a lock, so `Holders` defers them
-/// until the thread unlocks.
+/// Tracks which threads hold the `manifest` lock or the `values.stage` lock. These threads may run
+/// a commit, which normally wakes the waiting async tasks. But a thread must not call a `Waker`
+/// while it holds a lock. So `Holders` delays these calls until the thread has released both locks.
 #[derive(Default)]
 pub(crate) struct Holders(std::sync::Mutex<State>);
 

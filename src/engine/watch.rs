@@ -1,4 +1,5 @@
-//! Polls the files for new records from another process, on behalf of waiting followers.
+//! While followers are waiting, this module polls the files for records that another process has
+//! written.
 //!
 //! A read-only log has one polling thread for all its followers. Invariant: the thread runs as long
 //! as any follower waits.
@@ -16,16 +17,16 @@ use crate::error::{Error, Result};
 use crate::sync::atomic::Ordering;
 use crate::sync::thread;
 
-/// The shortest polling interval. The interval doubles each time a poll finds nothing new. A change
-/// resets the interval to this value.
+/// The shortest polling interval. The interval doubles each time a poll finds no change. When a
+/// poll finds a change, the interval is reset to `SHORTEST`.
 const SHORTEST: Duration = Duration::from_micros(100);
 /// The longest polling interval. At this interval, followers see a new record after 2 ms on
 /// average.
 const LONGEST: Duration = Duration::from_millis(4);
-/// The polling thread exits if this many polls in a row find no waiting follower.
+/// The polling thread exits after this many consecutive polls without a waiting follower.
 const LOOKS_ALONE: u32 = 250;
-/// If this many checks in a row fail, the followers get the error. A single failure is ignored,
-/// because a concurrent file change can cause it.
+/// After this many consecutive polls have failed, the followers get the error. An occasional
+/// failure is normal, because the writer may change a file during a poll.
 const MOST_FAILURES: u32 = 100;
 
 impl Core {
@@ -72,15 +73,16 @@ impl Core {
     }
 
     /// Returns whether to keep polling. Polling stops after `LOOKS_ALONE` polls without a waiting
-    /// follower. It stops at once when the log can get no more durable records.
+    /// follower. It stops immediately if the log is closed or poisoned.
     fn goes_on(&self, live: &Live, alone: &mut u32) -> bool {
         *alone = if self.followers.is_empty() { *alone + 1 } else { 0 };
         if *alone < LOOKS_ALONE && self.check_over().is_ok() {
             return true;
         }
         live.is_watched.store(false, Ordering::SeqCst);
-        // Check for followers again, because one may have registered just before `is_watched` was
-        // cleared. That follower did not start a polling thread, so this thread must keep running.
+        // A follower may have registered just before `is_watched` was cleared. That follower saw
+        // `is_watched == true`, so it relies on this thread to poll. Check for followers again
+        // before exiting.
         !self.followers.is_empty()
             && self.check_over().is_ok()
             && !live.is_watched.swap(true, Ordering::SeqCst)

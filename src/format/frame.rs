@@ -1,12 +1,12 @@
 //! Encodes records as frames, and decodes frames.
 //!
-//! Invariants: frames are aligned to 8 bytes at both ends. Frame kind 0 is invalid, so zeroed space
-//! never looks like a frame. Each segment mixes its own seed into its checksums. A frame from
-//! another segment or log therefore always fails the checksum.
+//! Invariants: every frame starts and ends at a multiple of 8 bytes. No frame has the kind 0, so
+//! zeros never look like a frame. Each segment has its own checksum seed. So a frame copied from
+//! another segment or log fails the checksum.
 //!
-//! The checksum covers the payload first, and then the header. So a thread can compute the checksum
-//! of the payload before it takes the lock for appending. If the header changes later, only 16
-//! bytes must be hashed again.
+//! The checksum covers the payload first, and then the header. This order lets a thread hash the
+//! payload before it takes the append lock. If the header changes later, the thread hashes only 16
+//! bytes again, not the payload.
 
 pub(crate) mod flip;
 mod tail;
@@ -41,7 +41,7 @@ pub enum Kind {
     Record,
     /// A record that is not the last of its batch.
     RecordMore,
-    /// A frame without payload. This frame proves that all earlier records are durable.
+    /// A frame without payload. It proves that all records before it are durable.
     Mark,
 }
 
@@ -74,7 +74,7 @@ impl Kind {
     }
 }
 
-/// The number of earlier records that were not durable when a frame was written.
+/// How many records before a frame were still waiting for a sync when the frame was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lag(u32);
 
@@ -98,8 +98,8 @@ impl Lag {
     }
 }
 
-/// A number that is part of every checksum in a file. Each file has a different number, so a frame
-/// from another file never has a valid checksum.
+/// An extra input to every checksum in a file. Each file has its own seed, so a frame copied from
+/// another file fails the checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seed(u32);
 
@@ -127,9 +127,9 @@ impl Seed {
         self.0
     }
 
-    /// Recovers the seed from a frame's checksum. A single result proves nothing, because even
-    /// random bytes give some seed. But if two neighbouring frames give the same seed, both frames
-    /// are real.
+    /// Computes the seed from a frame's checksum. Even random bytes give a seed, so one result does
+    /// not prove that the frame is valid. But if two neighbouring frames give the same seed, both
+    /// frames are valid.
     pub fn of_frame(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum) -> Seed {
         let mut hasher = crc32fast::Hasher::new_with_initial(payload.0);
         hasher.update(bytes.last_chunk::<12>().unwrap_or(&[0; 12]));
@@ -144,8 +144,8 @@ impl Seed {
     /// Returns the id of the segment that has this seed. The segment must belong to the log `uuid`,
     /// and its id must be below 2^32.
     ///
-    /// If the seed belongs to another log, this function can return a wrong id. A wrong id is
-    /// usually large, so a small id is probably right.
+    /// For a seed from another log, the result can be a meaningless number below 2^32. That number
+    /// is rarely close to 0, so a result like 7 is probably a real id.
     pub fn segment_id(self, uuid: &[u8; 16]) -> Option<u64> {
         self.number(uuid, b"")
     }
@@ -157,9 +157,9 @@ impl Seed {
     }
 
     fn number(self, uuid: &[u8; 16], domain: &[u8]) -> Option<u64> {
-        // The seed is the CRC of `uuid`, a 64-bit number, and `domain`. Assume that the number's
-        // upper 4 bytes are zero. Run the CRC backwards over `domain` and those zeros, and solve
-        // for the lower 4 bytes.
+        // The seed is the CRC of three parts: `uuid`, an unknown 64-bit number, and `domain`.
+        // Assume that the number's upper 4 bytes are zero. Run the CRC backwards over `domain` and
+        // those zeros. Then solve for the lower 4 bytes.
         let mut register = !self.0;
         for byte in domain.iter().rev() {
             register = unshifted(register, 8) ^ u32::from(*byte);
@@ -179,7 +179,8 @@ fn unshifted(mut register: u32, bits: u32) -> u32 {
     register
 }
 
-/// Computes the 4 bytes that change the checksum from `before` to `after`.
+/// Computes the last 4 bytes of a CRC input. `before` is the checksum without these bytes, and
+/// `after` is the checksum with them.
 fn last_word(before: u32, after: u32) -> u32 {
     !before ^ unshifted(!after, 32)
 }
@@ -195,7 +196,7 @@ pub struct Header {
     pub length: u32,
     /// The record's ordinal in its file. A `Mark` frame has the next record's ordinal.
     pub ordinal: u32,
-    /// The number of earlier records that were not durable when the frame was written.
+    /// How many records before this frame were still waiting for a sync when the frame was written.
     pub lag: Lag,
 }
 
@@ -236,8 +237,7 @@ impl PayloadChecksum {
     /// Hashes a payload.
     #[inline]
     pub fn of(payload: &[u8]) -> PayloadChecksum {
-        // Creating a hasher is slow, because it detects the processor's features. So use the same
-        // hasher for all records.
+        // Create the hasher only once. Its constructor detects CPU features, which is slow.
         static HASHER: LazyLock<PayloadHasher> = LazyLock::new(PayloadHasher::new);
         HASHER.of(payload)
     }
@@ -255,7 +255,7 @@ impl PayloadChecksum {
     }
 }
 
-/// Hashes many payloads, and detects the processor's features only once.
+/// A reusable hasher for payloads. It detects the CPU features only once.
 pub(crate) struct PayloadHasher(crc32fast::Hasher);
 
 impl PayloadHasher {
@@ -318,8 +318,8 @@ pub(crate) fn push_untimed(buffer: &mut Vec<u8>, record: &[u8]) {
     buffer.extend_from_slice(ZEROS.get(..rest).unwrap_or(&ZEROS));
 }
 
-/// Writes the timestamp and the header into a frame. `record` is the checksum of the record without
-/// the timestamp. Returns the checksum of the whole payload.
+/// Writes the timestamp and the header into a frame. The checksum in `record` covers only the
+/// record's bytes. The returned checksum also covers the timestamp.
 pub(crate) fn set_time(
     frame: &mut [u8],
     header: &Header,

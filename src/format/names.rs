@@ -14,10 +14,10 @@ pub const LARGEST_END: u64 = 3 << 61;
 pub const LOCK: &str = "LOCK";
 /// Recovery moves files into this directory when they are no longer part of the log.
 pub const QUARANTINE: &str = "quarantine";
-/// A repair moves replaced files into this directory.
+/// When a repair replaces a file, it moves the original into this directory.
 pub const REPAIR: &str = "repair";
-/// The name of a marker file that contains the log's uuid. A new backup directory has this file
-/// until the backup is complete.
+/// The name of the file that marks a new backup as unfinished. The file contains the log's uuid,
+/// and is removed when the backup is complete.
 pub const UNFINISHED_BACKUP: &str = "BACKUP.unfinished";
 /// An index file has this suffix until it is complete.
 const INDEX_TEMPORARY_SUFFIX: &str = ".index.next";
@@ -66,14 +66,14 @@ pub(crate) fn id_of_unfinished_index(name: &str) -> Option<u64> {
     id_in(name, INDEX_TEMPORARY_SUFFIX)
 }
 
-/// Returns a path for a shell command. The path is quoted if it contains special characters.
+/// Formats a path for use in a shell command. Adds quotes if the path contains special characters.
 ///
 /// `log-repair` prints commands that users copy into a shell. The quotes prevent the shell from
 /// running a part of the path as a command.
 pub fn shell(path: &Path) -> String {
     let bytes = path.as_os_str().as_encoded_bytes();
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-+,:@%=".contains(byte);
-    // Without this prefix, a command would treat a path that begins with a dash as an option.
+    // Turn `-name` into `./name`. Otherwise, a command would treat the path as an option.
     let prefix = if bytes.starts_with(b"-") { "./" } else { "" };
     if !bytes.is_empty() && bytes.iter().all(is_plain) {
         return format!("{prefix}{}", path.display());
@@ -93,8 +93,8 @@ pub fn shell(path: &Path) -> String {
     }
 }
 
-/// `log-repair` may wrap its output lines at these strings. If a path contains one of them, `shell`
-/// escapes the path to keep it on one line.
+/// `log-repair` may insert a line break where its output contains one of these strings. A path must
+/// stay on one line, so `shell` escapes these strings in paths.
 const CUTS: [&str; 2] = ["run: ", " --"];
 
 /// Whether the character is invisible in a terminal, or changes the text direction.

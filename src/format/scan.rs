@@ -10,9 +10,9 @@
 //! was already durable. A crash cannot explain that gap, so the file is damaged.
 //!
 //! The scanner usually checks a payload by hashing it. But a malicious file can contain many fake
-//! frames that overlap. Hashing each of them would take quadratic time. To prevent this attack, the
-//! scanner counts the bytes that it hashes for invalid frames. When the count reaches the file
-//! size, the scanner switches to prefix checksums (see the `prefix` module).
+//! frames that overlap. Hashing all of them would take quadratic time. So the scanner has a budget
+//! for hashing invalid frames, equal to the file size. When the budget is spent, the scanner
+//! switches to prefix checksums (see the `prefix` module).
 
 pub(crate) mod prefix;
 pub(crate) mod window;
@@ -27,8 +27,8 @@ use window::{Ahead, Window};
 
 /// The scanner reads this many bytes at once.
 pub const WINDOW_BYTES: usize = 1 << 20;
-/// A run is a sequence of frames without a gap. The scanner reports at most this many runs for each
-/// file. Records beyond this limit cannot be read.
+/// A run is a sequence of frames without a gap. The scanner reports at most this many runs per
+/// file. If a file has more runs, the records in the extra runs cannot be read.
 pub const MOST_RUNS: usize = 1 << 16;
 /// The scanner keeps at most this many prefix checksums in memory (16 MiB).
 pub const MOST_PREFIXES: u64 = 1 << 22;
@@ -86,8 +86,8 @@ pub struct Extent {
     pub start: u64,
     /// The position where the scan ends. It is at most the length of the file.
     pub end: u64,
-    /// The offset of the first record in the file, if it is known. The scan uses this offset to
-    /// reject frames with impossible values.
+    /// The offset of the first record in the file, if known. The scanner uses it to reject a frame
+    /// whose lag is larger than the frame's offset.
     pub base: Option<u64>,
     /// The scan stops before the record with this ordinal, because that record belongs to a later
     /// file. `None` if there is no such limit.
@@ -101,7 +101,7 @@ pub struct Frame {
     pub position: u64,
     /// The header of the frame.
     pub header: Header,
-    /// The defect at the start of the gap before this frame. `None` if there is no gap.
+    /// The defect that caused the gap directly before this frame. `None` if there is no gap.
     pub gap: Option<Defect>,
 }
 
@@ -131,8 +131,8 @@ impl Run {
 /// the highest N in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermark {
-    /// The watermark's offset minus the file's first offset. Negative if the watermark lies in an
-    /// earlier file.
+    /// The watermark minus the offset of the file's first record. For example, -2 if the watermark
+    /// is 98 and the file starts at offset 100.
     pub relative: i64,
     /// The position of the frame that the watermark comes from.
     pub position: u64,
@@ -145,15 +145,16 @@ pub struct Outcome {
     pub runs: Vec<Run>,
     /// The highest [`Watermark`] in the intact frames.
     pub watermark: Option<Watermark>,
-    /// Where and why the first `Run` ends. `None` if that run reaches `Extent::ordinal_end`.
+    /// Where and why the first `Run` ends. `None` if the scan reaches `Extent::ordinal_end` without
+    /// a gap.
     pub broken: Option<Broken>,
-    /// The range of leftover non-zero bytes. Leftover bytes are those after the last complete batch
-    /// in the first `Run`.
+    /// The range of non-zero bytes that follow the first `Run`. If the run ends with an incomplete
+    /// batch, the range includes that batch.
     pub tail: Option<Range<u64>>,
     /// Ranges that the disk could not read.
     pub unreadable: Vec<Range<u64>>,
-    /// The number of bytes that the scanner hashed. For files up to 64 MiB, the count grows at most
-    /// linearly with the scanned size.
+    /// The number of bytes that the scanner hashed. For files up to 64 MiB, this number is O(n),
+    /// where n is the scanned size.
     pub hashed_bytes: u64,
 }
 
@@ -169,11 +170,12 @@ pub struct Broken {
 /// The reason why the expected frame is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
-    /// Zeros, or the end of the file. This is the normal end of written data.
+    /// The scanner found zeros, or reached the end of the file. Written data normally ends this
+    /// way.
     Nothing,
     /// The bytes are not a frame header.
     NoHeader,
-    /// The frame's length reaches beyond the end of the file.
+    /// According to its length field, the frame would end beyond the end of the file.
     LengthBeyondEnd,
     /// The checksum does not match the bytes.
     Checksum,
@@ -229,8 +231,8 @@ pub fn frame_at(
     Ok(header)
 }
 
-/// Scans a file that is still growing. Starts at `extent.start`, and expects the record `ordinal`
-/// there. Stops at the first missing or invalid frame. Returns the highest watermark found.
+/// Scans a file that is still growing. The frame at `extent.start` must have the given `ordinal`.
+/// The scan stops at the first missing or invalid frame, and returns the highest watermark found.
 pub(crate) fn follow(
     source: &(impl Source + ?Sized),
     extent: &Extent,
@@ -250,10 +252,10 @@ struct Scanner<'a, S: Source + ?Sized> {
     window: Window<'a, S>,
     /// A second window for random access, so that `window` does not have to move.
     probe: Window<'a, S>,
-    /// The search stops at this position, because only zeros follow.
+    /// The file contains only zeros from this position on, so the search for frames stops here.
     zeros_from: u64,
-    /// The remaining budget for hashing invalid frames, in bytes. At 0, the scanner switches to
-    /// `prefixes`.
+    /// How many more bytes of invalid frames the scanner may hash. When `credit` reaches 0, the
+    /// scanner switches to prefix checksums.
     credit: u64,
     prefixes: Option<Prefixes>,
     hashed_bytes: u64,
@@ -300,8 +302,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
             if first {
                 outcome.broken = gap.map(|defect| Broken { position: next_position, defect });
                 outcome.tail = self.nonzero(rest_from);
-                // The window shows unreadable bytes as zeros, but a later read may find data there.
-                // Skip the trailing zeros only if all bytes were readable.
+                // Skip the trailing zeros only if no read failed. After a failed read, `window`
+                // contains zeros where the file may contain data.
                 if self.window.unreadable.is_empty() {
                     self.zeros_from = outcome.tail.as_ref().map_or(next_position, |tail| tail.end);
                 }
@@ -408,8 +410,9 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
     /// Finds the next intact frame after the position `gap`. The frame of record `ordinal` should
     /// be at `gap`, but is missing or damaged.
     fn search(&mut self, gap: u64, ordinal: u32) -> Option<(u64, Header)> {
-        // Try a shortcut: use the length in the broken frame's header to jump to the next frame. A
-        // damaged length could jump over intact frames, so accept only the record `ordinal + 1`.
+        // Try a shortcut: use the broken frame's length field to jump to the next frame. If that
+        // field is damaged, the jump could skip intact frames. So accept the frame found there only
+        // if its ordinal is `ordinal + 1`.
         if let Some(next) = ordinal.checked_add(1)
             && let Ok(broken) = self.window.header(gap)
         {
@@ -424,8 +427,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
             }
         }
         let mut position = gap.checked_add(frame::ALIGNMENT)?;
-        // Compare only the start of the header with `zeros_from`. A valid header can end with
-        // zeros, so its end may lie beyond `zeros_from`.
+        // A header must start before `zeros_from`, but may end after it. The last bytes of a valid
+        // header can be zeros.
         while position < self.zeros_from && position.checked_add(HEADER_BYTES)? <= self.extent.end {
             let bytes = self.window.bytes_from(position)?;
             // Skip zeros. A frame never begins with 8 zero bytes, because the kind 0 is invalid.

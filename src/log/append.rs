@@ -58,9 +58,9 @@ impl Log {
         self.core()?.append(&hashed, bytes, Some(expected))
     }
 
-    /// Appends one record without waiting for the disk, in any durability mode. Wait for the
-    /// returned [`Submit`] to get a [`Ticket`]. The `Submit` completes when the log has room for
-    /// the record, usually at once. The `Ticket` completes when the record is durable.
+    /// Appends one record without waiting for the disk, in any durability mode. The returned
+    /// [`Submit`] completes when the log accepts the record, usually immediately. Its result is a
+    /// [`Ticket`], which completes when the record is durable.
     ///
     /// To keep the records in order, wait for each [`Submit`] before you submit the next record.
     ///
@@ -113,15 +113,15 @@ impl Log {
         }
     }
 
-    /// Submits one record if the log has room for it now.
+    /// Submits one record, but only if the log can accept it immediately.
     ///
     /// # Errors
-    /// [`Error::WouldBlock`] if there is no room. For other errors, see [`Log::append`].
+    /// [`Error::WouldBlock`] if the call would have to wait. For other errors, see [`Log::append`].
     pub fn try_submit(&self, record: impl AsRef<[u8]>) -> Result<Ticket> {
         self.try_submit_batch([record])
     }
 
-    /// Submits several records if the log has room for all of them now.
+    /// Submits several records, but only if the log can accept all of them immediately.
     ///
     /// # Errors
     /// See [`Log::try_submit`].

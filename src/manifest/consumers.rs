@@ -1,8 +1,8 @@
 //! Reads the consumers of a log. Each consumer has one or two named values in the MANIFEST.
 //!
-//! The key `consumer/NAME` contains the consumer's position. If the key `hold/NAME` exists, the log
-//! must keep the consumer's uncommitted records. With separate keys, one worker can change the
-//! position while another worker changes the hold.
+//! The key `consumer/NAME` stores the consumer's position. If the key `hold/NAME` exists, the log
+//! keeps all records from that position onwards. The keys are separate, so that two workers can
+//! change them independently.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use crate::position::Position;
 
 /// The key prefix for a consumer's position.
 const POSITION: &str = "consumer/";
-/// The key prefix for a hold. A hold makes the log keep a consumer's uncommitted records.
+/// The key prefix for a hold. A hold makes the log keep all records from a consumer's position
+/// onwards.
 const HOLD: &str = "hold/";
 /// The maximum length of a consumer's name. The key prefix and the name together must fit into 255
 /// bytes.
@@ -22,10 +23,11 @@ pub(crate) const MAX_NAME_BYTES: usize = 200;
 pub struct ConsumerInfo {
     /// The name of the consumer.
     pub name: String,
-    /// The position of the consumer's next record. `None` before the first commit.
+    /// The position of the consumer's next record. `None` if the consumer has never committed a
+    /// position.
     pub position: Option<Position>,
-    /// If `true`, `truncate_front` must keep all records from the consumer's position onwards.
-    /// Before the consumer's first commit, this rule protects the whole log.
+    /// If `true`, `truncate_front` keeps all records from the consumer's position onwards. If the
+    /// consumer has no position yet, `truncate_front` keeps the whole log.
     pub holds: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Encodes and decodes the edits of the manifest. An edit is one change of the log's state.
 //!
-//! Invariant: decoding never panics. Invalid bytes give an error. Decoding never needs more memory
-//! than the input.
+//! Invariant: decoding never panics. For invalid bytes, it returns an error. Its memory use is at
+//! most the size of the input.
 //!
 //! The encoding is hand-written, so that every byte matches the specification in docs/FORMAT.md.
 
@@ -20,9 +20,9 @@ pub const MAX_META_BYTES: usize = 4 << 20;
 pub const MAX_META_VALUE_BYTES: usize = 64 << 10;
 
 /// Describes the durable records that a segment already has when its `Create` edit is written. A
-/// segment can have records that early in two cases. In the first case, the segment is a copy of
-/// another segment. In the second case, Stonelog reopens a closed log and lists the active segment
-/// in a new manifest.
+/// new segment is normally empty, but there are two exceptions. A copy of another segment starts
+/// with the copied records. And when a closed log is reopened, the existing active segment gets a
+/// new `Create` edit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Born {
     /// The offset after the last durable record.
@@ -36,8 +36,7 @@ pub struct Born {
 pub struct Seal {
     /// The offset after the segment's last record.
     pub next_offset: u64,
-    /// The position after the segment's last frame. The file may be longer than this length, but
-    /// never shorter.
+    /// The position after the segment's last frame. The file has at least this many bytes.
     pub length: u64,
     /// The time when the segment's first records were written, in milliseconds since the Unix
     /// epoch.
@@ -76,13 +75,14 @@ pub enum Edit {
     Create {
         /// The id of the segment.
         id: u64,
-        /// The offset of the segment's first record. `None` if the segment begins where its
-        /// predecessor ends.
+        /// The offset of the segment's first record. `None` if the segment begins where the
+        /// previous segment ends.
         base: Option<u64>,
         /// The segment's records that were durable before this edit, if there are any.
         born: Option<Born>,
     },
-    /// Seals a segment, so that it gets no more records. A second Seal edit shortens the segment.
+    /// Seals a segment, so that it accepts no more records. If the segment is already sealed, this
+    /// edit shortens it.
     Seal {
         /// The id of the segment.
         id: u64,
@@ -122,8 +122,8 @@ pub enum Edit {
         /// The new value, or `None` to remove the value.
         value: Option<Vec<u8>>,
     },
-    /// Begins a new epoch, and removes all records at or after the epoch's `start`. New records get
-    /// the offsets of the removed records.
+    /// Begins a new epoch, and removes all records at or after the epoch's `start`. New records
+    /// reuse those offsets.
     Epoch(Epoch),
     /// Marks this directory as a copy of a log. When the copy is opened for writing, a new epoch
     /// begins.
@@ -214,7 +214,7 @@ impl Edit {
             }
             Edit::Meta { key, value } => {
                 bytes.extend([META, if value.is_some() { HAS_VALUE } else { 0 }]);
-                // The caller must have checked the length of the key.
+                // The length fits into a `u8`, because the caller has already checked it.
                 bytes.push(u8::try_from(key.len()).unwrap_or(u8::MAX));
                 bytes.extend(key.bytes().take(MAX_META_KEY_BYTES));
                 bytes.extend(value.iter().flatten());

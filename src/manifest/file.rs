@@ -4,8 +4,8 @@
 //! before it is used. Each change is synced. After a crash, the MANIFEST contains either all edits
 //! of a batch or none.
 //!
-//! Each time a writer opens the log, it creates a new MANIFEST. The previous writer may have
-//! crashed before the old MANIFEST was durable.
+//! A writer creates a new MANIFEST each time it opens the log. It cannot rely on the old file,
+//! because the previous writer may have crashed before syncing that file.
 //!
 //! The file `MANIFEST.next` reserves disk space for the next MANIFEST. This space is called the
 //! *ballast*. With the ballast, the next MANIFEST can be written even if the disk is full.
@@ -25,7 +25,8 @@ use crate::mutant::{self, Mutant};
 
 /// The file name of the manifest.
 pub const FILE_NAME: &str = "MANIFEST";
-/// The temporary file name of a new manifest. Between rewrites, this file only reserves disk space.
+/// The name of a new MANIFEST while it is being written. At all other times, the file with this
+/// name only reserves disk space.
 pub const NEXT_NAME: &str = "MANIFEST.next";
 /// The format version that this build writes and reads.
 pub(crate) const FORMAT_VERSION: u32 = 1;
@@ -35,8 +36,9 @@ pub(crate) const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// A new manifest has at least this many free bytes for later edits.
 const ROOM_BYTES: u64 = 32 << 10;
-/// When a MANIFEST fills up, its replacement is padded to at most this length. The extra space
-/// makes rewrites less frequent.
+/// When a MANIFEST is full, Stonelog writes a new one with extra space for future edits. The extra
+/// space makes rewrites less frequent. This constant limits the length to which the new file is
+/// padded.
 const BUSY_BYTES: u64 = 256 << 10;
 
 /// The bytes after the last complete batch of edits.
@@ -53,7 +55,7 @@ pub enum Tail {
 pub enum Reading {
     /// There is no MANIFEST.
     Absent,
-    /// The MANIFEST is intact. There may be an unfinished edit at the end of the MANIFEST.
+    /// The MANIFEST is intact, except that its last edit may be unfinished.
     Whole {
         /// The state of the log after all edits.
         state: State,
@@ -73,8 +75,8 @@ pub enum Reading {
 /// Reads the MANIFEST in `directory`.
 ///
 /// # Errors
-/// Returns an error if the file cannot be read, or if a newer version of Stonelog wrote it. A
-/// damaged file is not an error: the result is [`Reading::Damaged`].
+/// Returns an error if the file cannot be read, or comes from a newer Stonelog version. For a
+/// damaged file, the call succeeds and returns [`Reading::Damaged`].
 pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Reading> {
     read_from(disk, directory, FILE_NAME)
 }
@@ -99,8 +101,8 @@ pub(crate) fn read_from(disk: &dyn Disk, directory: &Path, name: &str) -> Result
     interpret(directory, &bytes)
 }
 
-/// Whether the MANIFEST is unchanged since the caller read it. Pass the `generation` and `length`
-/// from that earlier `Reading`. This check needs only two small reads.
+/// Whether the MANIFEST is unchanged since the caller last read it. Take `generation` and `length`
+/// from the caller's `Reading`. The check is cheap: it reads only two small parts of the file.
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.
@@ -129,8 +131,8 @@ pub struct Remains {
 /// Reads all intact edits of the MANIFEST in `directory`.
 ///
 /// # Errors
-/// Returns an error if opening the file or getting its length fails. A missing file gives an empty
-/// result instead of an error.
+/// Returns an error if the file cannot be opened, or its length cannot be read. If the file does
+/// not exist, the call succeeds with an empty result.
 pub fn remains(disk: &dyn Disk, directory: &Path) -> Result<Remains> {
     remains_of(disk, directory, FILE_NAME)
 }
@@ -234,8 +236,8 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     let outcome = scan::scan(bytes, &extent, |frame| frames.push(frame));
     let (whole, length) =
         outcome.chain().map_or((0, SECTOR_BYTES), |run| (run.whole_ordinal, run.whole_position));
-    // Expect at least one intact edit, even without a watermark. The writer syncs the first edits
-    // before it renames the file to MANIFEST.
+    // A MANIFEST needs at least one intact edit, or it is damaged. A crash cannot destroy the first
+    // edits, because they are synced before the file is renamed to MANIFEST.
     let proven = outcome.watermark.map_or(1, |mark| mark.relative.max(1));
     if i64::from(whole) < proven {
         let proof = outcome.watermark.map(|mark| {
@@ -308,14 +310,14 @@ pub(crate) struct Encoded {
     batch: Vec<u8>,
     /// The position after the last edit.
     position: u64,
-    /// The planned length of the file. At least half of it is free for new edits, unless
-    /// `MAX_FILE_BYTES` caps the length.
+    /// The planned length of the file: at least twice the encoded size, to leave space for new
+    /// edits. The upper limit is `MAX_FILE_BYTES`.
     pub(crate) reserved: u64,
     edits: u32,
 }
 
 impl Encoded {
-    /// Returns the header and the edits. The header states `reserved` as the file length.
+    /// Returns the encoded header and edits. `reserved` is the file length to store in the header.
     pub(crate) fn bytes(&self, uuid: &[u8; 16], generation: u64, reserved: u64) -> Vec<u8> {
         let head = Head { version: FORMAT_VERSION, uuid: *uuid, generation, length: reserved };
         let mut bytes = head.encode();
@@ -323,7 +325,7 @@ impl Encoded {
         bytes
     }
 
-    /// Returns the content of a file that has no space for new edits.
+    /// Returns the bytes of the MANIFEST, without any free space for new edits.
     #[cfg(feature = "object-store")]
     pub(crate) fn exact_bytes(&self, uuid: &[u8; 16], generation: u64) -> Vec<u8> {
         self.bytes(uuid, generation, self.position)
@@ -338,8 +340,8 @@ impl Encoded {
 /// Encodes a new MANIFEST for this state.
 ///
 /// # Errors
-/// Returns an error if the new MANIFEST would be unreadable. This error can occur if `state` comes
-/// from damaged files.
+/// Returns an error if Stonelog would reject the new MANIFEST when reading it. For example, a
+/// `state` built from damaged files can be inconsistent.
 pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result<Encoded> {
     let edits = state.edits();
     check_readable(directory, &edits).map_err(Failure::into_error)?;
@@ -352,7 +354,7 @@ pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result
     if position > MAX_FILE_BYTES {
         return Err(Error::TooLarge { what: "manifest", bytes: position, limit: MAX_FILE_BYTES });
     }
-    // Reserve at least twice the encoded size. The free space takes new edits, so the MANIFEST
+    // Reserve at least twice the encoded size. New edits go into the free space, so the MANIFEST
     // rarely needs a rewrite.
     let reserved = (position + position.max(ROOM_BYTES)).min(MAX_FILE_BYTES);
     Ok(Encoded { batch, position, reserved, edits: u32::try_from(edits.len()).unwrap_or(u32::MAX) })
@@ -363,14 +365,15 @@ pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result
 pub(crate) enum Failure {
     /// The manifest did not change.
     Refused(Error),
-    /// The change may or may not be durable. Because the state on disk is unknown, all later calls
-    /// must fail with `Error::Poisoned`.
+    /// The change may or may not be durable, so the state on disk is unknown. The caller must
+    /// poison the log, so that later calls return `Error::Poisoned`.
     Unknown(Error),
 }
 
 impl Failure {
-    /// Wraps an error that happened before the manifest changed. The result is normally `Refused`.
-    /// A failed sync gives `Unknown` and poisons the log, because other files may have lost data.
+    /// Wraps an error that happened before the manifest changed. Most errors become `Refused`. A
+    /// failed sync becomes `Unknown`, which poisons the log. The reason is that the log's other
+    /// files may have lost data too.
     pub(crate) fn before_any_change(error: Error) -> Failure {
         if error.is_failed_sync() { Failure::Unknown(error) } else { Failure::Refused(error) }
     }
@@ -402,8 +405,8 @@ pub(crate) struct ManifestFile {
 }
 
 impl ManifestFile {
-    /// Writes `state` into a new MANIFEST. The steps are: write, sync, rename, and sync the
-    /// directory.
+    /// Creates a new MANIFEST that contains `state`. Writes and syncs `MANIFEST.next`, renames it
+    /// to MANIFEST, and then syncs the directory.
     pub(crate) fn create(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -413,8 +416,9 @@ impl ManifestFile {
         ManifestFile::create_padded(disk, directory, state, generation, 0)
     }
 
-    /// Like [`ManifestFile::create`], but fills the file with zeros up to the length `padded`. The
-    /// zeros speed up later edits, because the first write to a preallocated block is slow.
+    /// Like [`ManifestFile::create`], but pads the file with zeros to `padded` bytes. The first
+    /// write to a preallocated block is slow. Writing zeros pays that cost now, so future edits are
+    /// faster.
     fn create_padded(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -443,7 +447,7 @@ impl ManifestFile {
             }
             Ok((file, reserved))
         };
-        // If the disk is nearly full, try again without space for later edits.
+        // If the write fails for lack of disk space, retry with the smallest possible file.
         let written = write(reserved.max(padded))
             .or_else(|error: Error| if error.is_no_space() { write(encoded.least()) } else { Err(error) });
         let (file, reserved) = match written {
@@ -494,7 +498,8 @@ impl ManifestFile {
         self.shortage.clone().unwrap_or_else(full)
     }
 
-    /// The minimum size of the next manifest, including space for the edits of a recovery.
+    /// The minimum space to reserve for the next manifest. It includes space for the edits that
+    /// recovery may add.
     fn least_ballast(&self) -> u64 {
         const RECOVERY_BYTES: u64 = 1024;
         self.position.saturating_add(RECOVERY_BYTES).next_multiple_of(4096)
@@ -504,8 +509,8 @@ impl ManifestFile {
         &self.state
     }
 
-    /// Whether `edits` fit into the file, with space left for more edits. `others` is the number of
-    /// extra edits.
+    /// Whether the file has space for `edits` and for some additional edits. `others` is the number
+    /// of additional edits.
     pub(crate) fn has_room_for(&self, edits: &[Edit], others: usize) -> bool {
         const LARGEST_OTHER: u64 = 64;
         const AND_A_FEW: u64 = 16;
@@ -520,9 +525,9 @@ impl ManifestFile {
         let bytes = encode_batch(&edits, self.ordinal, self.seed);
         let count = u32::try_from(edits.len()).unwrap_or(u32::MAX);
         let has_room = self.position + bytes.len() as u64 <= self.reserved;
-        // Named values change often, so `Meta` edits have a fast path. The normal path validates
-        // the edits on a clone of the state, and cloning is slow. `Meta` edits can skip that step,
-        // because they are always valid in an open log.
+        // Named values change often, so `Meta` edits have a fast path. Other edits are first
+        // validated on a clone of the state, which is slow. `Meta` edits need no validation,
+        // because they are always valid while the log is open.
         let values_only = edits.iter().all(|edit| matches!(edit, Edit::Meta { .. }));
         if has_room && values_only && self.state.closed.is_none() {
             self.write(&bytes, count)?;
@@ -552,8 +557,8 @@ impl ManifestFile {
 
     /// Appends and syncs `bytes`. `edits` is the number of edits in `bytes`.
     fn write(&mut self, bytes: &[u8], edits: u32) -> Result<(), Failure> {
-        // Open the file before the write. If no file handle is free, the call fails without
-        // changing anything.
+        // Open the file as a separate step. If no file descriptor is available, the call fails
+        // here, before the MANIFEST changes.
         let _hold = self.hold()?;
         disk::write_all_at(self.file.as_ref(), bytes, self.position).map_err(|error| {
             Failure::Unknown(Error::io("writing", &self.path, Some(self.position), error))
@@ -572,12 +577,13 @@ impl ManifestFile {
     /// Replaces this manifest with a new one that contains `state`.
     fn checkpoint(&mut self, state: State) -> Result<(), Failure> {
         let generation = self.generation.saturating_add(1);
-        // This MANIFEST filled up, so expect many more edits. Give the next MANIFEST more room.
+        // This MANIFEST became full, so edits are probably frequent. Give the next MANIFEST more
+        // free space than usual.
         let padded = self.ballast.min(BUSY_BYTES);
         let fresh =
             ManifestFile::create_padded(self.disk.clone(), &self.directory, state, generation, padded);
         *self = fresh.inspect_err(|_| {
-            // Even a failed attempt uses up the space that `MANIFEST.next` reserved.
+            // The failed attempt may have deleted `MANIFEST.next`, so reserve the space again.
             self.ballast = 0;
             self.restock();
         })?;
@@ -599,11 +605,11 @@ impl ManifestFile {
         Hold::on(&self.file).map_err(|error| Failure::Refused(Error::io("opening", &self.path, None, error)))
     }
 
-    /// Tries to preallocate `MANIFEST.next` for the next manifest. With that space, opening and
-    /// truncating the log work even on a full disk.
+    /// Tries to reserve disk space for the next manifest, in `MANIFEST.next`. The reserved space
+    /// lets the user open and truncate the log even on a full disk.
     pub(crate) fn restock(&mut self) {
         let next = self.directory.join(NEXT_NAME);
-        // Reserve twice the length of this manifest. If the disk lacks the space, reserve
+        // Try to reserve twice the length of this manifest. If that fails, reserve only
         // `least_ballast()` bytes.
         let lay = |wanted: u64| {
             disk::retry_interrupted(|| match self.disk.open(&next, OpenMode::ReadWrite) {
@@ -619,7 +625,8 @@ impl ManifestFile {
         let outcome = lay(self.reserved.saturating_mul(2)).or_else(|_| lay(least));
         match outcome {
             Ok(ballast) => (self.ballast, self.shortage) = (ballast, None),
-            // The file still reserves the space from an earlier call, so ignore this error.
+            // Ignore this error, because `MANIFEST.next` still has the space that a previous call
+            // reserved.
             Err(error) if disk::is_refusal(&error) && self.ballast > 0 => {}
             Err(error) => {
                 tracing::debug!(%error, file = %next.display(),
@@ -631,8 +638,7 @@ impl ManifestFile {
     }
 }
 
-/// Returns an error if an id or an offset in the edits is too large. Stonelog would not be able to
-/// decode the edit later.
+/// Rejects edits that the decoder would reject later, because an id or an offset is too large.
 fn check_readable(directory: &Path, edits: &[Edit]) -> Result<(), Failure> {
     let unreadable = edits.iter().find_map(|edit| Edit::decode(&edit.encode()).err());
     unreadable.map_or(Ok(()), |defect| {

@@ -1,9 +1,10 @@
 //! The history of a log's epochs. The log uses the history to check whether a saved position is
 //! still valid.
 //!
-//! After `truncate_back`, new records reuse the removed offsets. To distinguish the new records
-//! from the old ones, each tail truncation starts a new *epoch*. Invariant: an invalid position
-//! stays invalid, even after the history drops old epochs.
+//! After `truncate_back`, new records reuse the offsets of the removed records. Each
+//! `truncate_back` starts a new *epoch*, so that the log can distinguish old and new records.
+//! Invariant: an invalid position stays invalid, even after old epochs are removed from the
+//! history.
 
 use crate::position::{Misfit, Position};
 
@@ -12,7 +13,7 @@ use crate::position::{Misfit, Position};
 pub struct Epoch {
     /// The id of the epoch, which is a random number.
     pub id: u64,
-    /// The offset at which the log ended when this epoch began.
+    /// The log's next offset at the time when this epoch began.
     pub start: u64,
 }
 
@@ -56,15 +57,15 @@ impl History {
         &self.later
     }
 
-    /// Whether `id` may be an epoch of this log. Always `true` if the history is full, because old
-    /// epochs may have been dropped.
+    /// Returns `true` if the history contains the epoch `id`. A full history returns `true` for
+    /// every id, because it may have forgotten old epochs.
     pub fn may_know(&self, id: u64) -> bool {
         self.holds_to(id).is_some() || self.later.len() >= MOST_EPOCHS
     }
 
-    /// Returns the lowest offset at which the log's tail was truncated after epoch `id`. The
-    /// epoch's records below that offset are still valid. Returns `u64::MAX` for the current epoch,
-    /// and `None` for an unknown epoch.
+    /// Returns the offset below which the records of epoch `id` are still valid. For example, if
+    /// later epochs started at offsets 80 and 50, the result is 50. Returns `u64::MAX` for the
+    /// current epoch, and `None` for an unknown epoch.
     pub fn holds_to(&self, id: u64) -> Option<u64> {
         let after = match self.later.iter().rposition(|epoch| epoch.id == id) {
             Some(place) => self.later.get(place + 1..)?,
@@ -90,10 +91,10 @@ impl History {
         }
     }
 
-    /// Returns the offset at which a reader should continue, normally the offset in its saved
-    /// `position`. If a tail truncation removed that position, returns the truncation point. If the
-    /// position is `None` or unknown to this log, returns `front`. The result is always at least
-    /// `front`.
+    /// Returns the offset at which a reader should continue. Normally, this is the offset in
+    /// `position`. If `truncate_back(end)` invalidated the position, the result is `end`. If the
+    /// position is `None` or unknown to this log, the result is `front`. The result is never below
+    /// `front`, the log's first offset.
     pub fn unseen_from(&self, uuid: &[u8; 16], position: Option<Position>, front: u64) -> u64 {
         match position.map(|position| self.check(uuid, position, front).map(|()| position.offset)) {
             Some(Ok(offset)) => offset.max(front),

@@ -12,9 +12,9 @@ use crate::format::names;
 use crate::manifest;
 use crate::mutant::{self, Mutant};
 
-/// Opens a log directory. New files inherit their owner and mode from the MANIFEST. If the MANIFEST
-/// is missing, they inherit from a store file. Without this rule, a tool running as `root` could
-/// create files that the log's owner cannot open.
+/// Opens a log directory. New files get the same owner and permissions as the MANIFEST. If there is
+/// no MANIFEST, a store file is used instead. This rule matters when a tool runs as `root`: the
+/// log's owner still needs access to the new files.
 pub(crate) fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Entered> {
     let mut entered = disk::enter(disk, directory)
         .map_err(|error| Error::io("opening directory", directory, None, error))?;
@@ -22,7 +22,7 @@ pub(crate) fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Entered> {
     let is_manifest = |entry: &&DirectoryEntry| entry.name == manifest::FILE_NAME;
     let is_store = |entry: &&DirectoryEntry| names::id_of_store(&entry.name).is_some();
     if let Some(entry) = entries.iter().find(is_manifest).or_else(|| entries.iter().find(is_store)) {
-        // Ignore an error here. A later step returns the same error.
+        // Ignore an error here. The same error will occur again later, and is reported then.
         if let Ok(Some(disk)) = entered.disk.like(&entered.directory.join(&entry.name)) {
             entered.disk = disk;
         }
@@ -32,9 +32,9 @@ pub(crate) fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Entered> {
 
 /// Creates the log directory and its missing parents, and makes their names durable.
 ///
-/// The function syncs every parent directory up to the root. It syncs existing parents too, because
-/// their creator may not have synced them. If the directory already contains a log, the function
-/// syncs nothing.
+/// Syncs every ancestor directory up to the root. Even an ancestor that already exists needs a
+/// sync, because its creator might not have synced it. If `directory` already contains a log, this
+/// function syncs nothing.
 pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()> {
     if exists(disk, &directory.join(manifest::FILE_NAME))? {
         return Ok(());
@@ -50,8 +50,8 @@ pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()>
     }
     for ancestor in above {
         match disk::sync_dir(disk, ancestor) {
-            // Syncing a directory needs read permission. An ancestor may belong to another user, so
-            // skip it if access is denied.
+            // Skip an ancestor that this process cannot read, because a sync needs read permission.
+            // For example, the ancestor may belong to another user.
             Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
             synced => synced.map_err(|error| Error::failed_sync(ancestor, error))?,
         }
@@ -60,7 +60,7 @@ pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()>
     Ok(())
 }
 
-/// Returns the path of a directory. An empty path stands for the current directory.
+/// Returns `path`, or `.` if `path` is empty.
 fn named(path: &Path) -> &Path {
     if path.as_os_str().is_empty() { Path::new(".") } else { path }
 }
@@ -89,15 +89,15 @@ fn create(disk: &dyn Disk, directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Remembers a directory after this process has synced its ancestors. If the process creates many
-/// logs in one directory, it syncs the ancestors only once.
+/// A cache of the directories whose ancestors are already synced. With this cache, creating many
+/// logs in one directory syncs the ancestors only once.
 static REACHED: Reached = Reached(Mutex::new(BTreeSet::new()));
 
 struct Reached(Mutex<BTreeSet<Identity>>);
 
 impl Reached {
-    /// The maximum number of directories to remember. The cache is emptied when it is full. The
-    /// only cost is some repeated syncs.
+    /// The maximum number of directories in the cache. A full cache is cleared. Clearing is safe:
+    /// it only causes some syncs to be repeated.
     const MOST: usize = 1024;
 
     /// Uses `try_lock`, because waiting could deadlock in a child process after a fork.

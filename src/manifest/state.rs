@@ -92,7 +92,7 @@ impl OffsetRanges {
 /// The information that the manifest contains about one segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SegmentState {
-    /// The first offset, if the manifest contains it.
+    /// The segment's first offset, or `None` if the manifest does not specify it.
     pub base: Option<u64>,
     /// The records that were already durable when the segment's Create edit was written.
     pub born: Option<Born>,
@@ -111,11 +111,11 @@ pub struct State {
     pub first_offset: u64,
     /// The highest segment id that was ever used.
     pub last_id: u64,
-    /// The log's current first offset. All earlier records were truncated.
+    /// The log's current first offset. All records below this offset were removed.
     pub front: u64,
     /// The segments, sorted by id. Id order is also offset order.
     pub segments: BTreeMap<u64, SegmentState>,
-    /// The removed segments whose store files must be moved to `quarantine/`.
+    /// The segments that are removed, but still waiting for their move to `quarantine/`.
     pub quarantined: BTreeSet<u64>,
     /// The offsets of damaged records.
     pub damaged: OffsetRanges,
@@ -128,7 +128,7 @@ pub struct State {
     /// `Some(end)` marks this log as a copy. The records below `end` were durable in the original.
     /// Opening the copy for writing resets this field to `None`.
     pub copied: Option<u64>,
-    /// The Close edit, if it is the last edit.
+    /// The `Close` edit at the end of the manifest. `None` if the manifest ends with another edit.
     pub closed: Option<Close>,
 }
 
@@ -193,8 +193,9 @@ impl State {
             Edit::Create { id, base, born } => self.create(id, base, born)?,
             Edit::Seal { id, seal } => self.seal(id, seal)?,
             Edit::Drop { id, quarantine } => {
-                // The segment may already be gone from `segments`. Each new manifest repeats the
-                // `Drop` edit until recovery has moved the store to `quarantine/`.
+                // A `Drop` edit can refer to a segment that is no longer in `segments`. This
+                // happens because each new manifest repeats the edit until the store is in
+                // `quarantine/`.
                 match self.segments.remove(&id) {
                     Some(gone) => self.forget_ranges(&gone),
                     None if quarantine && id <= self.last_id => {}
@@ -205,7 +206,8 @@ impl State {
                 }
             }
             Edit::TruncateFront { offset } => {
-                // `front` may move backwards only in an empty log, which can restart at any offset.
+                // `front` can decrease only if the log is empty. An empty log can restart at any
+                // offset.
                 let holds_records = |segment: &SegmentState| segment.seal.is_some() || segment.born.is_some();
                 if offset < self.front && self.segments.values().any(holds_records) {
                     return Err("a TruncateFront that goes back");
@@ -232,9 +234,9 @@ impl State {
         Ok(())
     }
 
-    /// Starts an epoch, which discards the records from `epoch.start` onwards. Unsealed segments
-    /// can stay in the state. Each of them is either empty or a copy of records below
-    /// `epoch.start`.
+    /// Starts an epoch, and discards the records from `epoch.start` onwards. Unsealed segments
+    /// stay, because they contain no discarded record. They are either empty or contain only copied
+    /// records below `epoch.start`.
     pub(crate) fn begin_epoch(&mut self, epoch: Epoch) {
         self.history.push(epoch);
         self.copied = None;
@@ -249,8 +251,8 @@ impl State {
         }
     }
 
-    /// Clears the damaged and lost ranges of a dropped segment, because new records may reuse its
-    /// offsets.
+    /// Removes a dropped segment's offsets from `damaged` and `lost`, because new records may reuse
+    /// these offsets.
     fn forget_ranges(&mut self, gone: &SegmentState) {
         let Some(base) = gone.base else { return };
         let end = gone.seal.map_or(u64::MAX, |seal| seal.next_offset);
@@ -283,8 +285,8 @@ impl State {
     }
 
     fn seal(&mut self, id: u64, seal: Seal) -> Result<(), &'static str> {
-        // All earlier segments must be sealed. Segments are sealed in order, so it is enough to
-        // check the previous one.
+        // Reject the edit unless all segments before `id` are sealed. Checking the previous segment
+        // is enough, because segments are sealed in order.
         if self.segments.range(..id).next_back().is_some_and(|(_, before)| before.seal.is_none()) {
             return Err("a Seal before its predecessor's");
         }
@@ -325,7 +327,7 @@ impl State {
         Ok(())
     }
 
-    /// Returns the edits that describe this state in a new manifest.
+    /// Converts this state into a list of edits for a new manifest.
     pub fn edits(&self) -> Vec<Edit> {
         let mut last_id = self.last_id;
         if mutant::on(Mutant::IdsReused) {
@@ -346,8 +348,8 @@ impl State {
             edits.push(Edit::Create { id: *id, base: segment.base, born: segment.born });
             edits.extend(segment.seal.map(|seal| Edit::Seal { id: *id, seal }));
         }
-        // A Lost edit removes its range from `damaged`, so write the Lost edits before the Damaged
-        // edits.
+        // Write the `Lost` edits before the `Damaged` edits. In the opposite order, a `Lost` edit
+        // would erase any overlapping range from `damaged`.
         edits.extend(self.lost.iter().map(|offsets| Edit::Lost { offsets }));
         edits.extend(self.damaged.iter().map(|offsets| Edit::Damaged { offsets }));
         edits.extend(

@@ -1,8 +1,8 @@
 //! A catalog is the object that describes one backup. It contains a list of the backup's stores,
 //! and the log's MANIFEST.
 //!
-//! All functions in this module are pure. Invariant: the list contains exactly one store for each
-//! sealed segment of the MANIFEST. Each store's length matches the MANIFEST.
+//! All functions in this module are pure. Invariant: a catalog lists exactly one store for each
+//! sealed segment in its MANIFEST. The list and the MANIFEST agree on the length of each store.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -188,7 +188,8 @@ mod tests {
         for (position, bit) in (0..bytes.len()).flat_map(|position| [(position, 0), (position, 6)]) {
             let mut bytes = bytes.clone();
             bytes[position] ^= 1 << bit;
-            // If the flipped bit is in the padding, the result must not change.
+            // Decoding may succeed if the flipped bit is in the padding. In that case, expect the
+            // original catalog.
             assert!(decode(&bytes).map_or(true, |read| read == whole), "bit {bit} of byte {position}");
         }
         let newer = [b"stonelog backup, version 2", &bytes[26..]].concat();

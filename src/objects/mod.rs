@@ -2,8 +2,8 @@
 //!
 //! [`catalog`] defines the *catalog*: the object that describes a backup. [`save`] uploads a
 //! backup, and [`restore`] downloads it. Invariant: objects are immutable, so an interrupted upload
-//! cannot harm an earlier backup. The catalog is always written last, so it describes only a
-//! complete backup. If two processes make a backup at the same time, one of them gets an error.
+//! cannot harm an existing backup. The catalog is written last, so it exists only if its backup is
+//! complete. If two processes make a backup at the same time, one of them gets an error.
 
 mod catalog;
 mod restore;
@@ -67,15 +67,15 @@ impl ObjectBackups {
         ObjectBackups { store, prefix: prefix.into(), part_bytes: PART_BYTES, options: Options::new() }
     }
 
-    /// Sets the part size for multipart uploads and downloads. Larger objects are split into parts
-    /// of this size. The default is 16 MiB. S3 needs parts of at least 5 MiB.
+    /// Sets the part size. An object larger than `bytes` is uploaded and downloaded in parts of
+    /// this size. The default is 16 MiB. S3 needs parts of at least 5 MiB.
     #[must_use]
     pub fn part_bytes(mut self, bytes: u64) -> ObjectBackups {
         self.part_bytes = bytes.clamp(1, 1 << 30);
         self
     }
 
-    /// Sets the disk and the file mode for restored logs. The other options are ignored.
+    /// Sets the options for restored logs. Only two options are used: the disk and the file mode.
     #[must_use]
     pub fn options(mut self, options: Options) -> ObjectBackups {
         self.options = options;
@@ -86,8 +86,8 @@ impl ObjectBackups {
     /// snapshot of the log's records and named values. The call uploads only new data and checks
     /// each record before the upload.
     ///
-    /// After an error, the earlier backups are unchanged. To continue, call this method again. The
-    /// second call does not repeat finished uploads.
+    /// A failed call does not change the existing backups. To finish the new backup, call this
+    /// method again. It skips the objects that are already uploaded.
     ///
     /// # Errors
     /// Returns [`Error::BackupRefused`] if the prefix belongs to another log. Returns the same
@@ -107,9 +107,9 @@ impl ObjectBackups {
         wait(save::save(self, log, &mut on_progress))
     }
 
-    /// Restores a backup into a new directory. If `end` is `None`, restores the newest backup. With
-    /// `Some(100)`, for example, restores only the records below offset 100, from the newest backup
-    /// that contains them.
+    /// Restores a backup into a new directory. If `end` is `None`, the call restores the newest
+    /// backup. If `end` is `Some(100)`, it restores only the records below offset 100. It takes
+    /// them from the newest backup that contains them.
     ///
     /// This method checks every object and every record. After an error, call the method again to
     /// continue.

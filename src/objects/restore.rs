@@ -1,8 +1,8 @@
 //! Downloads a backup into a new log directory.
 //!
-//! Like a local backup, a restore writes the "unfinished" marker file first, then the stores, and
-//! the MANIFEST last. An interrupted restore therefore never looks like a complete log. The next
-//! restore reuses the stores that are already downloaded.
+//! A restore first writes the "unfinished" marker file, then the stores, and finally the MANIFEST.
+//! So an interrupted restore never looks like a complete log. A second attempt reuses the stores
+//! that are already downloaded.
 
 use std::path::Path as FilePath;
 

@@ -53,8 +53,8 @@ pub(super) async fn save(
     }
 }
 
-/// Checks that `earlier` is a backup of this log, and not of a diverged copy. If the check fails,
-/// returns the reason.
+/// Returns a reason to refuse the new backup, or `None`. The backup is refused if `earlier` comes
+/// from another log, or from a diverged copy of this log.
 fn unfit(earlier: &Catalog, log: &Snapshot) -> Option<&'static str> {
     if earlier.state.uuid != log.state.uuid {
         Some("there are backups of another log. Choose a new prefix")
@@ -111,8 +111,8 @@ impl Upload<'_> {
         Ok((stores, backup))
     }
 
-    /// Returns the newest backup's entry for the store `part`, if the store is known to be
-    /// unchanged.
+    /// Finds the store `part` in the newest backup. Returns `None` if the store is missing there,
+    /// or may have changed since that backup.
     fn known(&self, part: &Part<'_>, snapshot: &Snapshot) -> Option<StoreObject> {
         let earlier = self.earlier?;
         let same_to = snapshot.state.history.holds_to(earlier.state.history.current().id)?;
@@ -175,8 +175,8 @@ impl Upload<'_> {
         }
         .await;
         if sent.is_err() {
-            // Abort the upload, because S3 would otherwise keep the uploaded parts. If the abort
-            // fails, an S3 lifecycle rule must remove the parts.
+            // Abort the upload, so that S3 deletes the uploaded parts. If the abort fails, the
+            // parts stay until an S3 lifecycle rule removes them.
             let _ = upload.abort().await;
         }
         sent
@@ -191,8 +191,8 @@ impl Upload<'_> {
         let mode = if mutant::on(Mutant::ObjectReplaced) { PutMode::Overwrite } else { PutMode::Create };
         match backups.store.put_opts(&path, payload, mode.into()).await {
             Ok(_) => Ok(()),
-            // The existing object may be our own upload: the client repeats a request when the
-            // response is lost.
+            // This process may have uploaded the existing object itself, because the client retries
+            // when a response is lost. So treat identical content as success.
             Err(object_store::Error::AlreadyExists { .. })
                 if backups.small_object(&path).await.is_ok_and(|there| there == bytes) =>
             {

@@ -1,9 +1,9 @@
 //! Applies a recovery plan.
 //!
-//! Recovery copies and syncs records, then writes the new MANIFEST, and finally moves or removes
-//! files. Invariant: the files listed in the old MANIFEST stay unchanged until the new MANIFEST is
-//! durable. Recovery never removes a file listed in the new MANIFEST. So a crash leaves either the
-//! complete old log or the complete new log.
+//! Recovery first copies records and syncs the copy. Then it writes the new MANIFEST, and finally
+//! it moves or removes files. Invariant: the files listed in the old MANIFEST stay unchanged until
+//! the new MANIFEST is durable. Recovery never removes a file listed in the new MANIFEST. So a
+//! crash leaves either the complete old log or the complete new log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(crate) const QUARANTINE_BYTES: u64 = 1 << 30;
 /// enough for a typical recovery, and is below the usual file descriptor limit.
 const MOST_UNLINKED: usize = 16;
 
-/// A complete and durable copy of records.
+/// A new store with copied records. The store is complete and synced.
 pub(crate) struct Copied {
     pub(crate) store: Store,
     pub(crate) index: MemoryIndex,
@@ -41,9 +41,9 @@ pub(crate) struct Copied {
 pub(crate) struct Applied {
     pub(crate) manifest: ManifestFile,
     pub(crate) copied: Option<Copied>,
-    /// Deleted store files that are still open. Closing a deleted file frees its space, but is
-    /// slow. So a background task closes these files later. If the disk is full, recovery closes
-    /// them at once.
+    /// Store files that are deleted but still open. Closing them is slow, because the OS frees
+    /// their space at that moment. So a background task closes them later. If the disk is full,
+    /// recovery closes them immediately.
     pub(crate) unlinked: Vec<Arc<dyn DiskFile>>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     let created = ManifestFile::create(disk.clone(), directory, plan.state.clone(), plan.generation);
     let manifest = created.map_err(|failure| {
         if let (Failure::Refused(_), Some(copy)) = (&failure, &plan.copy) {
-            // Remove the copy to free its space. The copy is not in any manifest.
+            // No manifest lists the copy, so it is safe to remove it and free its space.
             let _ = disk.remove(&directory.join(names::store(copy.id)));
         }
         failure.into_error()
@@ -74,8 +74,8 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     }
     for moved in &plan.quarantine {
         match quarantine(disk.as_ref(), directory, moved) {
-            // Leave the store in the log's directory. The manifest still says that this store must
-            // move to `quarantine/`. So a later recovery moves the store when the disk has space.
+            // Leave the store in the log's directory for now. It stays marked for quarantine in the
+            // manifest. A future recovery will move it when the disk has space.
             Err(error) if error.is_no_space() => {
                 tracing::warn!(%error, "the disk is full, so a file could not be moved to quarantine yet")
             }
@@ -85,9 +85,9 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     let mut unlinked = Vec::new();
     for name in &plan.remove {
         let path = directory.join(name);
-        // An open file still uses disk space after it is deleted. Keep the file open only if space
-        // for the next manifest is already reserved. Otherwise, the next recovery may need the
-        // file's space.
+        // Keeping the file open makes the deletion fast, but the space stays in use. The next
+        // recovery may need that space for its manifest. So keep the file open only if
+        // `MANIFEST.next` already reserves space.
         if manifest.has_ballast() && unlinked.len() < MOST_UNLINKED && names::id_of_store(name).is_some() {
             // Delete the file even if it cannot be opened.
             unlinked.extend(disk.open(&path, OpenMode::Read).ok());
@@ -95,8 +95,8 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
         remove_if_present(disk.as_ref(), &path)?;
     }
     if !plan.remove.is_empty() {
-        // Sync the directory, because a power cut could otherwise bring the removed files back. The
-        // next recovery may need the space of these files.
+        // Sync the directory. Otherwise, the removed files could reappear after a power cut, and
+        // leave no space for the next recovery.
         disk::sync_dir(disk.as_ref(), directory).map_err(|error| Error::failed_sync(directory, error))?;
     }
     if !plan.quarantine.is_empty() && disk.exists(&directory.join(names::QUARANTINE)).unwrap_or(false) {
@@ -123,9 +123,9 @@ fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<(
     }
 }
 
-/// Frees space on a full disk, before the plan is applied. Removes empty spare segments. If an
-/// earlier recovery left unfinished copies, removes their frames. Keeps the base sector of each
-/// copy, because this sector proves which records were durable.
+/// Frees space on a full disk, before the plan is applied. Removes the empty spare segments. Also
+/// truncates any unfinished copy left by an interrupted recovery. The copy loses its frames, but
+/// keeps its base sector as proof of which records were durable.
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or written.
@@ -165,8 +165,9 @@ pub(crate) fn copy_records(
         id: copy.id,
         created_millis: disk.now_millis(),
     };
-    // Sync the head before writing any frame. Then a bad head in a copy with frames always means
-    // damage, and never a crash.
+    // Sync the store's head before writing any frame. With this order, a crash cannot leave a store
+    // with frames but an invalid head. If recovery finds that combination, it knows that the store
+    // is damaged.
     let fresh = Store::create(disk, target, head, copy.bytes())?;
     fill_copy(disk, directory, target, state, copy, fresh).inspect_err(|_| {
         // Remove the incomplete copy. The next attempt writes a new copy.
@@ -196,8 +197,8 @@ fn fill_copy(
     Ok(Copied { store, index })
 }
 
-/// Copies the frames of `piece`, and checks each frame again. Marks the last copied record as the
-/// end of a batch.
+/// Copies the frames of `piece`, and verifies each frame while copying it. Marks the last copied
+/// record as the end of a batch.
 pub(crate) fn copy_piece(
     writer: &mut SegmentWriter,
     disk: &dyn Disk,
@@ -249,7 +250,7 @@ pub(crate) fn copy_piece(
     Ok(())
 }
 
-/// A buffered reader for a `CopyPiece`. Each read returns many frames.
+/// A buffered reader for a `CopyPiece`. It loads many frames with one disk read.
 struct PieceBytes<'a> {
     file: Arc<dyn DiskFile>,
     path: &'a Path,
@@ -301,7 +302,7 @@ fn quarantine(disk: &dyn Disk, directory: &Path, moved: &Moved) -> Result<()> {
     );
     let note_path = aside.join(format!("{name}.json"));
     remove_if_present(disk, &note_path)?;
-    // Continue if the JSON file cannot be written. The log must open even on a full disk.
+    // Ignore a failure to write the JSON file, so that the log can open even on a full disk.
     let written = disk::retry_interrupted(|| disk.open(&note_path, OpenMode::CreateNew)).and_then(|file| {
         disk::write_all_at(file.as_ref(), note.as_bytes(), 0)
             .and_then(|()| disk::sync_file(disk, file.as_ref()))
@@ -324,7 +325,8 @@ fn quarantine(disk: &dyn Disk, directory: &Path, moved: &Moved) -> Result<()> {
     Ok(())
 }
 
-/// Removes the oldest stores in `quarantine/`, until the remaining stores are within the limits.
+/// Removes the oldest stores from `quarantine/` to enforce `QUARANTINE_FILES` and
+/// `QUARANTINE_BYTES`.
 fn bound_quarantine(disk: &dyn Disk, directory: &Path) -> Result<()> {
     let aside = directory.join(names::QUARANTINE);
     let entries = disk::retry_interrupted(|| disk.list(&aside))

@@ -1,7 +1,7 @@
-//! The result of checking a log: where the log ends, which records were durable, and what is
-//! damaged. This module contains only data types. [`verdict`](super::verdict) creates the
-//! assessment, and [`plan`](super::plan()) uses it. An [`Assessment`] lists the damage in all
-//! segments, but has details only for unsealed segments.
+//! Data types for the result of checking a log. An [`Assessment`] says where the log ends, which
+//! records were durable, and what is damaged. It lists damage for all segments, but lists intact
+//! frames only for unsealed segments. [`verdict`](super::verdict) creates the assessment, and
+//! [`plan`](super::plan()) uses it.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ pub enum Verdict {
 /// The proof that records were durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proof {
-    /// There is no proof. Only the first offset of the log is known.
+    /// No record is known to be durable, so `proven_end` is the log's first offset.
     Start,
     /// A Seal edit in the manifest.
     Seal {
@@ -32,7 +32,8 @@ pub enum Proof {
     },
     /// A Close edit in the manifest.
     Close,
-    /// A Create edit in the manifest. Its `born` field states which records were already durable.
+    /// The proof comes from a `Create` edit in the manifest. The edit's `born` field says which
+    /// records were already durable.
     Born {
         /// The id of the segment.
         id: u64,
@@ -45,11 +46,11 @@ pub enum Proof {
         /// The frame's position in its store.
         position: u64,
     },
-    /// The manifest lists records as damaged or lost, which proves that they were once
-    /// acknowledged.
+    /// The manifest lists records as damaged or lost. Only acknowledged records get into these
+    /// lists.
     Declared,
-    /// An interrupted recovery left an unfinished copy. All records below the copy's first offset
-    /// were durable.
+    /// The proof comes from an unfinished copy, left by an interrupted recovery. Recovery starts a
+    /// copy at offset N only if all records below N are durable.
     LeftoverCopy {
         /// The store's id.
         id: u64,
@@ -87,11 +88,12 @@ impl Proof {
 /// The assessment of a log: its end, and all damage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assessment {
-    /// The proven end: every record below this offset was durable.
+    /// The log's files prove that every record below this offset was durable.
     pub proven_end: u64,
     /// The evidence for `proven_end`.
     pub proof: Proof,
-    /// The valid end: below this offset, all batches are complete, and no record is missing.
+    /// The end of the intact records. Below this offset, no record is missing, and all batches are
+    /// complete.
     pub valid_end: u64,
     /// The condition of the whole log.
     pub verdict: Verdict,
@@ -101,7 +103,7 @@ pub struct Assessment {
     pub unplaced: Vec<u64>,
     /// All damage in the log.
     pub damage: Vec<DamageFound>,
-    /// Whether the end of the log was taken from the Close edit, without a scan.
+    /// `true` if the inspection trusted the `Close` edit, and did not scan for the end of the log.
     pub close_holds: bool,
     /// Whether the number of lost records is known.
     pub loss_is_bounded: bool,
@@ -120,8 +122,9 @@ pub struct Placed {
     /// The first offset of the next segment, if it is known. All records of this segment have lower
     /// offsets.
     pub limit: Option<u64>,
-    /// The file position of the record with offset `limit`, if this store contains it. That record
-    /// and all later ones count as part of the next segment.
+    /// The file position of the record at offset `limit`, if this store contains that record. The
+    /// store's data from this position onwards is ignored, because those offsets belong to the next
+    /// segment.
     pub limit_position: Option<u64>,
     /// The intact frames, grouped into runs. A run is a sequence of frames without a gap.
     pub runs: Vec<Run>,
@@ -141,7 +144,8 @@ pub enum DamageKind {
     StoreShort,
     /// The head of a store is damaged, or belongs to another store.
     Head,
-    /// The base sector contradicts the manifest or the previous segment.
+    /// The first offset in the store's base sector does not match the manifest or the previous
+    /// segment's end.
     Base,
     /// Frames are damaged. The `Defect`, if known, says what is wrong with the first damaged frame.
     Frames(Option<Defect>),

@@ -1,7 +1,8 @@
-//! Finds out which records are missing, and describes the damage. All functions are pure.
+//! Determines which records are missing, and describes the damage. All functions are pure.
 //!
-//! [`gaps`] compares the expected records with the intact frames. Each record without an intact
-//! frame belongs to exactly one gap. [`verdict`](super::verdict) decides whether a gap is damage.
+//! [`gaps`] compares the expected records with the intact frames. It groups the missing records
+//! into ranges, called gaps. [`verdict`](super::verdict) decides whether a gap comes from damage or
+//! from an unfinished write.
 
 use std::ops::Range;
 
@@ -91,7 +92,8 @@ pub(super) fn describe_gaps(
         covered = covered.max(end);
     }
     if covered < lost.end {
-        // Report the last segment that may have contained the records.
+        // No store contains these records, but the report needs a segment id. Use the last segment
+        // that could have contained them.
         let holds = |segment: &&&SegmentFindings| segment.base.is_some_and(|base| base <= covered);
         let holder = unsealed.iter().rfind(holds).or(unsealed.last());
         let id = holder.map_or(state.last_id, |segment| segment.id);

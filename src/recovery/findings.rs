@@ -22,9 +22,9 @@ pub struct Listing {
     pub stores: BTreeMap<u64, u64>,
     /// The lengths of the indexes in bytes, by segment id.
     pub indexes: BTreeMap<u64, u64>,
-    /// Temporary files that a crash left behind.
+    /// Temporary files that remain after a crash.
     pub temporary: Vec<String>,
-    /// Files that do not belong to Stonelog, and are ignored.
+    /// Files that Stonelog does not recognise. It ignores them.
     pub strange: Vec<String>,
     /// Files in `quarantine/`.
     pub quarantined: Vec<String>,
@@ -133,7 +133,7 @@ pub struct SegmentFindings {
     pub scan: Option<Outcome>,
     /// The number of scanned bytes.
     pub scanned_bytes: u64,
-    /// What is wrong with the index. An intact or unchecked index has `None`.
+    /// A description of the defect in the index. `None` if the index is intact or was not checked.
     pub index_defect: Option<String>,
 }
 
@@ -152,9 +152,9 @@ pub struct UnnamedStore {
     /// Whether the store contains a valid frame of this log. The inspection looks for frames only
     /// if `id` is higher than the manifest's last id.
     pub has_frames: bool,
-    /// Whether a frame marks any record in this store as durable. That can happen only after a
-    /// manifest has listed the store. The inspection sets this field only if `id` is higher than
-    /// the manifest's last id.
+    /// Whether the log has used this store. The evidence is a frame that marks one of the store's
+    /// records as durable. The log writes that frame only after it has added the store to the
+    /// manifest. The inspection checks for it only if `id` is above the manifest's `last_id`.
     pub in_service: bool,
 }
 

@@ -1,11 +1,11 @@
 //! Reads a log directory, without changing it.
 //!
-//! An inspection takes no lock, and reads files only with `pread`. So an inspection also works on a
-//! log that is in use, and on a read-only or failing disk. The inspection reports an unreadable
-//! store in its result, and continues.
+//! An inspection takes no lock, so it works while the log is in use. It accesses files only with
+//! `pread`, so it works on a read-only or failing disk. If a store is unreadable, the inspection
+//! reports the store and continues.
 //!
-//! [`Depth`] decides how much the inspection reads. After a clean close, it needs to read very
-//! little. After a crash, it reads all unsealed segments.
+//! [`Depth`] decides how much the inspection reads. Opening a cleanly closed log needs no scan.
+//! Opening a log after a crash needs a scan of all unsealed segments.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -34,10 +34,10 @@ pub enum Depth {
 
 /// Inspects the log in `directory`.
 ///
-/// Up to eight threads scan the segments, and the thread count does not affect the result. Each
-/// thread needs about 1.5 MiB of memory. Fake frames from an attacker can add up to 16 MiB per
-/// thread (see [`scan`](crate::format::scan)). Each segment also needs memory for its list of runs
-/// (sequences of intact frames). An intact segment has one run, and a damaged segment has at most
+/// Up to eight threads scan the segments. The result is the same for any number of threads. Each
+/// thread needs about 1.5 MiB of memory, plus up to 16 MiB for a malicious file (see
+/// [`scan`](crate::format::scan)). The result also needs memory for each run (a sequence of intact
+/// frames). An intact segment has one run, and a damaged segment has at most
 /// [`MOST_RUNS`](crate::format::scan::MOST_RUNS).
 ///
 /// # Errors
@@ -49,11 +49,11 @@ pub fn inspect(disk: &dyn Disk, directory: &Path, depth: Depth) -> Result<Findin
     inspect_as(disk, directory, listing, manifest, depth)
 }
 
-/// Inspects the log in `directory`, but uses `manifest` as its manifest.
+/// Inspects the log in `directory`, but uses the argument `manifest` instead of the MANIFEST file.
 ///
 /// # Errors
-/// Fails if a newer version of Stonelog wrote a store. Also fails if it cannot open the store that
-/// holds the record just before `proven_end`.
+/// Fails if a newer version of Stonelog wrote a store. Also fails if the store with record
+/// `proven_end - 1` cannot be opened.
 pub(crate) fn inspect_as(
     disk: &dyn Disk,
     directory: &Path,
@@ -212,9 +212,9 @@ impl Inspector<'_> {
         sectors(self.disk, self.directory, id, self.seed(id))
     }
 
-    /// Opens a store. Returns `None` if the file is missing or unreadable. If the OS refuses access
-    /// (for example, permission denied), returns an error instead. The store may contain
-    /// acknowledged records, so skipping it would be unsafe.
+    /// Opens a store. Returns `None` if the file is missing or unreadable. Returns an error if the
+    /// OS refuses access, for example with "permission denied". In that case, the store may still
+    /// contain intact, acknowledged records, so recovery must not skip it.
     fn open(&self, id: u64) -> Result<Option<(Arc<dyn DiskFile>, u64)>> {
         match open(self.disk, self.directory, id) {
             Err(error) if disk::is_refusal(&error) => {
@@ -264,9 +264,9 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// Reads the base sector again for each store that has frames but no known first offset. A
-    /// concurrent writer may have written the sector after our first read. Without the second read,
-    /// the sector would look damaged.
+    /// If a store has frames but its first offset is unknown, reads its base sector again. A
+    /// concurrent writer may have written the sector just after the inspection read it. Without
+    /// this retry, the inspection would wrongly report the sector as damaged.
     fn look_for_bases(&self, segments: &mut [SegmentFindings]) -> Result<()> {
         let holds =
             |segment: &SegmentFindings| segment.scan.as_ref().is_some_and(|scan| !scan.runs.is_empty());
@@ -313,8 +313,8 @@ impl Inspector<'_> {
         self.depth == Depth::Everything || (segment.state.seal.is_none() && !trust_the_close)
     }
 
-    /// Whether the manifest is right about the end of a closed log. Every file must exist, and must
-    /// be at least as long as the manifest says.
+    /// Whether the files agree with the manifest's `Close` edit. For example, returns `false` if a
+    /// store is missing, or is shorter than the manifest says.
     fn trusts_the_close(&self, segments: &[SegmentFindings]) -> Result<bool> {
         let Some(close) = self.state.closed else { return Ok(false) };
         let mut active = true;
@@ -326,8 +326,8 @@ impl Inspector<'_> {
                     let wanted = if std::mem::take(&mut active) { close.length } else { 0 };
                     let ours = |head: &Head| head.uuid == self.state.uuid && head.id == segment.id;
                     segment.store.head().is_some_and(ours)
-                        // A base sector means that the store has frames. If the Close edit says
-                        // that this store is empty, do not trust the edit.
+                        // Only a store with frames has a base sector. So a base sector contradicts
+                        // a `Close` edit that describes the store as empty.
                         && (wanted > 0 || segment.store.base().is_none())
                         && length.is_some_and(|length| length >= wanted)
                         && !(wanted > 0 && self.goes_on(segment, close)?)
@@ -340,8 +340,8 @@ impl Inspector<'_> {
         Ok(true)
     }
 
-    /// Whether the store has a valid record beyond `close.length`. If so, somebody has replaced the
-    /// MANIFEST with an older copy.
+    /// Whether the store has a valid record beyond `close.length`. That record would mean that the
+    /// MANIFEST is out of date: somebody replaced it with an old copy.
     fn goes_on(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
         let base = segment.base.unwrap_or_else(|| self.state.sealed_end());
         let next = close.next_offset.checked_sub(base).and_then(|ordinal| u32::try_from(ordinal).ok());
@@ -450,8 +450,7 @@ pub(crate) fn position_behind(
     let path = directory.join(names::store(id));
     let failed = |error| Error::io("opening", &path, None, error);
     let file = match disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)) {
-        // Another process removed the store after the scan. In that case, the caller inspects the
-        // log again.
+        // Another process removed the store after the scan. The caller will inspect the log again.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         file => file.map_err(failed)?,
     };
@@ -475,8 +474,8 @@ pub(crate) fn sectors(disk: &dyn Disk, directory: &Path, id: u64, seed: Seed) ->
     let (file, length) = match open(disk, directory, id) {
         Ok(opened) => opened,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(StoreFindings::Missing),
-        // The system refused to open the file, for example because of missing permissions. A
-        // refusal is not damage.
+        // The OS refused to open the file, for example with "permission denied". The file may be
+        // intact, so return an error instead of reporting damage.
         Err(error) if disk::is_refusal(&error) => {
             return Err(Error::io("opening", &directory.join(names::store(id)), None, error));
         }
@@ -485,8 +484,8 @@ pub(crate) fn sectors(disk: &dyn Disk, directory: &Path, id: u64, seed: Seed) ->
     let mut bytes = vec![0; SECTORS];
     match disk::read_up_to(file.as_ref(), &mut bytes, 0) {
         Ok(got) => bytes.truncate(got),
-        // Read each sector separately, because the disk may be able to read one of them. An
-        // unreadable sector counts as damaged.
+        // Reading both sectors together failed. Read them one at a time, because one of them may
+        // still be readable. Treat an unreadable sector as damaged.
         Err(_) => {
             for (sector, at) in bytes.chunks_mut(SECTOR).zip((0u64..).step_by(SECTOR)) {
                 if disk::read_exact_at(file.as_ref(), sector, at).is_err() {

@@ -1,13 +1,13 @@
-//! Recovery: the steps that open a log after a crash. `log-repair` and read-only logs use only the
-//! steps that change no files.
+//! Recovery makes a log usable again after a crash. `log-repair` and read-only logs also use this
+//! module, but skip the step that changes files.
 //!
 //! [`inspect()`] reads the files and returns [`Findings`]. [`verdict`] distinguishes an unfinished
 //! write from damage. [`plan()`] decides what to do, and `apply` changes the files. [`verdict`] and
 //! [`plan()`] are pure functions.
 //!
-//! Recovery makes the new MANIFEST durable before it removes or shortens obsolete files. So a crash
-//! during a recovery does no harm. Recovery drops an unfinished write from the log, but keeps its
-//! bytes on disk. They stay in the store file, which may move to `quarantine/`.
+//! A crash during recovery is harmless. Recovery removes or shortens obsolete files only after the
+//! new MANIFEST is durable. Recovery excludes an unfinished write from the log, but does not erase
+//! its bytes. The bytes stay in the store file, and recovery may move that file to `quarantine/`.
 
 pub(crate) mod apply;
 mod assessment;

@@ -1,8 +1,8 @@
 //! Calls a function for many files, on several threads.
 //!
-//! The results have the same order as the files. An idle thread takes the next file, which balances
-//! the load between large and small files. [`Background::Inline`] uses no additional threads, so
-//! that tests are deterministic.
+//! The results have the same order as the files. Each thread takes the next file when it is idle,
+//! so one large file does not delay the others. [`Background::Inline`] uses no additional threads,
+//! so that tests are deterministic.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,7 +13,7 @@ use crate::sync::scoped;
 /// memory for buffers.
 const MOST_THREADS: usize = 8;
 
-/// Calls `work` for every number below `count`. Returns the results in order.
+/// Calls `work(i)` for each `i` in `0..count`. Returns the results in the order of `i`.
 pub(crate) fn each<T: Send>(
     background: Background,
     count: usize,
@@ -44,7 +44,7 @@ pub(crate) fn each<T: Send>(
         for helper in helpers {
             match helper.join() {
                 Ok(more) => done.extend(more),
-                // If the other thread panicked, the calling thread panics too.
+                // Propagate the worker thread's panic to the caller.
                 Err(panic) => std::panic::resume_unwind(panic),
             }
         }
@@ -72,7 +72,8 @@ mod tests {
         }
     }
 
-    /// Runs two calls. Each call waits until the other call has started.
+    /// Each of the two calls waits until the other has started. So the test passes only if they run
+    /// in parallel.
     #[test]
     fn two_threads_work_at_once() {
         if scoped::available_parallelism().map_or(1, usize::from) < 2 {
@@ -83,7 +84,7 @@ mod tests {
             let mut begun = begun.lock().unwrap();
             *begun += 1;
             changed.notify_all();
-            // Only a failing test reaches this timeout.
+            // The timeout can be long, because a passing test never waits for it.
             let patience = std::time::Duration::from_secs(60);
             let (begun, _) = changed.wait_timeout_while(begun, patience, |begun| *begun < 2).unwrap();
             *begun == 2

@@ -2,9 +2,10 @@
 //! are pure.
 //!
 //! The plan says which segments to seal, copy, drop, or move to `quarantine/`. Records below
-//! `proven_end` are known to be durable, and are never removed. Later intact records may not be
-//! durable yet, so recovery copies them to a new store. All other bytes stay in their file, which
-//! may move to `quarantine/`. After a crash, Stonelog writes new records only to new files.
+//! `proven_end` are known to be durable, and are never removed. Intact records from `proven_end`
+//! onwards might not be durable, so recovery copies them to a new store. The remaining bytes stay
+//! in the old file, and recovery may move that file to `quarantine/`. After a crash, Stonelog never
+//! appends to an old store.
 
 use std::ops::Range;
 
@@ -19,8 +20,9 @@ use crate::mutant::{self, Mutant};
 use crate::options::DamagePolicy;
 use crate::segment::store::{FIRST_FRAME, Origin};
 
-/// If the last segment is intact and within this size, recovery copies it instead of sealing it.
-/// Sealing after every power cut could create many tiny segments.
+/// Recovery copies the last segment instead of sealing it, if it has at most this many bytes.
+/// Otherwise, repeated power cuts could leave many tiny sealed segments. This rule applies only to
+/// an intact segment.
 pub(crate) const COPY_WHOLE_BYTES: u64 = 1 << 20;
 
 /// What recovery must do with a log directory.
@@ -82,8 +84,8 @@ impl Copy {
 pub struct Plan {
     /// The records to copy before the new manifest is written.
     pub copy: Option<Copy>,
-    /// The contents of the new manifest. The new store for `copy` is added later, when its length
-    /// is known.
+    /// The contents of the new manifest. The store that `copy` creates is not included yet, because
+    /// its length is still unknown.
     pub state: State,
     /// The generation of the new manifest.
     pub generation: u64,
@@ -92,7 +94,8 @@ pub struct Plan {
     /// Unfinished copies from an interrupted recovery. If the disk is full, the recovery shortens
     /// these files to free space.
     pub leftover_copies: Vec<u64>,
-    /// The stores to shorten after the new manifest is durable. They lose only unused space.
+    /// The stores to shorten after the new manifest is durable. Shortening removes only unused
+    /// space.
     pub shorten: Vec<Shortened>,
     /// The stores that are moved after the new manifest is durable.
     pub quarantine: Vec<Moved>,
@@ -181,13 +184,14 @@ fn begin(findings: &Findings) -> Result<Planned> {
     .into())
 }
 
-/// Whether the manifest has lost the edit that added `store`. Two facts together prove the loss.
-/// First, the store's id is above `state.last_id`. Second, the store's frames show that the
-/// manifest once listed it.
+/// Whether the manifest has lost the edit that added `store`. The result is `true` if two facts
+/// contradict each other. The store's id is above `state.last_id`, so the manifest seems never to
+/// have listed it. But the store's frames prove that the manifest did list it.
 ///
-/// Stonelog normally adds a store to the manifest before it writes any frame. So one frame proves
-/// that the store was listed. Copies are the exception: Stonelog writes them first and lists them
-/// afterwards. A copy needs stronger proof: a frame must mark one of the copy's records as durable.
+/// Stonelog normally adds a store to the manifest before writing frames to the store. So any frame
+/// proves that the manifest listed the store. A copied store is different, because it gets its
+/// frames before it is listed. For a copied store, the only proof is a frame that marks one of its
+/// records as durable.
 fn proves_a_lost_edit(store: &UnnamedStore, state: &State) -> bool {
     let may_be_copy = store.head.is_none_or(|head| head.origin == Origin::Copy && head.uuid == state.uuid);
     let was_named = store.in_service || (store.has_frames && !may_be_copy);
@@ -240,8 +244,8 @@ pub(crate) fn standing_damage(findings: &Findings, state: &State, assessment: &A
     })
 }
 
-/// Returns the offset where the intact batches end. Starts at offset `proven`, and stops at the
-/// first gap.
+/// Follows the intact batches from offset `proven` to the first gap. Returns the offset after the
+/// last of these batches.
 pub(crate) fn reach_beyond(assessment: &Assessment, proven: u64) -> u64 {
     if assessment.verdict != Verdict::Damage {
         return assessment.valid_end.max(proven);
@@ -324,13 +328,14 @@ impl Planner<'_> {
         let mut unsealed = self.old.unsealed().map(|(id, _)| id);
         if let Some(active) = unsealed.next().filter(|_| close.length > 0) {
             plan.active = Some((active, close.length));
-            // If the manifest does not contain the segment's first offset, take this offset from
-            // the base sector.
+            // If the manifest lacks the segment's first offset, use the value from the store's base
+            // sector.
             let base = self.findings.segments.iter().find(|s| s.id == active).and_then(|s| s.base);
             if let Some(segment) = plan.state.segments.get_mut(&active) {
                 segment.base = segment.base.or(base);
-                // The old Close edit may be the only proof that the last records were durable. The
-                // new manifest has no Close edit, so keep the proof in `born`.
+                // The `Close` edit may be the only proof that the newest records are durable. The
+                // new manifest will not contain that edit. So save its offset and length in the
+                // segment's `born` field.
                 let proven = segment.base.is_some_and(|base| base <= close.next_offset);
                 segment.born = segment
                     .born
@@ -344,8 +349,9 @@ impl Planner<'_> {
         self.declare_damage(plan);
     }
 
-    /// Plans the recovery after a crash. Seals the segments up to the proven end. Copies the intact
-    /// records above the proven end, and drops the remaining bytes.
+    /// Plans the recovery after a crash. The records below `proven_end` stay in their segments,
+    /// which are sealed. The intact records that follow are copied to a new store. All other bytes
+    /// are excluded from the log.
     fn recover(&self, plan: &mut Plan) {
         let proven = self.assessment.proven_end;
         let end = reach_beyond(self.assessment, proven);
@@ -356,8 +362,8 @@ impl Planner<'_> {
         self.seal_proven(plan, last, whole.map(|place| place.id));
 
         let from = whole.map_or(proven, |place| place.base);
-        // `end` stops at the first gap. Records after the gap are not copied, even if the gap is
-        // below the log's first offset.
+        // The copy stops at `end`, where the first gap begins. It stops there even if
+        // `truncate_front` has already removed the records in the gap.
         let pieces = if end > self.old.front { self.pieces(from, end) } else { Vec::new() };
         let covered = pieces.last().map_or(from, |piece| piece.end);
         // Skip the copy if `truncate_front` has already removed all records in `from..covered`.
@@ -378,8 +384,8 @@ impl Planner<'_> {
         plan.recovery.next_offset = served.max(self.old.front);
     }
 
-    /// Whether to copy the whole segment. The segment must be small and intact. The copy replaces
-    /// the old segment.
+    /// Whether to replace the whole segment with a copy. Recovery does this only for a small,
+    /// intact segment.
     fn copied_whole(&self, place: &Placed) -> bool {
         let intact =
             self.assessment.verdict != Verdict::Damage && place.tail.is_none() && place.runs.len() == 1;
@@ -408,8 +414,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Seals every segment that has records below `proven_end`. Skips the segment with id `whole`,
-    /// because a copy will replace it.
+    /// Seals every segment that has records below `proven_end`. `whole` is the id of a segment to
+    /// skip, because a copy will replace that segment.
     fn seal_proven(&self, plan: &mut Plan, last: Option<usize>, whole: Option<u64>) {
         let proven = self.assessment.proven_end;
         let last_id = last.and_then(|index| self.assessment.placed.get(index)).map(|place| place.id);
@@ -428,7 +434,7 @@ impl Planner<'_> {
                 next_offset,
                 length: self.sealed_length(segment, place, next_offset),
                 first_millis: millis,
-                // 0 means unknown. The frames still contain the timestamps.
+                // 0 means that the time is unknown. The timestamps in the frames are not affected.
                 last_millis: 0,
             };
             let entry = SegmentState { base: Some(base), born: segment.state.born, seal: Some(seal) };
@@ -499,8 +505,8 @@ impl Planner<'_> {
         pieces
     }
 
-    /// Removes the remaining unsealed segments from the log. A store with uncopied data is marked
-    /// for `quarantine/`.
+    /// Removes the segments that are still unsealed from the log. If recovery does not copy all
+    /// data of a store, the plan moves that store to `quarantine/`.
     fn let_go(&self, plan: &mut Plan, end: u64) {
         for segment in self.unsealed() {
             let sealed = plan.state.segments.get(&segment.id).is_some_and(|s| s.seal.is_some());
@@ -512,7 +518,7 @@ impl Planner<'_> {
             let tail = segment.scan.as_ref().and_then(|scan| scan.tail.clone());
             let uncopied = place.is_some_and(|place| place.base >= end && !place.runs.is_empty())
                 || self.assessment.unplaced.contains(&segment.id)
-                // A store that was not scanned may contain records.
+                // Without a scan, assume that the store contains records.
                 || segment.scan.is_none();
             if segment.store.length().is_none() {
                 continue;
@@ -549,7 +555,7 @@ impl Planner<'_> {
                 });
                 plan.recovery.quarantined.push(names::store(*id));
             } else if self.is_anothers(*id) {
-                // Do not delete this store, because it may be the only copy of its records.
+                // Do not delete this store, because its records may exist nowhere else.
                 plan.quarantine
                     .push(Moved { id: *id, why: "it belongs to another segment or another log".to_string() });
                 plan.recovery.quarantined.push(names::store(*id));
@@ -565,15 +571,15 @@ impl Planner<'_> {
         plan.remove = remove;
     }
 
-    /// Whether the unlisted store `id` belongs to another segment or another log, according to its
-    /// head.
+    /// Whether the head of store `id` contains a different segment id or a different log uuid.
+    /// Applies only to stores that are not in the manifest.
     fn is_anothers(&self, id: u64) -> bool {
         let head = self.findings.unnamed.iter().find(|store| store.id == id).and_then(|store| store.head);
         head.is_some_and(|head| head.id != id || head.uuid != self.old.uuid)
     }
 
-    /// Whether a store has frames but no intact head. The most likely cause is that a truncation
-    /// crashed while it was copying records.
+    /// Whether a store has frames but no intact head. The most likely cause is a crash while
+    /// `truncate_back` was copying records into the store.
     fn has_frames_without_head(&self, id: u64) -> bool {
         let mut unnamed = self.findings.unnamed.iter();
         unnamed.any(|store| store.id == id && store.head.is_none() && store.has_frames)

@@ -22,25 +22,29 @@ pub struct CutTail {
 pub struct Recovery {
     /// Whether Stonelog created a new log, because the directory had none.
     pub begun: bool,
-    /// Whether the log was closed after its last use. If so, Stonelog did not scan the frames.
+    /// Whether the log was closed cleanly after its last use. If `true`, opening the log needed no
+    /// scan.
     pub clean: bool,
     /// The condition of the log.
     pub verdict: Verdict,
-    /// The proven end: every record below this offset was durable.
+    /// The log's files prove that every record below this offset was durable.
     pub proven_end: u64,
     /// A description of the proof for `proven_end`.
     pub proof: String,
-    /// The valid end: below this offset, all batches are complete, and no record is missing.
+    /// The end of the intact records. Below this offset, no record is missing, and all batches are
+    /// complete.
     pub valid_end: u64,
     /// The offset that the next record gets.
     pub next_offset: u64,
     /// The number of bytes that were scanned for frames.
     pub scanned_bytes: u64,
-    /// Records that recovery copied into a new segment, because they may not have been durable.
+    /// Records that were intact, but not known to be durable. Recovery copied them into a new
+    /// segment to make them durable.
     pub copied: Range<u64>,
     /// Bytes that were removed from the log, because nothing proves that they were acknowledged.
     pub cut: Vec<CutTail>,
-    /// The removed files: leftovers of unfinished changes, and stores whose records were copied.
+    /// The files that recovery deleted. Each file was either left by an interrupted operation, or
+    /// replaced by a copy.
     pub removed: Vec<String>,
     /// Files that were moved to `quarantine/`.
     pub quarantined: Vec<String>,

@@ -24,8 +24,8 @@ pub struct Shortened {
     pub length: u64,
 }
 
-/// Selects the stores that must be shortened. The only candidates are the stores that `state` marks
-/// as sealed or quarantined. `copied` maps each segment id to the byte range that recovery copies.
+/// Selects the stores to shorten. Only sealed or quarantined stores are considered. For each
+/// segment id, `copied` gives the byte range that recovery copies.
 pub(super) fn unused<'a>(
     segments: impl Iterator<Item = &'a SegmentFindings>,
     state: &State,
@@ -33,9 +33,9 @@ pub(super) fn unused<'a>(
 ) -> Vec<Shortened> {
     let shortened = |segment: &SegmentFindings| {
         let sealed = state.segments.get(&segment.id).and_then(|after| after.seal).map(|seal| seal.length);
-        // Shorten a quarantined store only if it has a tail (non-zero bytes after the last complete
-        // batch). Any other quarantined store must keep its length: its range in `Recovery::cut`
-        // extends to the end of the file.
+        // Keep all bytes that `Recovery::cut` reports. If a quarantined store has a tail (non-zero
+        // bytes after the last complete batch), the report covers only the tail. Without a tail,
+        // the reported range ends at the end of the file, so the store cannot be shortened.
         let has_tail = segment.scan.as_ref().is_some_and(|scan| scan.tail.is_some());
         if sealed.is_none() && !(has_tail && state.quarantined.contains(&segment.id)) {
             return None;
@@ -47,7 +47,8 @@ pub(super) fn unused<'a>(
     segments.filter_map(shortened).collect()
 }
 
-/// Returns the length that a store must keep, or `None` if the store was not read completely.
+/// Returns the minimum length to which recovery may shorten a store. Returns `None` if the scan did
+/// not read the whole store.
 fn needed(segment: &SegmentFindings, sealed: u64, copied: Option<&Range<u64>>) -> Option<u64> {
     let scan = segment.scan.as_ref().filter(|scan| scan.broken.is_some() && scan.unreadable.is_empty())?;
     let frames = scan.runs.last().map_or(0, |run| run.positions.end);

@@ -1,12 +1,13 @@
 //! Decides whether a log is damaged, or only has an unfinished write at its end. All functions are
 //! pure.
 //!
-//! [`judge`] is the decision table. It compares two offsets. Every record below the *proven end*
-//! was durable. Below the *valid end*, all batches are complete, and no record is missing.
-//! [`assess`] finds both ends, and all damage.
+//! The decision depends on two offsets. The *proven end* says how far the records are known to have
+//! been durable. The *valid end* says how far the files contain complete batches without a gap.
+//! [`assess`] finds both offsets, and all damage. [`judge`] compares the offsets, using a decision
+//! table.
 //!
-//! Two rules make the decision safe. First, new evidence never lowers the proven end. Second, a
-//! record counts as evidence only if its offset is known.
+//! Two rules make the decision safe. First, if several proofs give different offsets, the proven
+//! end is the highest one. Second, a frame can serve as a proof only if its offset is known.
 
 use std::ops::Range;
 
@@ -28,19 +29,20 @@ pub enum StoreFile {
     Ours,
     /// There is no file, or the file cannot be opened.
     Missing,
-    /// The file has no valid head for this segment. A crash cannot cause an invalid head, because
-    /// Stonelog syncs the head before the manifest lists the store.
+    /// The file has no valid head for this segment, so it is damaged. A crash cannot be the cause:
+    /// Stonelog syncs the head before it adds the store to the manifest.
     Strange,
 }
 
-/// The result of comparing the valid end v with the proven end p.
+/// The result of comparing `valid_end` with `proven_end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
-    /// v < p: acknowledged records are missing.
+    /// `valid_end < proven_end`: acknowledged records are missing.
     Short,
-    /// v = p: the intact records are exactly the proven records.
+    /// `valid_end == proven_end`: all records known to be durable are intact, and no complete batch
+    /// follows.
     Exact,
-    /// v > p: intact records continue past the proven end.
+    /// `valid_end > proven_end`: the last intact records are not known to be durable.
     Beyond,
 }
 
@@ -59,9 +61,9 @@ impl Reach {
 pub enum Rest {
     /// There are no bytes, or only zeros.
     Zeros,
-    /// At least one byte that is not zero.
+    /// At least one byte is not zero.
     Bytes,
-    /// Bytes that the disk cannot read. A crash alone does not cause unreadable bytes.
+    /// The disk cannot read some of the bytes. A crash cannot explain a read error.
     Unreadable,
 }
 
@@ -109,8 +111,8 @@ pub fn assess(state: &State, segments: &[SegmentFindings], unnamed: &[UnnamedSto
         unplaced,
         damage,
         close_holds: trusted_close.is_some(),
-        // A Close edit contains the next offset. So the number of lost records is known even if the
-        // stores are missing.
+        // A `Close` edit says where the log ended. So recovery can count the lost records even if
+        // their stores are missing.
         loss_is_bounded: state.closed.is_some() || walk.loss_is_bounded,
         proven_position: None,
     }
@@ -124,8 +126,8 @@ struct Walk<'a> {
     unplaced: Vec<u64>,
     damage: Vec<DamageFound>,
     valid_end: u64,
-    /// Whether no gap has been found so far. If a repair marked records as lost, they count as
-    /// present.
+    /// `true` until the first gap is found. Records that a repair marked as lost do not count as a
+    /// gap.
     gapless: bool,
     /// Whether the previous store has only zeros after its last complete batch.
     ended: bool,
@@ -165,8 +167,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Reports a store file that is missing or wrong. Also reports a base sector that contradicts
-    /// the manifest.
+    /// Reports damage if the store file is missing, or has no valid head for this segment. Also
+    /// reports a base sector that contradicts the manifest.
     fn check_sectors(&mut self, segment: &SegmentFindings, is_ours: bool) {
         let damage =
             |kind, position, what| DamageFound { kind, id: segment.id, position, offsets: None, what };
@@ -186,9 +188,10 @@ impl<'a> Walk<'a> {
     /// Infers the first offset of a segment whose base sector is damaged. Uses the end of the
     /// previous segment.
     ///
-    /// The result is correct only if the previous segment is complete, so the function makes two
-    /// checks. A frame in this segment must prove that all earlier segments were durable. The
-    /// previous store must have no gaps, and only zeros after its last complete batch.
+    /// That offset is correct only if the previous segment has lost no records. So this function
+    /// returns `None` unless two checks pass. First, a frame in this segment proves that all
+    /// preceding segments were durable. Second, the previous store has no gaps, and ends with a
+    /// complete batch followed only by zeros.
     fn base_after_previous(&self, scan: &Outcome) -> Option<u64> {
         let was_complete = scan.watermark.is_some_and(|mark| mark.relative >= 0);
         (was_complete && self.gapless && self.ended).then_some(self.valid_end)
@@ -201,7 +204,8 @@ impl<'a> Walk<'a> {
             // The gap before this segment is not damage: `truncate_front` removed those records.
             (self.valid_end, self.gapless) = (base, true);
         }
-        // A gap before this segment must end at `base`, which limits the number of lost records.
+        // If records are missing before this segment, they all lie below `base`. So recovery can
+        // count them.
         self.loss_is_bounded |= base > self.valid_end;
         if let Some(previous) = self.placed.last_mut() {
             previous.limit = Some(base);
@@ -227,8 +231,8 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Advances `offset` past records that a repair marked as lost. These records do not count as
-/// missing.
+/// Skips the records at `offset` that a repair marked as lost, and returns the next offset. Their
+/// loss is already known, so it is not new damage.
 fn after_lost(state: &State, offset: u64) -> u64 {
     state.lost.end_of(offset).filter(|_| !mutant::on(Mutant::RepairLostMissed)).unwrap_or(offset)
 }
@@ -249,8 +253,8 @@ fn prove(
             best = (end, proof);
         }
     };
-    // The manifest may list the last records as damaged or lost. That list can be the only proof
-    // that the records existed.
+    // Include the records that the manifest lists as damaged or lost. If they were the log's last
+    // records, there may be no other proof that they existed.
     for range in [&state.damaged, &state.lost].into_iter().filter_map(|ranges| ranges.iter().last()) {
         raise(range.end, Proof::Declared);
     }
@@ -328,8 +332,8 @@ fn store_file(state: &State, segment: &SegmentFindings) -> StoreFile {
     match &segment.store {
         StoreFindings::Missing | StoreFindings::Unreadable { .. } => StoreFile::Missing,
         StoreFindings::Listed { .. } => StoreFile::Ours,
-        // Every store has at least `FIRST_FRAME` bytes before it is added to the MANIFEST. So a
-        // shorter file is damaged.
+        // A file shorter than `FIRST_FRAME` bytes is damaged. Stonelog adds a store to the MANIFEST
+        // only after the file has reached that length.
         StoreFindings::Present { length, .. } if *length < FIRST_FRAME => StoreFile::Strange,
         StoreFindings::Present { head: Some(head), .. }
             if head.uuid == state.uuid && head.id == segment.id =>
@@ -372,9 +376,9 @@ fn rest_of(segment: &SegmentFindings) -> Rest {
 
 /// Checks the sealed segments.
 ///
-/// Each store must exist, and must be at least as long as the MANIFEST says. The records are
-/// checked only after a full scan (`Depth::Everything`). Opening a log does not scan sealed
-/// segments.
+/// Reports a store that is missing, or is shorter than the MANIFEST says. Individual records are
+/// checked only with `Depth::Everything`. Opening a log skips that check, because it does not scan
+/// sealed segments.
 fn check_sealed(state: &State, segments: &[SegmentFindings]) -> Vec<DamageFound> {
     let mut damage = Vec::new();
     for segment in segments {
@@ -409,8 +413,8 @@ fn check_sealed(state: &State, segments: &[SegmentFindings]) -> Vec<DamageFound>
     damage
 }
 
-/// Checks the store file of a sealed segment: its existence, its length, and its head. The file
-/// must contain all `records`.
+/// Checks the store file of a sealed segment: its existence, its length, and its head. `records`
+/// gives the offsets that the file should contain.
 fn check_sealed_file(
     state: &State,
     segment: &SegmentFindings,
@@ -422,8 +426,8 @@ fn check_sealed_file(
         None => (kind_of_file(&segment.store), None, records, described()),
         Some(length) if length < seal.length => {
             let what = format!("the store has only {length} of its {} bytes", seal.length);
-            // A scan reports exactly which records are missing. Report the whole range only if
-            // there was no scan.
+            // Without a scan, report all the segment's records as affected. With a scan, a separate
+            // check reports exactly which records are missing.
             let records = records.filter(|_| segment.scan.is_none());
             (DamageKind::StoreShort, Some(length), records, what)
         }
@@ -439,8 +443,9 @@ fn check_sealed_file(
     Some(DamageFound { kind, id: segment.id, position, offsets, what })
 }
 
-/// Whether the Seal edit claims more records than can fit into `seal.length` bytes. The count
-/// excludes damaged, lost, and truncated records, because they may be absent from the store.
+/// Whether the `Seal` edit is impossible, because its records cannot fit into `seal.length` bytes.
+/// Damaged, lost, and truncated records are not counted, because the store does not have to contain
+/// them.
 fn claims_too_much(state: &State, base: Option<u64>, seal: &Seal, records: Option<&Range<u64>>) -> bool {
     holds_too_many(base, seal.next_offset, seal.length)
         && records.is_some_and(|records| {
@@ -449,7 +454,7 @@ fn claims_too_much(state: &State, base: Option<u64>, seal: &Seal, records: Optio
         })
 }
 
-/// Whether the records `base..end` cannot fit into a store of `length` bytes.
+/// Whether `length` bytes are too few to store the records `base..end`.
 fn holds_too_many(base: Option<u64>, end: u64, length: u64) -> bool {
     base.is_some_and(|base| end.saturating_sub(base) > most_records(length))
 }

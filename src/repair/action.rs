@@ -15,7 +15,8 @@ use crate::manifest::OffsetRanges;
 pub struct Loss {
     /// The offsets of the lost records.
     pub offsets: OffsetRanges,
-    /// If the end of the log is unknown, all records at or above this offset may be lost.
+    /// `Some(offset)` if the repair cannot tell where the log ended. An unknown number of records
+    /// may be lost, starting at `offset`.
     pub open_from: Option<u64>,
 }
 
@@ -33,23 +34,23 @@ impl Loss {
             all.insert(from..end);
         }
         let mut ranges: Vec<Range<u64>> = all.iter().collect();
-        // If the log's end is unknown, the caller states it by accepting the range `from..end`. So
-        // include this range even if it is empty.
+        // Include `from..end` even if it is empty. The repair does not know where the log ended, so
+        // the caller uses this range to specify `end`.
         ranges.extend(self.open_from.filter(|from| *from == end).map(|from| from..from));
         ranges
     }
 }
 
-/// The repair was refused. The caller must accept the loss by listing exactly the lost offset
-/// ranges.
+/// The repair did not run, because it would lose records. To allow the repair, the caller must pass
+/// the exact offset ranges of these records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LossRefused {
     /// The offset ranges that the caller must accept as lost.
     pub wanted: Vec<Range<u64>>,
     /// The ranges that the caller has accepted.
     pub named: Vec<Range<u64>>,
-    /// This field is `Some` if the end of the log is unknown. All records at or above this offset
-    /// may be lost. The caller must state where the log ended.
+    /// `Some(offset)` if the repair cannot tell where the log ended. An unknown number of records
+    /// may be lost, starting at `offset`. The caller must specify the log's end offset.
     pub open_from: Option<u64>,
 }
 
@@ -95,7 +96,7 @@ impl fmt::Display for LossRefused {
 /// One step of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Build a new MANIFEST from the stores, or from a misnamed or misplaced MANIFEST.
+    /// Build a new MANIFEST from the stores. Or build it from a MANIFEST that was renamed or moved.
     RebuildManifest {
         /// The defect of the old MANIFEST.
         why: String,
@@ -117,7 +118,7 @@ pub enum Action {
         /// The position after the segment's last frame.
         length: u64,
     },
-    /// Copy records into a new store, because they may not be durable yet.
+    /// Copy records into a new store to make sure that they are durable.
     Copy {
         /// The id of the new segment.
         id: u64,
@@ -145,14 +146,14 @@ pub enum Action {
         /// The id of the segment.
         id: u64,
     },
-    /// Move a file into `repair/`, without replacing it.
+    /// Move a file into `repair/`. No new file takes its place.
     TakeOut {
         /// The name of the file.
         name: String,
         /// The reason.
         why: &'static str,
     },
-    /// Write a new MANIFEST that includes all earlier repair steps. This MANIFEST marks the log as
+    /// Write a new MANIFEST with the results of the preceding steps. This MANIFEST marks the log as
     /// cleanly closed.
     WriteManifest {
         /// The generation of the new MANIFEST.

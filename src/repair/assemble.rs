@@ -1,9 +1,10 @@
 //! Rebuilds a damaged store from its intact frames and from frames found elsewhere.
 //!
-//! The repair restores records in ordinal order, because each frame starts where the previous one
-//! ends. It looks for each frame at that position, and among the frames from the `search` module.
-//! If it finds no intact frame, it tries to correct one flipped bit. As a last resort, it tries to
-//! join the two halves of a split frame. A record stays missing only if all these attempts fail.
+//! The repair restores the frames in order, because the end of one frame gives the position of the
+//! next. It looks for each frame at its expected position, and in the results of the `search`
+//! module. If it finds no intact frame, it tries to correct one flipped bit. If that fails, it
+//! tries to join two halves of the frame that were found separately. The record stays missing only
+//! if all these attempts fail.
 //!
 //! Every frame in the result has a valid checksum. The checksum also proves that the frame belongs
 //! to this segment and this log.
@@ -24,7 +25,8 @@ use crate::format::frame::{ALIGNMENT, HEADER_BYTES};
 use crate::format::scan;
 use crate::segment::store::{BASE_POSITION, FIRST_FRAME, FileSource};
 
-/// A store is restored from at most this many files. All these files are open at the same time.
+/// The maximum number of source files for restoring one store. The repair keeps all of them open at
+/// the same time.
 const MOST_FILES: usize = 128;
 
 /// The way in which records were restored.
@@ -34,11 +36,11 @@ pub enum How {
     Moved(String),
     /// The records were found in this file, and begin at this position.
     Found(FileAt, u64),
-    /// The records are still at their original position in their own store. The scan missed these
-    /// records, because misplaced frames precede them.
+    /// The records are intact, and still at their original position. The first scan missed them,
+    /// because it followed out-of-order frames that come before them in the file.
     Hidden,
-    /// Two halves of a split frame were joined. The file and the position say where the misplaced
-    /// half was found.
+    /// A frame was rebuilt from two halves. One half had moved, and was found in this file at this
+    /// position.
     Joined(FileAt, u64),
     /// A frame was reassembled from fragments.
     Reassembled {
@@ -51,8 +53,8 @@ pub enum How {
     Corrected {
         /// The position of the corrected byte in the store.
         position: u64,
-        /// The correction may be wrong, because other damage can look like one flipped bit. The
-        /// chance of a mistake is 1 in `odds`, and depends on the frame's length.
+        /// The chance that the correction is wrong is 1 in `odds`. Damage to several bits can look
+        /// like one flipped bit, and longer frames have a higher risk.
         odds: u64,
     },
 }
@@ -66,7 +68,7 @@ pub struct Back {
     pub how: How,
 }
 
-/// A store that was put together from several parts.
+/// A store that was rebuilt from several parts.
 #[derive(Debug, Clone)]
 pub(super) struct Assembled {
     pub(super) patched: Patched,
@@ -112,7 +114,7 @@ impl Stream {
     }
 }
 
-/// Consecutive frames, and the index of their file in `files`.
+/// A sequence of consecutive frames in one of the `files`.
 struct Part {
     file: usize,
     block: Block,
@@ -131,8 +133,9 @@ pub(super) fn assemble(
 ) -> Option<Assembled> {
     let mut assembler = Assembler::new(reach, own, lacking, pieces, frames)?;
     assembler.run();
-    // A misplaced block can make a gap look too long. The later frames would then lie after the end
-    // of the store, where no scan finds them. So try again with the shortest possible gaps.
+    // The rebuilt store is longer than expected, so a scan would not reach its last frames. A disk
+    // block that has moved can make the repair overestimate the size of a gap. Try again, and make
+    // each gap as short as possible.
     if lacking.length.is_some_and(|length| assembler.position > length) {
         assembler = Assembler { is_shifted: true, ..Assembler::new(reach, own, lacking, pieces, frames)? };
         assembler.run();
@@ -282,7 +285,8 @@ impl<'a> Assembler<'a> {
         let Some((part, stream)) = best else { return false };
         let mut end = part.block.ordinals.end;
         if !self.is_own(stream) {
-            // Switch back to the store's own file at its next intact frame.
+            // Take records from the other file only until the store's own file has an intact frame
+            // again.
             let next = self.parts.iter().skip(self.seen).find(|part| part.file == 0 && self.has_own);
             end = end.min(next.map_or(end, |next| next.block.ordinals.start));
         }
@@ -365,8 +369,8 @@ impl<'a> Assembler<'a> {
         false
     }
 
-    /// Whether `lag` is plausible: it cannot exceed the record's offset. A frame's lag says how
-    /// many earlier records were waiting to become durable when it was written.
+    /// Checks that `lag` is at most the record's offset. The lag counts the unsynced records before
+    /// a frame. For example, the record at offset 5 has at most 5 records before it.
     fn is_plausible(&self, lag: Option<u32>) -> bool {
         match (self.lacking.base, lag) {
             (Some(base), Some(lag)) => u64::from(lag) <= base.saturating_add(u64::from(self.ordinal)),
@@ -424,7 +428,7 @@ impl<'a> Assembler<'a> {
         true
     }
 
-    /// Skips missing records, and continues with the next record that exists.
+    /// Skips missing records, and continues with the next record that was found.
     fn skip(&mut self) -> bool {
         let intact = self.parts.get(self.seen).map(|next| next.block.ordinals.start);
         let reassembled = self.frames.range(self.ordinal..).next().map(|(ordinal, _)| *ordinal);
@@ -435,19 +439,20 @@ impl<'a> Assembler<'a> {
         let least = self.position.saturating_add(lost * HEADER_BYTES);
         let in_place =
             candidates().find(|part| part.file == 0 && self.has_own && part.block.positions.start >= least);
-        // The current source file may be a full copy of the store. So try the same `shift` for the
-        // frames after the gap.
+        // Assume that the gap has the same size in the source file as in the store. The assumption
+        // holds if the source file is a full copy of the store.
         let like_before = || {
             let part = candidates().find(|part| part.file == self.stream.file)?;
             part.block.positions.start.checked_add_signed(self.stream.shift.checked_neg()?)
         };
         let position = in_place.map(|part| part.block.positions.start);
         let position = position.or_else(|| like_before().filter(|position| *position >= least));
-        // If bytes were inserted or deleted, the frames are no longer at their original positions.
+        // If bytes were inserted or deleted, the position found above is unreliable. In that case,
+        // use `least`, the lowest possible position.
         let position =
             position.filter(|at| !self.is_shifted && at.is_multiple_of(ALIGNMENT)).unwrap_or(least);
-        // Misplaced frames in the gap would hide the later frames from a scan. So fill the gap with
-        // zeros.
+        // Fill the gap with zeros. If out-of-order frames stayed in the gap, a scan could follow
+        // them and miss the frames after the gap.
         let is_here = |part: &Part| {
             let at = &part.block.positions;
             part.file == 0 && at.start < position && self.position < at.end
@@ -471,7 +476,8 @@ impl<'a> Assembler<'a> {
             return None;
         }
         let own_length = self.files.first().filter(|_| self.has_own).map_or(0, |own| own.length);
-        // If disk blocks were swapped, the bytes after `self.position` may belong to another store.
+        // Replace the bytes after `self.position` with zeros. If disk blocks were swapped, these
+        // bytes may belong to another store.
         let is_moved =
             self.patches.iter().any(|patch| matches!(patch.from, From::File(..) | From::Memory(_)));
         if self.has_own && self.position < own_length && is_moved {

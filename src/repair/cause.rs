@@ -45,11 +45,12 @@ pub enum Cause {
         /// The ids of the segments.
         ids: Vec<u64>,
     },
-    /// Disk blocks are in the wrong store, or at a wrong position in their own store.
+    /// Disk blocks of a store have moved into another store, or to another position in the same
+    /// store.
     Misplaced {
         /// The segment to which the blocks belong.
         of: u64,
-        /// The segment whose store contains the blocks.
+        /// The segment in whose store the blocks were found.
         within: u64,
     },
     /// Some bits were flipped, at most one in each record.
@@ -59,7 +60,7 @@ pub enum Cause {
         /// The segments with flipped bits.
         ids: Vec<u64>,
     },
-    /// A store has a wrong name, or is in a wrong directory.
+    /// A store file was renamed, or moved to another directory.
     Misnamed {
         /// The segment that the store contains.
         id: u64,
@@ -148,7 +149,7 @@ pub(super) fn causes(
     causes.into_iter().collect()
 }
 
-/// Finds blocks that are at a wrong position.
+/// Finds disk blocks that are no longer at their original position.
 fn moved_blocks(arranged: &Arrangement) -> BTreeSet<Cause> {
     let (mut moves, mut edits) = (BTreeSet::new(), BTreeSet::new());
     for (id, patched) in &arranged.patched {
@@ -187,9 +188,9 @@ fn other_log(state: &State, segment: &SegmentFindings) -> Option<Cause> {
     Some(Cause::OtherLog { id: segment.id, uuid: head.uuid })
 }
 
-/// Detects an outdated copy of a store. Stonelog marks the end of the log with a frame that has no
-/// record. If a store ends with this mark but the MANIFEST expects more records, the store is
-/// outdated.
+/// Detects a store that was replaced by an old copy of itself. That copy ends with a `Mark` frame,
+/// which Stonelog writes at the end of the log. But the MANIFEST expects more records after that
+/// frame.
 fn older_copy(state: &State, segment: &SegmentFindings) -> Option<Cause> {
     let run = segment.scan.as_ref()?.chain()?;
     let close = state.closed.filter(|_| state.unsealed().next().is_some_and(|(id, _)| id == segment.id));

@@ -14,15 +14,15 @@ use crate::format::scan::{self, PROBE_BYTES, Source, prefix};
 use crate::segment::store::FileSource;
 
 /// The repair corrects a bit only if the risk of a mistake is at most 1 in `LEAST_ODDS`. Mistakes
-/// are possible because other damage can look like one flipped bit. The risk depends on the frame
-/// length.
+/// are possible because damage to several bits can look like one flipped bit. The risk grows with
+/// the frame length.
 pub(super) const LEAST_ODDS: u64 = 10_000;
 /// The blocks of a disk begin at multiples of this number.
 const BLOCK_BYTES: u64 = 512;
 /// The byte range of the ordinal in a frame.
 const ORDINAL: Range<u64> = 8..12;
-/// The maximum number of split points to try in one frame. A frame with more possible split points
-/// is not restored from its halves.
+/// The maximum number of split points to try when joining two halves of a frame. If a frame has
+/// more possible split points than this, the repair does not join it.
 const MOST_CUTS: u64 = (1 << 32) / LEAST_ODDS;
 
 /// A frame with one corrected bit.
@@ -35,8 +35,8 @@ pub(super) struct Corrected {
     pub(super) odds: u64,
 }
 
-/// Finds the flipped bit in the frame at position `at`. The frame must contain the record
-/// `ordinal`. `end` is the end of the frame, if it is known.
+/// Finds the flipped bit in the frame at position `at`. `ordinal` is the frame's expected ordinal.
+/// `end` is the position after the frame, if known.
 pub(super) fn corrected(
     source: &FileSource<'_>,
     at: u64,
@@ -53,9 +53,9 @@ pub(super) fn corrected(
         fits.then_some(Corrected { flip, bytes, lag: header.lag.records(), odds })
     };
     let length = u64::from(length_of(&bytes));
-    // A frame with one flipped bit in its ordinal may really be an intact frame of another segment.
-    // The confusion is possible when the two segment ids differ in only one bit. So also check that
-    // the expected next record follows the frame.
+    // A flipped bit in the ordinal needs an extra check. Suppose another segment's id differs from
+    // this segment's id in one bit. An intact frame of that segment can then look like our frame
+    // with a flipped ordinal bit. So also check that the record `ordinal + 1` follows the frame.
     let follows = |header: &Header| {
         let behind = at.saturating_add(header.frame_bytes());
         let next = || scan::frame_at(source, seed, behind, source.length()).ok().map(|next| next.ordinal);
@@ -73,8 +73,9 @@ pub(super) fn corrected(
     {
         return Some(corrected);
     }
-    // The flipped bit may be in the length field, so try each bit of the length. Verify the
-    // checksum only if the corrected frame ends at `end` or at the next record.
+    // The flipped bit may be in the length field, so try flipping each bit of that field. A correct
+    // length makes the frame reach exactly to `end`, or to the next record. Compute the checksum
+    // only for those lengths.
     for bit in 0..u32::BITS - MAX_PAYLOAD_BYTES.leading_zeros() {
         let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
         let Some(header) = flipped(&bytes, flip) else { continue };
@@ -127,7 +128,8 @@ impl Half<'_> {
         Window::new(&self.source, self.source.length, PROBE_BYTES, Ahead::Yes)
     }
 
-    /// Returns the checksum of each chunk between `edges`. The frame starts at `position`.
+    /// Splits the frame at the positions in `edges`, and returns the checksum of each chunk. The
+    /// frame starts at `position`.
     fn checksums(&self, edges: &[u64], position: u64) -> Vec<u32> {
         let mut window = self.window();
         let piece = |pair: &[u64]| match pair {
@@ -138,7 +140,8 @@ impl Half<'_> {
             }
             _ => None,
         };
-        // Chunks after the end of the file cannot be joined, so they need no checksum.
+        // Use 0 as a placeholder for a chunk beyond the end of the file. That chunk can never be
+        // part of the joined frame.
         edges.windows(2).map(piece).map(Option::unwrap_or_default).collect()
     }
 
@@ -159,15 +162,15 @@ impl Half<'_> {
     }
 }
 
-/// Returns the size of the frame that begins in `half`. The first half always contains the length
-/// field, because a block boundary never splits the first 8 bytes of a frame.
+/// Returns the frame's size, read from its first half. That half always contains the length field.
+/// The field is in the frame's first 8 bytes, and a block boundary never splits them.
 pub(super) fn frame_bytes(half: &Half<'_>) -> Option<u64> {
     half.header().map(|bytes| frame::frame_bytes(length_of(&bytes)))
 }
 
-/// Finds the position at which a frame was cut in two. The bytes before the cut come from `first`,
-/// and the rest comes from `second`. A cut is right if the checksum of the joined frame matches.
-/// The frame starts at `position` in its store.
+/// Finds the point at which a frame was split in two. For each candidate point, joins the start of
+/// the frame from `first` with the rest from `second`. Accepts the point if the joined frame has a
+/// valid checksum. The frame starts at `position` in its store.
 pub(super) fn cut(
     first: &Half<'_>,
     second: &Half<'_>,
@@ -194,13 +197,14 @@ pub(super) fn cut(
         let fits = header.kind.is_record() && header.ordinal == ordinal;
         (fits && frame::verifies(&bytes, PayloadChecksum::from_value(payload), seed)).then_some(cut)
     };
-    // List the possible cut positions, and compute the checksum of each chunk between them.
+    // List the possible split points. They divide the frame into chunks. Compute the checksum of
+    // each chunk.
     let cuts: Vec<u64> = (1..)
         .map(|number| (position / step + number) * step)
         .take_while(|cut| *cut < end)
         .filter(|cut| *cut >= position + 8)
-        // Skip a cut that lies before the start of the second file, even if the missing bytes are
-        // zeros.
+        // The second file has to supply all bytes after the split point. So skip a point before the
+        // start of that file, even if only zeros are missing.
         .filter(|cut| second.at.saturating_add_unsigned(cut - position) >= 0)
         .collect();
     let inner: Vec<u64> = cuts.iter().copied().filter(|cut| *cut > start).collect();

@@ -1,9 +1,9 @@
-//! Detects forks. A fork arises when someone copies a store, and then appends different records to
-//! the copy.
+//! Detects forks. A fork is a copy of a store that later received different records than the
+//! original.
 //!
-//! A fork has valid checksums, and can have the same epoch as the log. Invariant: the repair takes
-//! nothing from a file that contradicts an intact record of the log, unless the MANIFEST shows that
-//! this file is the original.
+//! Checksums and epochs cannot always reveal a fork, so this module compares records. Invariant: if
+//! a file disagrees with an intact record of the log, the repair ignores that file. There is one
+//! exception: the MANIFEST may prove that the log's own store is the fork.
 
 use std::collections::BTreeSet;
 
@@ -33,15 +33,17 @@ fn fingerprint(reach: Reach<'_>, block: &Block, ordinal: u32) -> Option<(u32, u3
     }
 }
 
-/// Whether two blocks of one segment contradict each other. A fork begins with the same records as
-/// the original, so this function compares the last common record.
+/// Whether two `Block`s of one segment contain different records for the same ordinal. Compares
+/// only the highest ordinal that both contain, because a fork starts like the original and differs
+/// later.
 fn differ(reach: Reach<'_>, one: &Block, other: &Block) -> bool {
     let last = one.ordinals.end.min(other.ordinals.end).saturating_sub(1);
     let overlap = one.ordinals.contains(&last) && other.ordinals.contains(&last);
     overlap && fingerprint(reach, one, last) != fingerprint(reach, other, last)
 }
 
-/// Returns the files that contradict `own`. `own` is the file of `store`.
+/// Returns the files whose records differ from the records in `own`. `own` is the log's current
+/// file for `store`.
 pub(super) fn find(reach: Reach<'_>, own: &FileAt, store: &Lacking, pieces: &Pieces) -> BTreeSet<FileAt> {
     let differs = |block: &&Block| {
         let run = store
@@ -54,7 +56,8 @@ pub(super) fn find(reach: Reach<'_>, own: &FileAt, store: &Lacking, pieces: &Pie
     others.filter(differs).map(|block| block.file.clone()).collect()
 }
 
-/// If copies of a store contradict each other, removes all copies from `pieces`. Returns their files.
+/// Checks that all copies of a store agree. If they disagree, removes every copy from `pieces`, and
+/// returns the removed files.
 pub(super) fn remove_rivals(reach: Reach<'_>, pieces: &mut Pieces) -> Vec<FileAt> {
     let first = pieces.bases.first().map(|(_, base)| base.base);
     let mut has_rivals = pieces.bases.iter().any(|(_, base)| Some(base.base) != first);
@@ -68,11 +71,11 @@ pub(super) fn remove_rivals(reach: Reach<'_>, pieces: &mut Pieces) -> Vec<FileAt
     if has_rivals { pieces.remove_files(|_| true) } else { Vec::new() }
 }
 
-/// Whether a later segment would replace records of the log. `last` contains the log's last intact
-/// records, and `base` is the first offset of their segment.
+/// Whether the segment `later` overlaps the end of the log with different records. `last` contains
+/// the log's last intact records. `base` is the first offset of the segment that contains `last`.
 ///
-/// Crash recovery copies the last records into a new segment. So an overlap with equal records is
-/// normal.
+/// An overlap with identical records is normal, because crash recovery copies the log's last
+/// records into a new segment.
 pub(super) fn replaces(reach: Reach<'_>, (base, last): &(u64, Block), later: &Pieces) -> bool {
     let ordinal = last.ordinals.end.saturating_sub(1);
     let offset = base.saturating_add(ordinal.into());
@@ -83,11 +86,12 @@ pub(super) fn replaces(reach: Reach<'_>, (base, last): &(u64, Block), later: &Pi
     copy.map(|(_, record)| record) != fingerprint(reach, last, ordinal).map(|(_, record)| record)
 }
 
-/// Detects that a fork has replaced the log's store. Returns the file among `others` that contains
-/// the original store.
+/// Checks whether someone replaced the log's store with a fork. If so, returns the original store,
+/// which is one of the files in `others`.
 ///
-/// The original must have exactly the record count and the length that the MANIFEST states. The
-/// log's file must have no gaps, and its records must have other sizes.
+/// A file counts as the original if three conditions hold. First, its record count and length match
+/// the MANIFEST exactly. Second, the log's current store has no gaps. Third, the same ordinals use
+/// a different number of bytes in the two files.
 pub(super) fn original(
     reach: Reach<'_>,
     store: &Lacking,

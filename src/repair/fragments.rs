@@ -1,7 +1,8 @@
-//! Keeps the bytes that belong to no intact frame. These fragments may contain parts of missing
-//! frames.
+//! Collects fragments: the bytes that lie outside the intact frames. A fragment may contain parts
+//! of a missing frame.
 //!
-//! Invariant: at most `MOST_BYTES` are in memory, whatever the size of the searched files.
+//! Invariant: the fragments use at most `MOST_BYTES` of memory, even if the searched files are
+//! huge.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,9 +15,10 @@ use crate::format::names;
 pub(super) const SECTOR: usize = 512;
 const MOST_BYTES: u64 = 32 << 20;
 const MOST_GAPS: usize = 1 << 14;
-/// Only this many bytes are kept at each end of a long gap.
+/// For a long gap, the repair keeps only the first and the last `EDGE_BYTES` bytes.
 pub(super) const EDGE_BYTES: u64 = 2 << 20;
-/// The maximum number of possible headers, in total and for one ordinal.
+/// Limits on the number of header candidates: `MOST_HEADERS` in total, and `MOST_PER_ORDINAL` for
+/// each ordinal.
 const MOST_HEADERS: usize = 1 << 17;
 const MOST_PER_ORDINAL: usize = 256;
 
@@ -32,7 +34,8 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    /// Returns the gap itself if it is short, and otherwise its two ends.
+    /// Returns the first and the last `EDGE_BYTES` bytes as two gaps. A gap of at most `2 *
+    /// EDGE_BYTES` bytes is returned whole.
     pub(super) fn edges(self) -> Vec<Gap> {
         let Range { start, end } = self.bytes;
         if end - start <= 2 * EDGE_BYTES {
@@ -42,14 +45,15 @@ impl Gap {
         vec![head, Gap { bytes: end - EDGE_BYTES..end, first: None, ..self }]
     }
 
-    /// Sorts the most promising gaps first: short gaps next to intact frames.
+    /// The sort key for gaps. Short gaps next to intact frames come first, because they most likely
+    /// contain missing frames.
     fn rank(&self) -> (bool, bool, u64) {
         let is_index = self.file.path().to_str().and_then(names::id_of_index).is_some();
         (is_index, self.first.or(self.next).is_none(), self.bytes.end - self.bytes.start)
     }
 }
 
-/// Drops the least promising gaps if there are too many.
+/// If there are too many gaps, keeps only the best ones according to `Gap::rank`.
 pub(super) fn limit(gaps: &mut Vec<Gap>) {
     if gaps.len() > 2 * MOST_GAPS {
         gaps.sort_by_cached_key(Gap::rank);
@@ -85,12 +89,13 @@ impl Cursor {
 pub(super) struct Fragments {
     /// The fragments, sorted by file name and position.
     pub(super) all: Vec<Fragment>,
-    /// For each ordinal, the positions where its frame may begin.
+    /// Maps each ordinal to the possible start positions of its frame.
     pub(super) starts: BTreeMap<u32, Vec<Cursor>>,
 }
 
 impl Fragments {
-    /// Reads the most promising gaps. Leaves out gaps that are unreadable or contain only zeros.
+    /// Reads the best gaps according to `Gap::rank`. Skips gaps that are unreadable or contain only
+    /// zeros.
     pub(super) fn read(reach: Reach<'_>, mut gaps: Vec<Gap>) -> Fragments {
         gaps.sort_by_cached_key(Gap::rank);
         let mut total = 0;
@@ -119,7 +124,9 @@ impl Fragments {
             [it.gap.first.zip(Some(start)), it.gap.next.zip(Some(start.plus(it.bytes.len())))]
         });
         let headers = fragments.cursors().flat_map(|start| fragments.headers(start));
-        // Frames are aligned, so a sector boundary can split a header only before its ordinal.
+        // Find headers that cross a sector boundary. Frames are aligned to 8 bytes, so the boundary
+        // is always in the middle of the 16-byte header. The second sector then starts with the
+        // ordinal field.
         let halves = fragments.sectors().filter_map(|sector| match fragments.rest(sector).first_chunk()? {
             [a, b, c, 0, _, _, 0, 0] if a | b | c != 0 => {
                 Some((u32::from_le_bytes([*a, *b, *c, 0]), sector.minus(8)))
@@ -136,7 +143,8 @@ impl Fragments {
         Fragments { starts, ..fragments }
     }
 
-    /// The possible headers in one fragment. The last header may continue in the next fragment.
+    /// Finds everything that looks like a header in one fragment. A header at the end of the
+    /// fragment may continue in the next fragment.
     fn headers(&self, start: Cursor) -> impl Iterator<Item = (u32, Cursor)> {
         let (bytes, next) = (self.rest(start), Cursor { fragment: start.fragment + 1, at: 0 });
         (0..bytes.len()).filter_map(move |at| {
@@ -163,7 +171,7 @@ impl Fragments {
         rest().unwrap_or_default()
     }
 
-    /// Copies `length` bytes. Bytes outside the fragment are zeros.
+    /// Copies `length` bytes, starting at `cursor`. Uses zeros for any bytes outside the fragment.
     pub(super) fn copy(&self, cursor: Cursor, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; cursor.at.min(0).unsigned_abs().min(length)];
         let rest = self.rest(cursor.plus(bytes.len()));
@@ -172,13 +180,14 @@ impl Fragments {
         bytes
     }
 
-    /// The position of `cursor` in its file. A position before the file wraps around.
+    /// Converts `cursor` to a file position. A negative position wraps around to a large `u64`.
     pub(super) fn position(&self, cursor: Cursor) -> u64 {
         let start = self.all.get(cursor.fragment).map_or(0, |it| it.gap.bytes.start);
         start.wrapping_add_signed(cursor.at as i64)
     }
 
-    /// The distance from `cursor` to the next multiple of `block` in its file.
+    /// Returns the number of bytes from `cursor` to the next block boundary in the file. `block` is
+    /// the block size.
     pub(super) fn to_boundary(&self, cursor: Cursor, block: usize) -> usize {
         usize::try_from(self.position(cursor).wrapping_neg() % block as u64).unwrap_or(0)
     }
@@ -189,7 +198,8 @@ impl Fragments {
     }
 }
 
-/// Decodes a header whose frame could fit into a fragment.
+/// Decodes a header. Returns `None` if the values are implausible, for example if the frame is
+/// larger than `EDGE_BYTES`.
 fn plausible(bytes: &[u8]) -> Option<Header> {
     let header = frame::decode_header(bytes.first_chunk()?)?;
     let is_small = header.ordinal.max(header.lag.records().unwrap_or(0)) < 1 << 24;

@@ -1,7 +1,7 @@
 //! Identifies the log in a directory, and locates the log's MANIFEST and stores.
 //!
-//! Files can have wrong names, or can be in subdirectories. So this module looks only at the
-//! content of a file. A MANIFEST of another log is never used, even if its segments have the same
+//! A file may have been renamed, or moved to a subdirectory. So this module identifies files only
+//! by their content. It never uses another log's MANIFEST, even if both logs have the same segment
 //! ids.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,11 +29,11 @@ pub(super) struct Known {
     /// The path of a damaged MANIFEST. If there is no intact MANIFEST, the repair uses the intact
     /// edits of the damaged one. The path is relative to the log's directory.
     pub(super) entries_in: Option<String>,
-    /// The path of the log's MANIFEST, if this file has a wrong name or is in a wrong directory.
+    /// The path where the log's MANIFEST was found, if it was renamed or moved.
     pub(super) found_in: Option<String>,
     /// The uuid of the log, if any file contains it.
     pub(super) uuid: Option<[u8; 16]>,
-    /// The stores that have a wrong name or are in a wrong directory.
+    /// The stores that were renamed, or moved to a subdirectory.
     pub(super) misnamed: Misnamed,
     /// Whether the active store was found in a subdirectory. A store in a subdirectory may be an
     /// outdated copy.
@@ -43,7 +43,8 @@ pub(super) struct Known {
 }
 
 impl Known {
-    /// Reads the start of the files in `directory` and its subdirectories.
+    /// Identifies the log by reading the first bytes of each file. Includes the files in
+    /// subdirectories.
     pub(super) fn of(reach: Reach<'_>, listing: &Listing) -> Result<Known> {
         let Reach { disk, directory, .. } = reach;
         let looker = Looker { disk, directory, listing };
@@ -78,7 +79,8 @@ impl Known {
             known.entries_in = None;
         }
         let mut known = looker.without_manifest(&strays, known)?;
-        // If only a subdirectory contains a log, the caller has probably chosen the wrong directory.
+        // The only log may be in a subdirectory. In that case, the caller probably passed the log's
+        // parent directory by mistake.
         let is_parent = listing.stores.is_empty() && strays.stores.iter().any(|stray| stray.is_in_log);
         if known.uuid.is_none() && !is_parent {
             known.uuid = Traces::of(reach).uuid();
@@ -103,14 +105,14 @@ struct Looker<'a> {
 /// The result of looking for a log's stores.
 struct Names {
     misnamed: Misnamed,
-    /// The segments whose stores are directly in the log's directory.
+    /// The ids of the stores found in the log's directory itself, not in a subdirectory.
     held: BTreeSet<u64>,
     may_be_old: bool,
 }
 
 impl Looker<'_> {
-    /// Looks for a misnamed or misplaced MANIFEST. If none is found, the result is based only on
-    /// the stores.
+    /// Looks for a MANIFEST that was renamed or moved. If there is none, identifies the log from
+    /// its stores alone.
     fn without_manifest(&self, strays: &Strays, mut known: Known) -> Result<Known> {
         let at_its_place = self.entries(known.entries_in.as_deref())?;
         known.uuid = match at_its_place.uuid {
@@ -145,7 +147,8 @@ impl Looker<'_> {
         Ok(known)
     }
 
-    /// Returns the MANIFEST `found`, if it is intact and all its stores exist.
+    /// Reads the MANIFEST that `found` points to. Returns `None` if it is damaged, or if one of its
+    /// stores is missing.
     fn complete(&self, strays: &Strays, found: &StrayManifest) -> Result<Option<(Reading, Names)>> {
         // Ignore files that cannot be read, and files from a newer version of Stonelog.
         let Ok(reading) = manifest::read_from(self.disk, self.directory, &found.path) else {
@@ -177,8 +180,8 @@ impl Looker<'_> {
             }
         });
         let chosen = misplaced::choose(&strays.stores, uuid, wanted.as_ref(), &held);
-        // An active store from a subdirectory may be an old copy that lacks the newest records. In
-        // that case, the end of the log is unknown.
+        // If the active store was found in a subdirectory, it may be an old copy without the newest
+        // records. So the repair cannot tell where the log ended.
         let is_active = |id: &u64| {
             state.is_some_and(|state| {
                 state.closed.is_none() && state.segments.get(id).is_some_and(|segment| segment.seal.is_none())
@@ -217,7 +220,8 @@ fn identity(
     for id in listing.stores.keys() {
         let found = sectors(disk, directory, *id, Seed::of_segment(&[0; 16], *id))?;
         if let Some(head) = found.head().copied().or_else(|| head_of_text_copy(disk, directory, *id)) {
-            // If two uuids are equally frequent, prefer the uuid whose stores have the right names.
+            // A store's vote counts more if its file name matches its segment id. The extra weight
+            // breaks ties between uuids.
             *votes.entry(head.uuid).or_default() += if head.id == *id { 3 } else { 2 };
         }
     }

@@ -1,9 +1,9 @@
-//! The journal of a repair. The journal lists the old files to move out of the log directory, and
-//! the new files to move in. All functions are pure.
+//! The journal of a repair has two lists of files. The old files leave the log directory, and the
+//! new files enter it. All functions are pure.
 //!
-//! The parser accepts only the file names of stores, indexes, and the MANIFEST. A name may occur
-//! only once in each list. So even if an attacker has written the journal, a repair moves only
-//! files of the log. The journal is text, so that an operator can read it.
+//! The parser accepts only the file names of stores, indexes, and the MANIFEST. So a forged journal
+//! cannot make a repair move unrelated files. The parser also rejects a name that occurs twice in
+//! one list. The journal is text, so that an operator can read it.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +21,12 @@ const TITLE: &str = "stonelog repair journal, version 1";
 pub(crate) struct PutIn {
     pub(crate) name: String,
     pub(crate) length: u64,
-    /// The CRC-32 of all bytes in the file. The journal stores a checksum only for the MANIFEST,
-    /// which is a small file.
+    /// The CRC-32 of the whole file. It is `Some` only for the MANIFEST, which is small.
     pub(crate) checksum: Option<u32>,
 }
 
-/// The content of the file LOCK before the repair. Taking the lock overwrites this content.
+/// The content of the `LOCK` file before the repair. Taking the lock overwrites the file, so the
+/// journal saves the content for an undo.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum OldLock {
     /// LOCK did not exist.
@@ -35,7 +35,8 @@ pub(crate) enum OldLock {
     Bytes(Vec<u8>),
 }
 
-/// The journal saves at most this many bytes of LOCK. LOCK is usually shorter.
+/// The journal saves at most this many bytes of the `LOCK` file. That is usually enough for the
+/// whole file.
 pub(crate) const MOST_LOCK_BYTES: usize = 64;
 
 impl OldLock {

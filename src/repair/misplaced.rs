@@ -1,8 +1,8 @@
 //! Finds stores and MANIFESTs that have wrong names or are in subdirectories.
 //!
-//! The first bytes of a store identify its log and its segment. Files of other logs are never used.
-//! This module misses a store whose head is damaged. The [search](super::search) can still find the
-//! records in that store.
+//! This module identifies a store by its head, which contains the log's uuid and the segment id.
+//! Files of other logs are never used. A store with a damaged head cannot be identified here. But
+//! the [search](super::search) can still find its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,7 +19,7 @@ const MOST_DEPTH: usize = 8;
 /// many unrelated files.
 const MOST_FILES: usize = 100_000;
 
-/// A store that has a wrong name or is in a wrong directory.
+/// A store that was renamed, or moved to a subdirectory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stray {
     /// The path of the file, relative to the log's directory.
@@ -43,22 +43,22 @@ impl Stray {
     }
 }
 
-/// A MANIFEST that has a wrong name or is in a wrong directory.
+/// A MANIFEST that was renamed, or moved to a subdirectory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct StrayManifest {
     pub(super) path: String,
     pub(super) uuid: [u8; 16],
 }
 
-/// The stores and MANIFESTs that have a wrong name or are in a wrong directory, sorted by path.
+/// The stores and MANIFESTs that were renamed or moved. Both lists are sorted by path.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Strays {
     pub(super) stores: Vec<Stray>,
     pub(super) manifests: Vec<StrayManifest>,
 }
 
-/// Finds the stores in `directory` that have a wrong name, and all stores in its subdirectories.
-/// The result is sorted by path.
+/// Finds the renamed stores in `directory`, and all stores in its subdirectories. The result is
+/// sorted by path.
 ///
 /// Skips `quarantine/` and `repair/`, because the files in these directories were removed from the
 /// log on purpose. Also skips directories and files that cannot be read.
@@ -131,20 +131,22 @@ pub(super) struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// Whether `stray` is one of the log's missing stores. Its epoch must be in `history`.
+    /// Whether `stray` is one of the log's missing stores. Returns `false` if it has an epoch that
+    /// is not in `history`.
     fn is(&self, stray: &Stray) -> bool {
         let is_of_this_log = stray.epoch.is_none_or(|epoch| self.history.holds_to(epoch).is_some());
         is_of_this_log && self.missing.contains(&stray.head.id)
     }
 }
 
-/// Chooses a file for each missing segment of the log `uuid`. Among several candidates, the longest
-/// file wins, because an older copy contains fewer records.
+/// Chooses a file for each missing segment of the log `uuid`. If there are several copies, chooses
+/// the longest one, because a store grows over time.
 ///
-/// `held` lists the segments that already have a store. Without a MANIFEST (`wanted` is `None`),
-/// this function distrusts subdirectories. A store from a subdirectory may be outdated, so it must
-/// not become the newest segment. Its id must be below the highest id in `held`. A complete log in
-/// a subdirectory is ignored, because the caller may have chosen the wrong directory.
+/// `held` lists the segments that already have a store. Two extra rules apply if there is no
+/// MANIFEST (`wanted` is `None`). First, a store from a subdirectory cannot become the newest
+/// segment, because it may be outdated. So this function accepts it only if its id is below the
+/// highest id in `held`. Second, a subdirectory with a complete log is ignored, because the caller
+/// may have passed its parent by mistake.
 pub(super) fn choose<'a>(
     strays: &'a [Stray],
     uuid: &[u8; 16],

@@ -1,9 +1,9 @@
 //! Lists the records that are missing from the stores of a log. All functions are pure.
 //!
-//! A record counts as missing only if there is proof that it existed. The proof is a MANIFEST edit,
-//! a later record, or a frame that marks the record as durable. But damage at the end of the log
-//! can destroy records together with their proof. So if the end is unknown, the repair also
-//! searches for records after the last known record.
+//! A record counts as missing only if there is proof that it existed. The proof can be a MANIFEST
+//! edit, or a record with a higher offset. It can also be a frame that marks the record as durable.
+//! But damage at the end of the log can destroy both the records and the proof. So if the log's end
+//! is unknown, the repair also searches beyond the last known record.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ pub(super) struct Lacking {
     pub(super) epoch: Option<u64>,
     /// The intact frames in the store's file.
     pub(super) runs: Vec<Run>,
-    /// The number of records that the store must contain, if it is known.
+    /// The expected number of records in the store, if known.
     pub(super) count: Option<u32>,
     /// The position after the last record, if it is known.
     pub(super) length: Option<u64>,
@@ -34,12 +34,13 @@ pub(super) struct Lacking {
     /// Whether the head sector and the base sector are intact.
     pub(super) has_head: bool,
     pub(super) has_base: bool,
-    /// Whether a newer copy of the store can have more than `count` records.
+    /// Whether the store may have grown beyond `count` records. If so, a copy found elsewhere may
+    /// contain the extra records.
     pub(super) is_open: bool,
 }
 
-/// Returns the stores of the log in which records are missing. With `may_be_outdated`, even a
-/// closed log may have later records.
+/// Returns the stores that have missing records. Set `may_be_outdated` if the MANIFEST may be an
+/// old copy. Records may then exist beyond the end given in its `Close` edit.
 pub(super) fn lacking(findings: &Findings, state: &State, may_be_outdated: bool) -> Vec<Lacking> {
     let Some(assessment) = &findings.assessment else { return Vec::new() };
     let mut all = Vec::new();
@@ -106,26 +107,30 @@ fn look(
         }
         StoreFindings::Listed { .. } => false,
     };
-    // Find out how many records certainly existed. Use the store's end offset if the MANIFEST has
-    // it. Otherwise, count up to `proven` or up to the last intact record, whichever is higher.
+    // Count the records that certainly existed in this store. If the MANIFEST gives the store's end
+    // offset, count up to that offset. Otherwise, count up to `proven` or up to the last intact
+    // record, whichever is higher.
     let proven = next.unwrap_or(u64::MAX).min(assessment.proven_end);
     let last = runs.last().map_or(0, |run| run.ordinals.end);
     let certain = end.unwrap_or(proven);
     let certain = ordinal(certain).unwrap_or(0).max(if end.is_some() { 0 } else { last });
     let mut missing = missing_of(runs, certain);
     let may_go_on = next.and_then(ordinal).is_none_or(|count| count > last);
-    // A backup seals its last segment, but the original segment keeps growing.
+    // The last segment of a backup is sealed. But in the original log, the same segment may have
+    // received more records.
     let ends_backup =
         may_be_outdated && state.copied == end && segment.store.epoch() == Some(state.history.current().id);
     let is_open =
         (segment.state.seal.is_none() || ends_backup) && (state.closed.is_none() || may_be_outdated);
     if (is_open && (is_gone || may_go_on || !missing.is_empty())) || (is_gone && base.is_none()) {
-        // The record count is unknown, so search for all higher ordinals too.
+        // The store's record count is unknown, so also search for every ordinal after the last
+        // known record.
         let from = runs.last().map_or(0, |run| run.ordinals.end).max(certain);
         missing.push(from..u32::MAX);
     }
     if let Some(base) = base {
-        // Skip truncated records, and records that an earlier repair marked as lost.
+        // Do not search for records that `truncate_front` removed, or that a previous repair marked
+        // as lost.
         let is_needed = |ordinals: &Range<u32>| {
             let offsets = base.saturating_add(u64::from(ordinals.start)).max(state.front)
                 ..base.saturating_add(u64::from(ordinals.end));

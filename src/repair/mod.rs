@@ -4,10 +4,10 @@
 //! will do, and which acknowledged records will be lost. A [`Session`] locks the log. The session
 //! applies, continues, or undoes a repair.
 //!
-//! A repair never changes the content of an existing file. A repair writes and syncs the new files
-//! before it moves the old files into `repair/`. So an interrupted repair can be finished or
-//! undone. After an undo, every file has its old content. A repair marks records as lost only if
-//! the caller has listed their offsets.
+//! A repair never changes the content of an existing file. It writes and syncs new files, and only
+//! then moves the old files into `repair/`. So you can finish or undo an interrupted repair. An
+//! undo restores the original content of every file. A repair marks records as lost only if the
+//! caller explicitly accepts the loss of those offsets.
 
 mod action;
 mod assemble;

@@ -14,10 +14,11 @@ use crate::manifest;
 /// Checks that a repair can use the names `LOCK` and `MANIFEST` in `directory`.
 ///
 /// # Errors
-/// [`Error::RepairRefused`] if either name is a directory, or if `LOCK` is too large. The message
-/// contains the `mv` command that frees the name.
+/// [`Error::RepairRefused`] if `LOCK` or `MANIFEST` is a directory, or if `LOCK` is large enough to
+/// be a store. The error message shows an `mv` command that fixes the problem.
 pub fn refuse_occupied(disk: &dyn Disk, directory: &Path) -> Result<()> {
-    // If the directory cannot be listed, the caller's next step reports the error.
+    // Ignore a failure to list the directory. The caller's next step gets the same error, and
+    // reports it.
     let entries = disk::retry_interrupted(|| disk.list(directory)).unwrap_or_default();
     for entry in &entries {
         let what = match entry.name.as_str() {

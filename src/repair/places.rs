@@ -8,8 +8,8 @@ use super::text_mode::{Conversion, Original};
 use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::format::names;
 
-/// The maximum depth of directories that are searched. The limit also stops the search if links
-/// form a cycle.
+/// The maximum directory depth for the search. The limit also prevents an endless search if
+/// symbolic links form a cycle.
 const MOST_DEPTH: usize = 64;
 
 /// A directory or a file that may contain missing records, for example a backup, `lost+found`, or a
@@ -44,8 +44,8 @@ pub struct FileAt {
     place: Option<usize>,
     /// The path of the file. If `place` is `None`, the path is relative to the log's directory.
     path: PathBuf,
-    /// How the file was changed when a program copied it as text, for example from LF to CRLF. If
-    /// this field is set, positions refer to the content before the change ([`Original`]).
+    /// The text conversion that damaged the file, for example LF to CRLF. If this field is set,
+    /// byte positions refer to the content before the conversion ([`Original`]).
     pub(super) conversion: Option<Conversion>,
 }
 
@@ -65,7 +65,8 @@ impl FileAt {
         &self.path
     }
 
-    /// Returns the path of the file if it is in the log's directory or in a subdirectory.
+    /// Returns the file's path, relative to the log's directory. Returns `None` for a file from
+    /// `Places`.
     pub fn within(&self) -> Option<&Path> {
         Some(self.path.as_path()).filter(|_| self.place.is_none())
     }
@@ -106,7 +107,8 @@ impl<'a> Reach<'a> {
             let mut left = vec![(root, 0)];
             while let Some((at, depth)) = left.pop() {
                 let Some(entries) = self.list(&at) else {
-                    // The path may be a file, for example a disk image.
+                    // The listing failed, so try the path as a file. It could be a disk image, for
+                    // example.
                     each(vec![at]);
                     continue;
                 };

@@ -1,11 +1,11 @@
 //! Decides the steps of a repair. All functions are pure.
 //!
-//! If the log was not closed, the repair uses the recovery planner to find the end of the log. A
-//! repair has two more steps than a recovery: it restores damaged stores, and marks missing records
-//! as lost. The repaired log is always closed, so its MANIFEST contains the next offset.
+//! If the log was not closed, the repair uses the recovery planner to find the end of the log.
+//! Unlike a recovery, a repair also restores damaged stores, and marks missing records as lost. A
+//! repair always leaves the log closed, so the new MANIFEST says where the log ends.
 //!
-//! A record is lost if it has no intact frame, whatever caused the damage. The plan does not rely
-//! on the damage report, because the report can omit lost records.
+//! A record is lost if it has no intact frame. The cause of the damage does not matter. The planner
+//! checks the frames itself, because the damage report does not always list every lost record.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -33,8 +33,8 @@ pub struct Plan {
     pub actions: Vec<Action>,
     /// The acknowledged records that will be lost.
     pub loss: Loss,
-    /// Messages about information that the repair cannot recover, for example values that only the
-    /// old MANIFEST contained.
+    /// Messages that tell the operator what the repair cannot recover. An example is a named value
+    /// that existed only in the old MANIFEST.
     pub unknown: Vec<String>,
     /// The offsets of the repaired log, including lost records.
     pub offsets: Range<u64>,
@@ -42,11 +42,11 @@ pub struct Plan {
     pub recovered: Vec<Recovered>,
     /// The known causes of the damage.
     pub causes: Vec<Cause>,
-    /// Intact records that follow a gap in the log. The repaired log ends before the gap, because
-    /// the later records may never have been acknowledged. The repair keeps the files that contain
+    /// Intact records that follow a gap in the log. Nothing proves that they were acknowledged, so
+    /// the repaired log ends before the gap. The repair does not delete the files that contain
     /// these records.
     pub beyond: Vec<Range<u64>>,
-    /// Whether the repair leaves out intact records because their offsets are unknown.
+    /// Whether the repaired log excludes some intact records, because their offsets are unknown.
     pub has_unplaced: bool,
     pub(super) state: State,
     pub(super) generation: u64,
@@ -63,7 +63,7 @@ impl Plan {
         self.actions.is_empty()
     }
 
-    /// Counts the records that this repair and all earlier repairs mark as lost.
+    /// Returns the total number of lost records, including those from previous repairs.
     pub fn lost_in_all(&self) -> u64 {
         self.state.lost.count()
     }
@@ -77,7 +77,7 @@ impl Plan {
     /// Checks that `named` contains exactly the records that will be lost.
     ///
     /// # Errors
-    /// Fails if `named` differs from the loss. The error lists the expected ranges.
+    /// Fails if `named` has missing or extra offsets. The error lists the expected ranges.
     pub fn accepts(&self, named: &[Range<u64>]) -> std::result::Result<(), LossRefused> {
         if mutant::on(Mutant::RepairLossUnnamed) {
             return Ok(());
@@ -88,8 +88,8 @@ impl Plan {
             ranges.iter().for_each(|range| all.insert(range.clone()));
             all
         };
-        // An empty range, such as `7..7`, means that the log ends at offset 7. `union` ignores
-        // empty ranges, so check separately that the caller listed them.
+        // The caller passes an empty range such as `7..7` to confirm that the log ends at offset 7.
+        // `union` ignores empty ranges, so they need a separate check.
         let said = |range: &Range<u64>| !range.is_empty() || named.contains(range);
         if union(&wanted) == union(named) && wanted.iter().all(said) {
             return Ok(());
@@ -101,11 +101,10 @@ impl Plan {
 
 /// Makes a plan.
 ///
-/// `end` is the offset at which the log ended, according to the caller. The caller must pass `end`
-/// if the files do not show where the log ended. The plan treats all records below `end` as
-/// acknowledged. Without `end`, a record counts as acknowledged only if the files prove that it was
-/// durable. To keep intact records after a gap ([`Plan::beyond`]), pass the first offset after the
-/// gap.
+/// `end` tells the repair where the log ended, and is required if the files do not show the end.
+/// The plan treats all records below `end` as acknowledged. Without `end`, a record counts as
+/// acknowledged only if the files prove that it was durable. You can also use `end` to keep intact
+/// records after a gap ([`Plan::beyond`]). For example, if records 5 and 6 are missing, pass 7.
 ///
 /// # Errors
 /// [`Error::RepairRefused`] if there is no log, or if the log cannot end at `end`.
@@ -114,8 +113,8 @@ pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
     let plan = plan_for(survey, end, survey.open_end)?;
     let verdict = survey.findings.assessment.as_ref().map(|assessment| assessment.verdict);
     if verdict == Some(Verdict::Damage) && !plan.beyond.is_empty() && plan.loss.open_from.is_none() {
-        // A crash cannot explain the damage, so the intact records after the gap may have been
-        // acknowledged. The caller must decide whether to keep them.
+        // The log is damaged, so the gap might not be an unfinished write. The intact records after
+        // the gap may have been acknowledged. Let the caller decide whether to keep them.
         return plan_for(survey, end, true);
     }
     Ok(plan)
@@ -136,14 +135,14 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
     let open = open_end || !assessment.loss_is_bounded;
     let reach =
         recovery::reach_beyond(assessment, assessment.proven_end).max(assessment.valid_end).max(state.front);
-    // If the caller states an end, all records below this end count as acknowledged.
+    // If the caller passes `end`, all records below that offset count as acknowledged.
     let stated = end.filter(|end| open || (state.closed.is_none() && *end > reach));
     if let Some(end) = stated {
         let limit = (!open).then(|| reach.saturating_add(room_for_records(survey)));
         check_stated_end(assessment, end, reach, limit)?;
     }
-    // If the end of the log is unknown, any number of records may be lost after the last intact
-    // record. Before that record, the exact loss is known.
+    // Find the last intact record. Up to that record, the repair knows exactly which records are
+    // lost. After it, any number of records may be lost if the log's end is unknown.
     let intact = assessment.placed.iter().flat_map(|place| {
         place.runs.iter().map(|run| place.base.saturating_add(u64::from(run.ordinals.end)))
     });
@@ -279,8 +278,8 @@ impl Planner<'_> {
     fn keeps_its_end(&self) -> bool {
         let Some(close) = self.old.closed.filter(|_| self.open_from.is_none()) else { return false };
         let Some((id, state)) = self.old.unsealed().next().filter(|_| close.length > 0) else {
-            // The Close edit says that there is no active segment. So all unsealed stores must be
-            // empty.
+            // According to the `Close` edit, there is no active segment. Confirm this by checking
+            // that all unsealed stores are empty.
             let mut unsealed = self.findings.segments.iter().filter(|s| s.state.seal.is_none());
             let empty = |s: &SegmentFindings| {
                 self.is_own(s) && s.scan.as_ref().is_some_and(|scan| scan.runs.is_empty())
@@ -296,8 +295,8 @@ impl Planner<'_> {
         let ends = chain.map_or(FIRST_FRAME, |run| run.positions.end);
         let only = self.runs(id).len() <= 1;
         let ours = self.segment(id).is_some_and(|segment| self.is_own(segment));
-        // The store must have exactly as many records as the Close edit says. Extra records mean
-        // that the MANIFEST is outdated.
+        // Check that the store's record count matches the `Close` edit exactly. Extra records would
+        // mean that the MANIFEST is outdated.
         ours && close.length >= FIRST_FRAME && long_enough && held == wanted && ends >= close.length && only
     }
 
@@ -314,8 +313,8 @@ impl Planner<'_> {
         Core { state, copy: None, next_offset: close.next_offset.max(self.old.front) }
     }
 
-    /// Finds the end of a log that has no usable Close edit. Uses the same recovery plan as opening
-    /// the log with `DamagePolicy::Serve`.
+    /// Finds the end of a log that has no usable `Close` edit. Runs the normal recovery planner
+    /// with `DamagePolicy::Serve`.
     fn recover(&self) -> Result<Core> {
         let plan = match recovery::plan_with(self.findings, DamagePolicy::Serve, Thrift::Comfortable)? {
             Planned::Proceed(plan) => *plan,
@@ -324,9 +323,9 @@ impl Planner<'_> {
         };
         let next_offset = plan.recovery.next_offset;
         let mut state = plan.state;
-        // Mark the log as closed, with no active segment yet. If the plan copies records, the
-        // repair later writes them to a new segment and adds it to the MANIFEST. Only the new
-        // segment will be unsealed.
+        // Mark the log as closed. `length: 0` means that there is no active segment yet. If the
+        // plan copies records, a later step adds the copy to the MANIFEST. The copy then becomes
+        // the only unsealed segment.
         state.closed = Some(Close { length: 0, next_offset });
         Ok(Core { state, copy: plan.copy, next_offset })
     }
@@ -347,16 +346,16 @@ impl Planner<'_> {
             };
             let short = segment.store.length().is_some_and(|length| length < FIRST_FRAME);
             let why = why.or(short.then_some("its store is cut off before its first record"));
-            // Remove only sealed segments. In a closed log, the active segment is intact. In any
-            // other log, the recovery plan has already handled the unsealed segments.
+            // Remove only sealed segments. `keep_the_end` or `recover` has already handled the
+            // unsealed ones.
             gone.extend(why.filter(|_| state.seal.is_some()).map(|why| (*id, why)));
         }
         for (id, _) in &gone {
             core.state.segments.remove(id);
         }
-        // Write the first offset of each remaining segment into the MANIFEST. By default, a segment
-        // begins where the previous segment ends, but the previous segment may have just been
-        // removed.
+        // Store each segment's first offset explicitly in the MANIFEST. Normally, that offset
+        // follows from the end of the previous segment. But the loop above may have removed the
+        // previous segment.
         for (id, segment) in &mut core.state.segments {
             let known = self.segment(*id).and_then(|segment| segment.base);
             segment.base = segment.base.or(known);
@@ -364,8 +363,8 @@ impl Planner<'_> {
         gone
     }
 
-    /// Finds stores that are shorter than their Seal edit says. Seals each one after its last
-    /// intact frame.
+    /// Finds stores that are shorter than the length in their `Seal` edit. Changes each edit, so
+    /// that the segment ends after its last intact frame.
     fn seal_short(&self, core: &mut Core) {
         let ids: Vec<u64> = core.state.segments.keys().copied().collect();
         for id in ids {
@@ -380,7 +379,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the stores that are still part of the log and must be written again.
+    /// Returns the stores to rewrite. Skips the stores that the repair removes from the log.
     fn mends(&self, core: &Core) -> Vec<Mend> {
         let kept = |mend: &&Mend| core.state.segments.contains_key(&mend.id);
         self.survey.mends.iter().filter(kept).cloned().collect()
@@ -394,8 +393,8 @@ impl Planner<'_> {
             let Some(base) = segment.base else { continue };
             for run in self.runs(segment.id) {
                 let offset = |ordinal: u32| base.saturating_add(u64::from(ordinal));
-                // Report only records that follow a gap. Records directly after the end of the log
-                // belong to an unfinished batch.
+                // Report only records that follow a gap. Intact records that start exactly at
+                // `next_offset` belong to an unfinished batch, so ignore them.
                 if offset(run.ordinals.start) > next_offset {
                     beyond.insert(offset(run.ordinals.start)..offset(run.whole_ordinal));
                 }
@@ -404,9 +403,9 @@ impl Planner<'_> {
         beyond.iter().collect()
     }
 
-    /// Returns the stores that the repair seals although they may be unsynced. The repair rewrites
-    /// them to make their data durable. This case occurs when the caller passes an `end` above
-    /// `proven_end`.
+    /// Returns the stores that need a rewrite to become durable. If the caller passes an `end`
+    /// above `proven_end`, the repair keeps records that might never have been synced. The repair
+    /// rewrites their stores before it seals them.
     fn unsynced(&self, core: &Core, mends: &[Mend]) -> Vec<Mend> {
         let proven = self.survey.findings.assessment.as_ref().map_or(0, |assessment| assessment.proven_end);
         let beyond = core.state.segments.iter().filter_map(|(id, state)| {
@@ -451,7 +450,7 @@ impl Planner<'_> {
         all.remove(0..core.state.front);
         all.remove(core.next_offset..u64::MAX);
         core.state.lost = all;
-        // Records that are copied are not lost.
+        // The records that move to the new store do not count as lost.
         let copied = core.copy.as_ref().map_or(0, |copy| copy.end);
         let open_from = self.open_from.map(|from| from.max(copied));
         if let Some(from) = open_from {
@@ -477,7 +476,8 @@ impl Planner<'_> {
         let listing = &self.findings.listing;
         let mut out = BTreeSet::new();
         let keeps = |id: &u64| core.state.segments.contains_key(id);
-        // Move a misnamed store only if it uses the file name of another segment.
+        // Move a renamed store only if it has the file name of another segment. A store with any
+        // other name can stay where it is.
         let real = |id: u64| match self.survey.arranged.misnamed.get(&id) {
             Some(path) => Some(path.clone()).filter(|path| names::id_of_store(path).is_some()),
             None => Some(names::store(id)).filter(|_| self.survey.files.contains(&id)),
@@ -492,7 +492,7 @@ impl Planner<'_> {
         let unfinished = |name: &&String| names::id_of_unfinished_index(name).is_some();
         out.extend(listing.temporary.iter().filter(unfinished).cloned());
         let mut out: Vec<String> = out.into_iter().collect();
-        // Move the MANIFEST last, so that the directory describes the old log as long as possible.
+        // Move the old MANIFEST last, so that it stays in the log's directory as long as possible.
         if listing.manifest {
             out.push(manifest::FILE_NAME.to_string());
         }

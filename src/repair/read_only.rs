@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use crate::disk::{DiskFile, Map};
 
-/// The bytes of a computed file. The methods have the same meaning as in [`DiskFile`].
+/// The content of a virtual file. The methods have the same meaning as in [`DiskFile`].
 pub(super) trait Content: Send + Sync + fmt::Debug {
     fn length(&self) -> u64;
 

@@ -1,8 +1,9 @@
 //! Reassembles a frame from fragments. All functions are pure.
 //!
-//! Each method tries the combinations that one kind of accident produces. The frame's checksum
-//! shows which combination is right. But a wrong combination also matches, once in 2^32 trials.
-//! Invariant: every trial is counted, so that a plan can state the odds of a mistake.
+//! Each method handles one kind of damage, and tries different ways to combine the fragments. A
+//! *trial* checks one combination against the frame's checksum. A wrong combination passes this
+//! check by chance once in 2^32 trials. Invariant: every trial is counted, so that the repair plan
+//! can report the risk of a wrong result.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,15 +15,16 @@ use super::places::FileAt;
 use crate::format::frame::{self, HEADER_LENGTH, PayloadChecksum, Seed, flip};
 use crate::format::scan::prefix::shifted;
 
-/// The possible sizes of a disk block, the most common first.
+/// The disk block sizes to try. The most common size comes first.
 const BLOCKS: [usize; 8] = [4096, 65536, 32768, 16384, 8192, 2048, 1024, SECTOR];
-/// The maximum number of trials for one frame.
+/// The maximum number of fragment combinations to try for one frame.
 const MOST_TRIALS: u64 = (1 << 32) / LEAST_ODDS;
-/// The risk of a mistake adds up over all lost frames. So after `MOST_FAILED` trials for lost
-/// frames, each further frame gets only `FEW_TRIALS`.
+/// Every trial has a small risk of a false checksum match. To limit the total risk, the repair
+/// counts the trials spent on frames that it could not restore. When the count reaches
+/// `MOST_FAILED`, each remaining frame gets only `FEW_TRIALS` trials.
 const MOST_FAILED: u64 = 4 * MOST_TRIALS;
 const FEW_TRIALS: u64 = 2048;
-/// The maximum size of all reassembled frames.
+/// The maximum total size of the reassembled frames, in bytes.
 const MOST_BYTES: usize = 64 << 20;
 
 /// A reassembled frame with a valid checksum.
@@ -35,10 +37,11 @@ pub(super) struct Reassembled {
     pub(super) odds: u64,
 }
 
-/// Reassembles frames, within limits for time, memory, and the risk of a mistake.
+/// Reassembles frames. It limits its running time, its memory use, and the risk of a false checksum
+/// match.
 pub(super) struct Reassembler<'a> {
     fragments: &'a Fragments,
-    /// The remaining time, as a number of bytes to hash or copy.
+    /// How many more bytes the reassembler may hash or copy. This budget limits the running time.
     work: u64,
     failed: u64,
     bytes: usize,
@@ -50,14 +53,14 @@ impl<'a> Reassembler<'a> {
         Reassembler { fragments, work: (bytes << 13).min(8 << 30), failed: 0, bytes: 0 }
     }
 
-    /// Tries to reassemble the record `ordinal` of the store with `seed`.
+    /// Tries to reassemble the frame of record `ordinal`. `seed` is the store's checksum seed.
     pub(super) fn frame(&mut self, seed: Seed, ordinal: u32) -> Option<Reassembled> {
         let fragments = self.fragments;
         let starts = fragments.starts.get(&ordinal).filter(|_| self.bytes < MOST_BYTES)?;
         let limit = if self.failed < MOST_FAILED { MOST_TRIALS } else { FEW_TRIALS };
         let share = self.work / 8;
         let mut attempt = Attempt { fragments, seed, ordinal, trials: 0, limit, work: share };
-        // The methods with the fewest trials come first.
+        // Start with the methods that try the fewest combinations.
         let methods = [
             Attempt::consecutive_files,
             Attempt::header_across_sectors,
@@ -83,7 +86,8 @@ impl<'a> Reassembler<'a> {
     }
 }
 
-/// The search for one frame. Each method gets a position where the frame may begin.
+/// An attempt to reassemble one frame. In the methods below, `start` is a possible start position
+/// of the frame.
 struct Attempt<'a> {
     fragments: &'a Fragments,
     seed: Seed,
@@ -94,14 +98,16 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// Counts trials and work. Returns `None` if they would exceed a limit.
+    /// Charges `trials` and `bytes` to this attempt's budget. Returns `None` if the budget is too
+    /// small.
     fn spend(&mut self, trials: usize, bytes: usize) -> Option<()> {
         self.work = self.work.checked_sub((bytes + 128 * (trials + 1)) as u64)?;
         self.trials = Some(self.trials + trials as u64).filter(|trials| *trials <= self.limit)?;
         Some(())
     }
 
-    /// The size of the frame without padding, if `bytes` begin with a header of the wanted record.
+    /// Reads the header at the start of `bytes`, and returns the frame size without padding.
+    /// Returns `None` if the header does not belong to record `self.ordinal`.
     fn size(&self, bytes: &[u8]) -> Option<usize> {
         let header = frame::decode_header(bytes.first_chunk()?)?;
         let fits =
@@ -116,7 +122,8 @@ impl Attempt<'_> {
         Some(self.fragments.copy(start, size))
     }
 
-    /// Returns the padded frame if its checksum matches. Every result passes this function.
+    /// Verifies the frame's checksum, and returns the frame with padding added. Every method calls
+    /// `verify` before it returns a frame.
     fn verify(&mut self, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
         bytes.resize(self.size(&bytes)?, 0);
         self.spend(1, bytes.len())?;
@@ -126,22 +133,22 @@ impl Attempt<'_> {
         Some(bytes)
     }
 
-    /// Finds the fragments that may contain the frame's last bytes. Each cursor points to where
-    /// the frame would begin.
+    /// Finds the positions where the frame may end. Subtracts the padded frame size from each
+    /// position, so each returned cursor corresponds to the frame's first byte.
     fn endings(&mut self, size: usize) -> Vec<Cursor> {
         let fragments = self.fragments;
         if self.spend(0, 16 * fragments.all.len()).is_none() {
             return Vec::new();
         }
         let next = self.ordinal.checked_add(1).and_then(|next| fragments.starts.get(&next));
-        // The last frame of a sealed store ends with its file.
+        // Also try the end of each file, because the last frame of a sealed store ends there.
         let files = fragments.cursors().zip(&fragments.all).filter(|(_, it)| it.gap.next.is_none());
         let files = files.map(|(start, it)| start.plus(it.bytes.len()));
         let ends = next.into_iter().flatten().copied().chain(files);
         ends.map(|end| end.minus(size.next_multiple_of(8))).collect()
     }
 
-    /// The store was split into several files, for example by `split`.
+    /// Handles a store that was split into several files, for example by the `split` command.
     fn consecutive_files(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let fragments = self.fragments;
         let later = || fragments.cursors().skip(start.fragment + 1);
@@ -151,7 +158,7 @@ impl Attempt<'_> {
         self.verify(joined().take(size).collect())
     }
 
-    /// The header lies in two sectors, and one of them is misplaced.
+    /// Handles a header that spans two sectors, when one of the sectors has moved.
     fn header_across_sectors(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let (fragments, second) = (self.fragments, start.plus(8));
         let has_ordinal = fragments.rest(second).starts_with(&self.ordinal.to_le_bytes());
@@ -172,13 +179,14 @@ impl Attempt<'_> {
         None
     }
 
-    /// The frame was cut in two inside its header.
+    /// Handles a frame that was split inside its header.
     fn split_header(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let fragments = self.fragments;
         let header = fragments.copy(start, HEADER_LENGTH);
         let mut others = self.endings(HEADER_LENGTH + length_of(header.first_chunk()?) as usize);
         others.extend(fragments.starts.get(&self.ordinal)?);
-        // The rest of the frame may follow a few inserted bytes, or begin another file.
+        // Try two more places for the rest of the frame. It may come after up to 128 inserted
+        // bytes. Or it may be at the start of another file.
         others.extend((1..=128).map(|inserted| start.plus(inserted)));
         let kept = fragments.rest(start).len();
         others.extend(fragments.cursors().take_while(|_| kept <= HEADER_LENGTH).map(|at| at.minus(kept)));
@@ -187,7 +195,8 @@ impl Attempt<'_> {
             let mut joined = fragments.copy(other, HEADER_LENGTH);
             for (at, byte) in header.iter().enumerate() {
                 let is_new = std::mem::replace(joined.get_mut(at)?, *byte) != *byte;
-                // `split_at_sector` and `split_anywhere` handle an intact header.
+                // Skip this combination if it leaves the header unchanged. `split_at_sector` and
+                // `split_anywhere` handle that case.
                 let Some(size) = self.size(&joined).filter(|_| is_new && joined != header) else { continue };
                 self.spend(0, size)?;
                 let payload = fragments.copy(other.plus(HEADER_LENGTH), size - HEADER_LENGTH);
@@ -199,7 +208,7 @@ impl Attempt<'_> {
         None
     }
 
-    /// The frame was cut in two at a sector boundary, or at the end of a file.
+    /// Handles a frame that was split at a sector boundary, or at the end of a file.
     fn split_at_sector(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let (fragments, first) = (self.fragments, self.damaged(start)?);
         let kept = fragments.rest(start).len();
@@ -212,7 +221,7 @@ impl Attempt<'_> {
         })
     }
 
-    /// The frame was cut in two at any byte.
+    /// Handles a frame that was split at an arbitrary position.
     fn split_anywhere(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let first = self.damaged(start)?;
         let kept = self.fragments.rest(start).len().min(first.len());
@@ -222,7 +231,8 @@ impl Attempt<'_> {
             next.is_some_and(|next| next.contains(&other.plus(first.len().next_multiple_of(8))))
         };
         let mut others = self.endings(first.len());
-        // If the next frame is in its usual place, this frame was overwritten rather than split.
+        // If the next frame starts exactly where this frame should end, this frame was overwritten,
+        // not split. In that case, there is nothing to join.
         others.retain(|other| {
             *other != start && !is_followed(&start) && (is_near(other) || is_followed(other))
         });
@@ -230,7 +240,8 @@ impl Attempt<'_> {
         others.into_iter().find_map(|other| self.join(&first, other, 0..=kept))
     }
 
-    /// Takes the bytes before a cut from `first`, and the rest from `other`. `cuts` must ascend.
+    /// Tries each split point in `cuts`. The bytes before the point come from `first`, and the rest
+    /// comes from `other`. The caller must pass `cuts` in ascending order.
     fn join(&mut self, first: &[u8], other: Cursor, cuts: impl Iterator<Item = usize>) -> Option<Vec<u8>> {
         self.spend(0, 3 * first.len())?;
         let possible = HEADER_LENGTH.max(other.at.min(0).unsigned_abs())..first.len();
@@ -245,7 +256,7 @@ impl Attempt<'_> {
         None
     }
 
-    /// One disk block of the frame is in another place.
+    /// Handles a frame in which one disk block has moved to another position or file.
     fn misplaced_block(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let first = self.damaged(start)?;
         let next = self.fragments.starts.get(&self.ordinal.checked_add(1)?).into_iter().flatten();
@@ -253,7 +264,8 @@ impl Attempt<'_> {
         let phase = |at: Cursor| self.fragments.to_boundary(at, SECTOR);
         others.retain(|other| *other != start && phase(*other) == phase(start));
         others.insert(0, start);
-        // Leave most trials to the later methods.
+        // Use at most a quarter of the allowed trials. The methods that run after this one need the
+        // rest.
         let limit = self.limit;
         self.limit /= 4;
         let found = BLOCKS.into_iter().find_map(|block| {
@@ -263,7 +275,8 @@ impl Attempt<'_> {
         found
     }
 
-    /// Like `join`, but puts a block from any fragment between the two parts.
+    /// Builds the frame from three parts: the start from `first`, one disk block, and the rest from
+    /// `other`. For the middle part, tries the blocks of all fragments.
     fn replace_block(&mut self, first: &[u8], start: Cursor, other: Cursor, block: usize) -> Option<Vec<u8>> {
         let fragments = self.fragments;
         let cuts = (fragments.to_boundary(start, block)..first.len()).step_by(block);
@@ -297,7 +310,8 @@ impl Attempt<'_> {
         None
     }
 
-    /// Several copies of the store are damaged in different sectors.
+    /// Combines sectors from several copies of the store. This works if the copies are damaged in
+    /// different sectors.
     fn merged_copies(&mut self, start: Cursor) -> Option<Vec<u8>> {
         const MOST_COPIES: usize = 8;
         const MOST_COMBINATIONS: usize = 1 << 12;
@@ -333,8 +347,8 @@ impl Attempt<'_> {
         })
     }
 
-    /// A container has put a header before each page of the store. Examples are database pages,
-    /// HTTP chunks, and sectors of 520 bytes.
+    /// Handles a store in which extra bytes were inserted at regular intervals. For example,
+    /// database pages, HTTP chunks, and 520-byte sectors all add their own headers to the data.
     fn regular_insertions(&mut self, start: Cursor) -> Option<Vec<u8>> {
         const MOST_INSERTED: usize = 256;
         let rest = self.fragments.rest(start);
@@ -345,7 +359,9 @@ impl Attempt<'_> {
         {
             let count = extra / inserted;
             for page in (9..=16).flat_map(|power| [1 << power, (1 << power) - inserted]) {
-                // The first insertion must be at a position that gives exactly `count` insertions.
+                // `cut` is the position of the first insertion, and another insertion follows every
+                // `page` bytes. Try only the values of `cut` that put exactly `count` insertions
+                // inside the frame.
                 let last = size.next_multiple_of(8).saturating_sub((count - 1).saturating_mul(page));
                 for cut in last.saturating_sub(page).max(HEADER_LENGTH)..=last.min(page) {
                     self.spend(0, size / 4)?;
@@ -362,7 +378,8 @@ impl Attempt<'_> {
         None
     }
 
-    /// One bit is wrong, in a frame that follows no intact frame.
+    /// Corrects a single flipped bit. Handles frames that have no intact frame directly before
+    /// them.
     fn flipped_bit(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let mut bytes = self.damaged(start)?;
         self.spend(8 * bytes.len(), 0)?;
@@ -373,8 +390,8 @@ impl Attempt<'_> {
     }
 }
 
-/// Splits a frame into ranges, and lists the copies that may be right in each range. `boundary` is
-/// the first sector boundary in the frame.
+/// Splits a frame into byte ranges. For each range, lists which `copies` may have the correct
+/// bytes. `boundary` is the first sector boundary in the frame.
 fn choices(copies: &[Vec<u8>], boundary: usize) -> Vec<(Range<usize>, Vec<usize>)> {
     // Rescue tools fill unreadable sectors with zeros or with a short pattern.
     let is_filler = |bytes: &[u8]| {
@@ -401,9 +418,10 @@ fn choices(copies: &[Vec<u8>], boundary: usize) -> Vec<(Range<usize>, Vec<usize>
     all
 }
 
-/// A frame that consists of two parts. The cut between the parts can move forward.
+/// A frame that is joined from two copies. The bytes before `cut` come from `first`, and the rest
+/// from the other copy. `cut` can move forward.
 ///
-/// CRC-32 is linear, so a move needs to hash only the bytes that change.
+/// When `cut` moves, only the replaced bytes need hashing, because CRC-32 is linear.
 struct Splice<'a> {
     first: &'a [u8],
     bytes: Vec<u8>,
@@ -428,7 +446,7 @@ impl<'a> Splice<'a> {
         Some(())
     }
 
-    /// Whether the frame is valid if the payload's checksum changes by `difference`.
+    /// Whether the frame would be valid with the payload checksum `self.checksum ^ difference`.
     fn matches(&self, difference: u32, seed: Seed) -> bool {
         let payload = PayloadChecksum::from_value(self.checksum ^ difference);
         self.first.first_chunk().is_some_and(|header| frame::verifies(header, payload, seed))

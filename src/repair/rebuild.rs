@@ -1,11 +1,10 @@
 //! Computes the state of a log from its stores, when the log has no usable MANIFEST. All functions
 //! are pure.
 //!
-//! Each segment ends where the next segment begins, even if its store contains more records. A
-//! record counts as lost only if a later segment or a frame proves that it existed. The repair also
-//! uses the intact edits of a damaged MANIFEST, although the newest edits may be missing. Most
-//! missing edits can be reconstructed from the stores. The exceptions are `put_meta` values and
-//! some truncations.
+//! Each segment ends where the next segment begins. The rebuild ignores any records that a store
+//! has beyond that offset. A record counts as lost only if a later segment or a frame proves that
+//! the record existed. The rebuild also uses the intact edits of a damaged MANIFEST. The stores
+//! provide the information of any missing edits, except for `put_meta` values and some truncations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +57,8 @@ impl Hints {
                     hints.seals.remove(&id);
                     hints.born.remove(&id);
                 }
-                // The latest edit wins, because `reset_to` can lower the offset.
+                // Use the latest offset, not the highest, because `reset_to` can lower the log's
+                // first offset.
                 Edit::TruncateFront { offset } => hints.front = Some(offset),
                 Edit::Epoch(epoch) => {
                     hints.epochs.push(epoch);
@@ -85,7 +85,7 @@ impl Hints {
         self.front.or(self.first_offset).is_some()
     }
 
-    /// Whether the damaged MANIFEST is unusable: even its uuid is lost.
+    /// Whether the hints are unusable, because the damaged MANIFEST has lost even the log's uuid.
     fn is_empty(&self) -> bool {
         self.uuid.is_none()
     }
@@ -140,8 +140,7 @@ pub(super) struct Settled {
     /// Stores whose last records overlap a later segment. Each pair contains the store's id and the
     /// offset where the overlap begins.
     pub(super) cut_back: Vec<(u64, u64)>,
-    /// The epoch of the last store that contains frames. The value comes from the store's base
-    /// sector.
+    /// The epoch in the base sector of the last non-empty store.
     epoch: Option<u64>,
 }
 
@@ -151,9 +150,9 @@ impl Settled {
         self.places.get(self.places.binary_search_by_key(&id, |place| place.id).ok()?)
     }
 
-    /// Ignores the partial copies that an interrupted recovery left behind. A partial copy is not
-    /// in the MANIFEST, and ends earlier than the original store. The copy still proves that the
-    /// records before its first offset were durable.
+    /// Ignores the partial store copies from an interrupted recovery. A partial copy is not in the
+    /// MANIFEST, and ends earlier than the original store. Even an ignored copy proves that all
+    /// records below its first offset were durable.
     fn leave_out_unfinished_copies(&mut self, hints: &Hints, segments: &[SegmentFindings]) {
         let segment = |id: u64| segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?);
         let reaches = |place: &Place, from: u64| {
@@ -166,8 +165,8 @@ impl Settled {
         };
         let is_copy = |place: &Place| {
             let head = segment(place.id).and_then(|segment| segment.store.head());
-            // Keep a copy if one of its records is proven durable. The proof shows that the
-            // recovery finished the copy and the log used it.
+            // Keep a copy if one of its records is proven durable. In that case, the recovery
+            // finished copying, and the copy became part of the log.
             head.is_some_and(|head| head.origin == Origin::Copy)
                 && !hints.bases.contains_key(&place.id)
                 && place.proven <= place.base
@@ -230,7 +229,8 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
             id: segment.id,
             base,
             end: base.saturating_add(u64::from(whole)),
-            // A backup seals its last segment, but the original segment keeps growing.
+            // Ignore a backup's Seal edit if the store continues past the sealed end. A backup
+            // seals its last segment, but in the original log that segment keeps growing.
             limit: hinted.map(|seal| seal.next_offset).filter(|end| {
                 let is_current =
                     hints.epochs.last().is_none_or(|epoch| segment.store.epoch() == Some(epoch.id));
@@ -241,7 +241,8 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         });
     }
     settled.leave_out_unfinished_copies(hints, segments);
-    // Each segment ends where the next segment begins, even if its store contains more records.
+    // Each segment ends where the next segment begins. Ignore any records that a store has beyond
+    // that offset.
     let mut next: Option<u64> = None;
     for place in settled.places.iter_mut().rev() {
         place.limit = match (place.limit, next) {
@@ -254,9 +255,9 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         settled.places.into_iter().partition(|place| place.limit.is_none_or(|limit| place.base < limit));
     settled.places = kept;
     settled.superseded.extend(superseded.into_iter().map(|place| place.id));
-    // Compute the offset below which all records were durable. Each segment can raise this offset
-    // only up to its own end, `limit`. If a store has records beyond `limit`, the log was truncated
-    // there, and the truncation was durable.
+    // Compute `proven`: all records below this offset were durable. A segment proves nothing beyond
+    // its own end, `limit`. If a store has records beyond `limit`, the log was durably truncated
+    // there. In that case, all records below `limit` were durable too.
     let mut proven = 0;
     for place in &settled.places {
         let limit = place.limit.unwrap_or(u64::MAX);
@@ -274,13 +275,13 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
     settled
 }
 
-/// Returns the first offset of each segment, if it is known. If a base sector is damaged, this
-/// function falls back to the end of the previous segment. The fallback needs two intact edits:
-/// this segment's Create edit, and the previous segment's Seal edit.
+/// Returns the first offset of each segment, or `None` where the offset is unknown. If segment N
+/// has a damaged base sector, this function uses the end of segment N-1. This fallback needs two
+/// intact edits: the Create edit of N, and the Seal edit of N-1.
 ///
-/// Only the Create and Seal edits prove that a segment begins where the previous segment ends. A
-/// guess could miss a truncation, or a lost store between the two segments. A wrong guess would
-/// shift the offsets of all records in the segment.
+/// Without the Create and Seal edits, do not assume that a segment begins where the previous one
+/// ends. A truncation or a lost store could lie between the two segments. All records in the
+/// segment would then get wrong offsets.
 fn bases(hints: &Hints, segments: &[SegmentFindings]) -> Vec<Option<u64>> {
     let before = |id: u64| {
         let follows = hints.bases.get(&id)?.is_none();
@@ -295,7 +296,8 @@ fn bases(hints: &Hints, segments: &[SegmentFindings]) -> Vec<Option<u64>> {
         .collect()
 }
 
-/// Returns a wrong first offset. Only a mutation test uses this function.
+/// A deliberate bug for a mutation test: guesses that a segment begins where the previous store
+/// ends.
 fn guess(segments: &[SegmentFindings], place: usize) -> Option<u64> {
     let before = segments.get(place.checked_sub(1)?).filter(|_| mutant::on(Mutant::RepairBaseGuessed))?;
     let whole = before.scan.as_ref()?.runs.last()?.whole_ordinal;
@@ -322,8 +324,8 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
         state.segments.insert(*id, SegmentState { base, born: segment.born, seal });
     }
     let first = settled.places.first().map(|place| place.base);
-    // The log may begin before the first store in `places`, because `places` can be incomplete. It
-    // omits stores whose first offset is unknown, such as missing stores.
+    // The log may begin before the first store in `places`. `places` omits every store whose first
+    // offset is unknown, for example a missing store.
     let missing = |id: &u64| settled.place(*id).is_none();
     let missing = hints.bases.keys().next().is_some_and(missing) || settled.unplaced_before();
     let stated = hints.front.or(hints.first_offset);
@@ -333,8 +335,7 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
         (None, Some(first)) if !missing => first,
         (None, _) => 0,
     };
-    // `front` cannot be below `first_offset`. If the edits contradict each other, trust the offsets
-    // of the records.
+    // Keep the invariant `first_offset <= front`, even if the edits contradict each other.
     if hints.first_offset.is_none() || state.first_offset > state.front {
         state.first_offset = state.front;
     }
@@ -343,9 +344,9 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     state.meta = hints.meta.clone();
     state.copied =
         hints.copied.filter(|end| settled.places.iter().all(|it| it.limit.unwrap_or(it.end) <= *end));
-    // The stores show the latest epoch, but not the history of truncations. Any record may have
-    // been replaced since an older epoch. To be safe, start the latest epoch at `state.front`. A
-    // reader's saved position from an older epoch is therefore valid only up to `state.front`.
+    // The stores show the latest epoch, but not where the log was truncated. So assume the worst
+    // case: the latest epoch starts at `state.front` and replaced every record. A reader's position
+    // from an older epoch is then valid only up to `state.front`.
     let of_store = settled.epoch.filter(|id| !hints.epochs.iter().any(|epoch| epoch.id == *id));
     let current = of_store.filter(|id| *id != state.history.current().id);
     if let Some(id) = current.or(hints.epochs.last().map(|epoch| epoch.id)) {
@@ -429,8 +430,9 @@ mod tests {
             segment(3, Some(20), 4, None),
         ];
         let settled = settle(&Hints::default(), &stores);
-        // The second store ends at offset 20, but only the records below 15 are proven durable. So
-        // the store stays unsealed, and the recovery decides where it ends.
+        // The second store ends at offset 20, but only the records below 15 are proven durable.
+        // Sealing needs this proof for all records. So the store stays unsealed, and the recovery
+        // determines its end.
         assert_eq!(seals(&settled), [(1, 0, Some(10)), (2, 10, None), (3, 20, None)]);
     }
 

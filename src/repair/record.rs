@@ -28,8 +28,8 @@ pub(super) const JOURNAL: &str = "journal";
 pub(super) const JOURNAL_NEXT: &str = "journal.next";
 pub(super) const UNDO: &str = "undo";
 pub(super) const UNDOING: &str = "undoing";
-/// The highest allowed N in the directory name `repair/N`. Directories with higher numbers do not
-/// belong to repairs.
+/// The highest allowed N in the directory name `repair/N`. Stonelog ignores directories with a
+/// higher N.
 const MOST_REPAIRS: u64 = 1 << 32;
 
 /// A repair or an undo that was interrupted.
@@ -203,8 +203,9 @@ fn is_as_left(disk: &dyn Disk, directory: &Path, file: &PutIn) -> Result<Option<
 
 /// Checks that all old files still exist, so that an unfinished repair can be undone.
 ///
-/// Each old file must be in `old/`, or still in the log directory. But a new file can have the same
-/// name as an old file. Once the new file is in the log directory, only the file in `old/` counts.
+/// Each old file must be in `old/`, or still in the log directory. A new file with the same name
+/// does not count. After the new file has moved into the log directory, the old file must be in
+/// `old/`.
 pub(super) fn check_kept(disk: &dyn Disk, directory: &Path, number: u64, journal: &Journal) -> Result<()> {
     if mutant::on(Mutant::RepairUndoUnkept) {
         return Ok(());

@@ -1,8 +1,8 @@
-//! Finds stores whose file has the name of another segment.
+//! Finds stores that have the wrong segment id in their file name.
 //!
-//! Checksums prove which segment a file contains, because they depend on the segment id. If the
-//! store's head is intact, the checksum of the base sector is enough. Otherwise, this module checks
-//! the frames. A misnamed file is ignored if its segment also has a correctly named store.
+//! Checksums depend on the segment id, so they prove which segment a file contains. If the store's
+//! head is intact, this module needs to check only the base sector. Otherwise, it checks the
+//! frames. A misnamed file is ignored if its segment also has a correctly named store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -21,8 +21,9 @@ const LOOK_BYTES: u64 = 1 << 20;
 /// The maximum number of (file, segment id) pairs to test.
 const MOST_TRIES: usize = 4096;
 
-/// Finds the stores of the log `uuid` that have another segment's file name. `ids` lists the known
-/// segments. Returns the misnamed stores, and the segment ids of all stores that were found.
+/// Finds stores that have the wrong segment id in their file name. `uuid` identifies the log, and
+/// `ids` lists its known segments. Returns the misnamed stores, and the real segment ids of all
+/// stores.
 pub(super) fn find(
     disk: &dyn Disk,
     directory: &Path,
@@ -38,8 +39,8 @@ pub(super) fn find(
         let head = found.head().filter(|head| head.uuid == *uuid);
         let by_head = match head {
             Some(head) if head.id == *name => true,
-            // The head and the file name have different segment ids. Trust the head only if a
-            // checksum confirms its id.
+            // The head and the file name have different segment ids. Trust the id in the head only
+            // if a checksum confirms it.
             Some(head) => {
                 let own = sectors(disk, directory, *name, Seed::of_segment(uuid, head.id))?;
                 own.base().is_some() || has_frames(disk, directory, *name, *length, uuid, head.id)

@@ -99,7 +99,7 @@ impl Restorer<'_> {
         Restored { unplaced: unlisted.unplaced, skipped: found.skipped, ..restored }
     }
 
-    /// Computes the offsets of the found records. Leaves out records that `truncate_back` removed.
+    /// Computes the offsets of the records in `found`. Omits records that `truncate_back` removed.
     fn seen(&self, found: &Found) -> Vec<(Range<u64>, FileAt)> {
         let mut seen = Vec::new();
         for pieces in found.pieces.values() {
@@ -131,7 +131,8 @@ impl Restorer<'_> {
         is_whole
     }
 
-    /// Removes the records that a program wrote to a copy of the log. Returns their files.
+    /// Removes from `pieces` all records that come from a fork. A fork is a copy of the log that
+    /// later received different records. Returns the fork's files.
     fn remove_forks(&self, store: &mut Lacking, pieces: &mut Pieces, restored: &mut Restored) -> Vec<FileAt> {
         let is_known = |epoch| self.is_rebuilt || self.state.history.holds_to(epoch).is_some();
         let mut files = pieces.keep_epochs(|epoch| store.epoch.map_or(is_known(epoch), |own| own == epoch));
@@ -154,8 +155,8 @@ impl Restorer<'_> {
         files
     }
 
-    /// Removes the segments that a fork added after the end of this log. If one file is a fork, the
-    /// later segments in the same directory count as forks too.
+    /// Removes from `found` the segments that a fork added after the end of this log. If one file
+    /// belongs to a fork, all later segments in its directory are treated as part of that fork.
     fn remove_later_forks(&self, found: &mut Found) {
         let last = self.findings.segments.iter().rev().find_map(|segment| {
             let run =
@@ -165,7 +166,8 @@ impl Restorer<'_> {
             Some((segment.id, (segment.base?, block)))
         });
         let Some((id, last)) = last else { return };
-        // The MANIFEST already decides about sealed segments and removed segments.
+        // Skip sealed segments and removed segments, because the MANIFEST is authoritative for
+        // them.
         let is_new = |id: &u64| {
             self.state
                 .segments
@@ -203,7 +205,7 @@ impl Restorer<'_> {
             let missing = missing.flat_map(|range| fragments.starts.range(range.clone()));
             let mut frames = BTreeMap::new();
             for (&ordinal, _) in missing {
-                // If the record count is unknown, stop soon after the last found record.
+                // If the record count is unknown, try at most three ordinals beyond `last`.
                 let last = frames.last_key_value().map_or(last, |(ordinal, _)| last.max(*ordinal));
                 if ordinal >= store.count.unwrap_or(last.saturating_add(4)) {
                     break;

@@ -1,10 +1,10 @@
 //! Searches all files for missing records. The search looks at the content of the files, not at
 //! names and positions.
 //!
-//! The search reads each file once. The results contain positions, not records.
+//! The search reads each file once. It keeps only the positions of the records, not their bytes.
 //! One [`Block`] describes any number of consecutive frames.
 //!
-//! Records of another log have other checksums, so the search ignores them.
+//! The search ignores records of other logs, because their checksums are invalid for this log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,7 +29,8 @@ use crate::segment::store::{FIRST_FRAME, FileSource};
 const MOST_PIECES: usize = 1 << 18;
 /// The search lists at most this many skipped files.
 const MOST_SKIPPED: usize = 10_000;
-/// The search ignores segment ids that exceed the log's last id by more than this number.
+/// The search ignores implausibly high segment ids. The limit is the log's last id plus this
+/// number.
 pub(super) const MOST_NEW_IDS: u64 = 1 << 20;
 
 /// Consecutive frames in one file. All of them belong to the same segment.
@@ -40,7 +41,7 @@ pub(super) struct Block {
     pub(super) ordinals: Range<u32>,
     /// The position after the last record. A mark (a frame without a record) may follow.
     pub(super) end: u64,
-    /// The epoch in the base sector before the frames.
+    /// The epoch from the base sector that precedes these frames in the file.
     epoch: Option<u64>,
 }
 
@@ -72,14 +73,16 @@ impl Pieces {
         self.blocks.len() + self.heads.len() + self.bases.len()
     }
 
-    /// Removes the results from other epochs. Returns the files that contain them.
+    /// Removes every result whose epoch fails `is_kept`. Returns the files in which the removed
+    /// frames were found.
     pub(super) fn keep_epochs(&mut self, is_kept: impl Fn(u64) -> bool) -> Vec<FileAt> {
         self.bases.retain(|(_, base)| is_kept(base.epoch));
         let others = self.blocks.extract_if(.., |block| !block.epoch.is_none_or(&is_kept));
         others.map(|block| block.file).collect()
     }
 
-    /// Removes the results from some files. Returns the files of the removed frames.
+    /// Removes every result whose file matches `is_removed`. Returns the files in which the removed
+    /// frames were found.
     pub(super) fn remove_files(&mut self, is_removed: impl Fn(&FileAt) -> bool) -> Vec<FileAt> {
         self.heads.retain(|(file, _)| !is_removed(file));
         self.bases.retain(|(file, _)| !is_removed(file));
@@ -104,7 +107,8 @@ pub(super) struct Found {
     /// Whether the search dropped results because of `MOST_PIECES`.
     pub(super) is_cut: bool,
     pub(super) gaps: Vec<Gap>,
-    /// An archive or an image that contains a MANIFEST of the log, and the MANIFEST's position.
+    /// Where the search found a MANIFEST of the log inside an archive or a disk image: `(file,
+    /// position)`.
     pub(super) manifest: Option<(FileAt, u64)>,
     /// The number of results in `pieces`.
     count: usize,
@@ -132,9 +136,11 @@ impl Found {
 /// Maps each scanned store file to its intact frames. The search skips these frames.
 pub(super) type Scanned<'a> = BTreeMap<FileAt, &'a [Run]>;
 
-/// Searches for parts of the log's stores. Isolated frames are found only for `lacking`.
+/// Searches for parts of the log's stores. An isolated frame is found only if it belongs to a store
+/// in `lacking`.
 pub(super) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_>, state: &State) -> Found {
-    /// The results of this many files are in memory before the limits apply.
+    /// The number of files per batch. The results of a whole batch are in memory before
+    /// `MOST_PIECES` limits them.
     const BATCH: usize = 64;
     let ids = lacking.iter().map(|store| (store.seed.value(), store.id)).collect();
     let seeker = Seeker { reach, wanted: wanted(lacking), ids, state };
@@ -184,8 +190,7 @@ impl Seeker<'_> {
             // If the conversion fails, the search of the raw bytes can still succeed.
             let _ = self.read(&at.original(conversion), &[], found);
         }
-        // Maps each segment's seed to an epoch. The epoch comes from the last base sector that was
-        // found with this seed.
+        // Maps each segment's seed to the epoch in its most recently found base sector.
         let mut epochs = BTreeMap::new();
         let whole = Gap { file: at.clone(), bytes: 0..source.length, first: None, next: None };
         for mut gap in between(whole, intact.iter()) {
@@ -202,7 +207,7 @@ impl Seeker<'_> {
         Ok(packing(file.as_ref()))
     }
 
-    /// Returns the id of the segment with `seed`, if the segment can belong to this log.
+    /// Returns the id of the segment with `seed`, or `None` if that id is implausible for this log.
     fn id(&self, seed: Seed) -> Option<u64> {
         let State { uuid, last_id, .. } = self.state;
         let is_possible = |id: &u64| *last_id == 0 || *id < last_id.saturating_add(MOST_NEW_IDS);

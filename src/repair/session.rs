@@ -191,7 +191,7 @@ impl Session {
         survey_with(self.disk.as_ref(), &self.directory, basis, &self.places)
     }
 
-    /// Applies `plan`, which must come from a survey of this session.
+    /// Applies `plan`. The plan must be based on the result of `self.survey`.
     ///
     /// # Errors
     /// [`Error::RepairRefused`] if `accepted` differs from the offsets that the repair will mark as
@@ -213,8 +213,8 @@ impl Session {
     /// Continues an interrupted repair.
     ///
     /// # Errors
-    /// [`Error::RepairRefused`] if no repair is interrupted, or if the journal is damaged. All
-    /// other errors are disk errors.
+    /// [`Error::RepairRefused`] if there is no interrupted repair, or if the journal is damaged.
+    /// All other errors are disk errors.
     pub fn resume(&self) -> Result<Done> {
         match self.pending()? {
             Some(Pending::Repair { number }) => {
@@ -302,7 +302,8 @@ impl Session {
         let mut journal = stage(disk, &self.directory, &place.join(NEW), plan, &self.places, room)?;
         journal.ballast = ballast;
         journal.lock.clone_from(&self.old_lock);
-        // If the name of a new file is already taken, move the existing file out first.
+        // If an existing file has the same name as a new file, the repair must move the existing
+        // file to `old/`.
         let mut more = Vec::new();
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in journal.put_in.iter().filter(|file| !out.contains(file.name.as_str())) {
@@ -362,8 +363,8 @@ impl Session {
         }
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in &journal.put_in {
-            // The old file and the new file can have the same name. Until `old/` contains this
-            // name, the file in the log directory is still the old one.
+            // The old file and the new file can have the same name. If that name is missing from
+            // `old/`, the log directory still has the old file.
             let in_place = !out.contains(file.name.as_str()) || exists(disk, &old.join(&file.name))?;
             let here = in_place && exists(disk, &self.directory.join(&file.name))?;
             if !here && !exists(disk, &new.join(&file.name))? {
@@ -432,8 +433,8 @@ impl Session {
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in &journal.put_in {
             let (here, aside) = (self.directory.join(&file.name), new.join(&file.name));
-            // Do not mistake an old file for its replacement. Until `old/` contains this name, the
-            // old file is still in the log directory.
+            // Do not mistake an old file for a new file with the same name. If that name is missing
+            // from `old/`, the log directory still has the old file.
             let replaced = !out.contains(file.name.as_str()) || exists(disk, &old.join(&file.name))?;
             if replaced && !exists(disk, &aside)? && exists(disk, &here)? {
                 rename(disk, &here, &aside)?;
@@ -465,8 +466,8 @@ impl Session {
     fn restore_lock(&self, old: Option<&OldLock>) {
         let path = self.directory.join(names::LOCK);
         let restored = match old {
-            // If the content of LOCK is unchanged, do not write to it. LOCK may be a hard link, and
-            // a write would change the linked file too.
+            // Write to LOCK only if its content has changed. LOCK may be a hard link, and a write
+            // would change the linked file too.
             old if old == read_lock(self.disk.as_ref(), &path).as_ref() => Ok(()),
             None => Ok(()),
             Some(OldLock::Missing) => disk::remove_if_present(self.disk.as_ref(), &path),
@@ -499,8 +500,9 @@ impl Session {
         Ok(last + 1)
     }
 
-    /// Removes the leftover files of repair `number`. The repair must have no journal. Keeps the
-    /// log's original files in `old/`, and returns `false` if there are any.
+    /// Removes the leftover files of repair `number`. Call this function only for a repair without
+    /// a journal. The log's original files in `old/` are never removed. Returns whether `old/` was
+    /// empty.
     fn clear(&self, number: u64) -> Result<bool> {
         let disk = self.disk.as_ref();
         let place = place_of(&self.directory, number);
@@ -541,8 +543,8 @@ impl Session {
         Ok(Some(length))
     }
 
-    /// Reserves the space for the next MANIFEST again. Ignores an error, because the log works
-    /// without this space.
+    /// Recreates `MANIFEST.next`, which reserves space for the next MANIFEST. Ignores errors,
+    /// because the log works without this reserve.
     fn lay_ballast(&self, length: Option<u64>) {
         let Some(length) = length else { return };
         let path = self.directory.join(manifest::NEXT_NAME);

@@ -1,4 +1,4 @@
-//! Files that the search for missing records must skip.
+//! Describes the files that could not be searched for missing records.
 //!
 //! A skipped file may contain the missing records. Invariant: the operator sees the list of skipped
 //! files before accepting a loss.
@@ -54,7 +54,7 @@ fn format_of(first: &[u8]) -> Option<&'static str> {
         (b"age-encryption.org", "encrypted"),
         (b"-----BEGIN PGP MESSAGE", "encrypted"),
         (b"begin 6", "uuencode"),
-        // The encoded first bytes of a store, of a MANIFEST, or of a gzip file.
+        // How a store, a MANIFEST, or a gzip file begins after encoding.
         (b"U1RPTkV", "base64"),
         (b"H4sI", "base64"),
         (b"53544f4e45", "hex"),

@@ -19,8 +19,9 @@ pub(super) fn room_for_records(survey: &Survey) -> u64 {
 
 /// Returns an error if the intact records contradict the stated end of the log.
 ///
-/// `reach` is the end of the log according to the files. `limit` is the highest end offset that the
-/// file sizes allow. Without `limit`, a typo in `end` could mark a huge range of offsets as lost.
+/// `reach` is the offset at which the existing records end. `limit` is the highest end offset that
+/// is possible, given the file sizes. Without `limit`, a typo in `end` could mark a huge range of
+/// offsets as lost.
 pub(super) fn check_stated_end(
     assessment: &Assessment,
     end: u64,

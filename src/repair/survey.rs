@@ -1,8 +1,8 @@
 //! A survey reads every byte of a log, and finds out what a repair must do. If the MANIFEST is
 //! damaged, the survey rebuilds the list of segments from the stores.
 //!
-//! The survey lists the stores that must be rewritten ([`Mend`]). A rewrite fixes a damaged head,
-//! so only the frames decide whether a store counts as intact. The survey changes no files.
+//! The survey lists the stores that must be rewritten ([`Mend`]). A store with intact frames counts
+//! as intact, because a rewrite can fix a damaged head. The survey changes no files.
 //! [`plan`](super::plan()) decides what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,10 +57,10 @@ pub struct Mend {
     /// The current path of the store, if the store is misnamed or misplaced. The path is relative
     /// to the log's directory.
     pub misnamed: Option<String>,
-    /// Whether the store may contain unsynced records. The repair rewrites the store to make them
-    /// durable before sealing it.
+    /// Whether the store may contain unsynced records. If so, the repair rewrites the store,
+    /// because only durable records may be sealed.
     pub unsynced: bool,
-    /// Ranges that the disk cannot read. They become zeros.
+    /// Byte ranges that the disk cannot read. The new store has zeros in these ranges.
     pub unreadable: Vec<Range<u64>>,
     /// The damaged or missing records that the repair restores.
     pub back: Vec<Back>,
@@ -121,19 +121,19 @@ impl Rebuilt {
 /// Everything that is known about a log.
 #[derive(Debug, Clone)]
 pub struct Survey {
-    /// The results of the inspection. The stores in `mends` count as intact. If the state was
-    /// rebuilt from the stores, `findings.manifest` contains the rebuilt state.
+    /// The results of the inspection. They show the stores in `mends` as already repaired. If the
+    /// survey rebuilt the log's state, `findings.manifest` contains the rebuilt state.
     pub findings: Findings,
     /// The stores that must be written again.
     pub mends: Vec<Mend>,
     /// Why the survey did not use the log's own MANIFEST. `None` if the survey used it.
     pub rebuilt: Option<Rebuilt>,
-    /// Whether the end of the log is unknown. For example, the end of an unsealed store is
-    /// unreadable, or some records have unknown offsets. Another cause is that the state rebuilt
-    /// from the stores has fewer records than the old MANIFEST.
+    /// Whether the end of the log is unknown. For example, the last bytes of an unsealed store are
+    /// unreadable, or some records have unknown offsets. The end is also unknown if the old
+    /// MANIFEST lists more records than the stores contain.
     pub open_end: bool,
-    /// Whether the survey found damage. Damage counts even if the repair can restore all records.
-    /// By default, a damaged log cannot be opened.
+    /// Whether the survey found any damage, even damage that the repair can fix without loss. By
+    /// default, a damaged log cannot be opened.
     pub was_damaged: bool,
     /// The files that could not be searched for missing records.
     pub skipped: Vec<Skipped>,
@@ -146,8 +146,7 @@ pub struct Survey {
     pub(super) scanned: Vec<SegmentFindings>,
     /// The segments in which the first scan found damage.
     pub(super) hit: BTreeSet<u64>,
-    /// The segments whose store was found elsewhere, while a wrong file occupies the store's usual
-    /// path.
+    /// The segments whose store is misplaced, and whose usual path is occupied by another file.
     pub(super) shadowed: Vec<u64>,
     /// Segments that contain records with unknown offsets.
     pub(super) unplaced: Vec<u64>,
@@ -165,8 +164,8 @@ impl Survey {
         self.mends.iter().map(|mend| mend.id).chain(damage.map(|damage| damage.id)).collect()
     }
 
-    /// Whether segment `id` lacks a record that was intact in `before`. A restored store must never
-    /// be worse than the damaged store.
+    /// Whether segment `id` lacks a record that was intact in the survey `before`. Restoring a
+    /// store must never lose an intact record.
     fn has_lost_records(&self, before: &Survey, id: u64) -> bool {
         let Some((old, new)) = before.segment(id).zip(self.segment(id)) else { return false };
         let count = new.state.seal.zip(new.base).map(|(seal, base)| seal.next_offset.saturating_sub(base));
@@ -182,7 +181,7 @@ impl Survey {
         segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?)
     }
 
-    /// Notes which stores the repair must move or rewrite.
+    /// Adds to the survey the stores that the repair must move or rewrite.
     fn arrange(&mut self, arranged: Arrangement, restored: BTreeMap<u64, Vec<Back>>, files: BTreeSet<u64>) {
         for (id, path) in &arranged.misnamed {
             if let Some(mend) = self.write_again(*id) {
@@ -213,9 +212,9 @@ impl Survey {
         self.mends.iter_mut().find(|mend| mend.id == id)
     }
 
-    /// Whether more segments existed after the last known record. Without a MANIFEST, there are
-    /// only two signs: a leftover index file, or records with unknown offsets. `unplaced` is the
-    /// highest segment id among the records with unknown offsets.
+    /// Whether more segments existed after the last known record. Without a MANIFEST, the only
+    /// evidence is a leftover index file, or a segment whose offsets are unknown. `unplaced` is the
+    /// id of the last segment with unknown offsets.
     fn ends_before(&self, unplaced: Option<&u64>) -> bool {
         let Findings { listing, segments, .. } = &self.findings;
         let last = segments.iter().rfind(|segment| segment.base.is_some()).map(|segment| &segment.id);
@@ -224,8 +223,9 @@ impl Survey {
             && unplaced.max(indexed) > last
     }
 
-    /// Describes records that the repair cannot use, although they have the offsets of lost records.
-    /// For example, crash recovery has copied them to another segment.
+    /// Returns a message if the search found unused records at the lost offsets. For example, crash
+    /// recovery may have copied the records to another segment. The repair does not use them,
+    /// because they could also be outdated records with the same offsets.
     pub(super) fn substitutes(&self, loss: &Loss) -> Option<String> {
         let open = loss.open_from.map(|from| from..u64::MAX);
         let (offsets, file) = self.seen.iter().find_map(|(seen, file)| {
@@ -253,9 +253,9 @@ impl Survey {
 /// function changes no files.
 ///
 /// # Errors
-/// Returns an error if the directory or the MANIFEST cannot be read, or if a newer version of
-/// Stonelog wrote a file. [`Error::Damaged`](crate::Error::Damaged) if no file contains the log's
-/// uuid.
+/// Returns an error if the directory or the MANIFEST cannot be read. A file from a newer version of
+/// Stonelog is also an error. Returns [`Error::Damaged`](crate::Error::Damaged) if no file contains
+/// the log's uuid.
 pub fn survey(disk: &dyn Disk, directory: &Path, basis: Basis) -> Result<Survey> {
     survey_with(disk, directory, basis, &Places::default())
 }
@@ -301,7 +301,8 @@ pub fn survey_seen(
         && findings.listing.stores.is_empty()
         && restored.patched.is_empty()
     {
-        // No store was found. A repair must not create an empty log.
+        // No store was found. Survey again without the uuid, so that the repair does not create an
+        // empty log.
         return survey_as_named(&view, directory, &Known { uuid: None, ..known }, basis, &before);
     }
     (arranged.patched, known.is_outdated) = (restored.patched, restored.is_outdated);
@@ -390,8 +391,8 @@ fn rebuild(
     if let Reading::Whole { state, .. } = &findings.manifest
         && hints.uuid.is_some()
     {
-        // This MANIFEST lacks only its last edit, so it still shows which segments were removed. A
-        // removed segment is not listed, but has an id of at most `last_id`.
+        // This MANIFEST lacks only its last edit, so it still shows which segments were removed.
+        // Any unlisted id up to `last_id` belongs to a removed segment.
         let known = state.segments.keys().copied().collect::<Vec<_>>();
         let stores = findings.listing.stores.keys();
         hints.dropped.extend(stores.filter(|id| **id <= state.last_id && !known.contains(id)));
@@ -430,8 +431,8 @@ fn rebuild(
     Ok(survey)
 }
 
-/// Returns the length in bytes at which to seal the store. The store ends after its last intact
-/// record. Only ordinals below `records` count.
+/// Returns the store's length in bytes for the seal: the position after its last intact record.
+/// Ignores records with `ordinal >= records`.
 fn sealed_length(disk: &dyn Disk, directory: &Path, segment: &SegmentFindings, records: u64) -> Result<u64> {
     let file = segment.store.length().unwrap_or(0);
     let Some(scan) = &segment.scan else { return Ok(FIRST_FRAME.min(file)) };
@@ -443,8 +444,8 @@ fn sealed_length(disk: &dyn Disk, directory: &Path, segment: &SegmentFindings, r
     Ok(before.map_or(FIRST_FRAME.min(file), |run| run.positions.end))
 }
 
-/// Finds the first offset of segments whose base sector is damaged. Scans these stores again,
-/// because a scan is more exact if the first offset is known.
+/// Finds the first offset of each segment whose base sector is damaged. Then scans these segments
+/// again, because knowing the first offset improves the scan's results.
 fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
     let (Reading::Whole { state, .. }, Some(assessment)) = (&mut findings.manifest, &findings.assessment)
     else {
@@ -527,8 +528,8 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         unsealed && mend.unreadable.iter().any(|range| range.end > end) && !bounded(mend.id)
     });
     let mut assessment = verdict::assess(state, &findings.segments, &findings.unnamed);
-    // If some records have unknown offsets, the end of the log is unknown too, because they may be
-    // the newest records.
+    // Records with unknown offsets may be the newest records in the log. If there are any, the end
+    // of the log is unknown.
     let records = |id: &u64| {
         let segment = findings.segments.iter().find(|segment| segment.id == *id);
         let runs =
@@ -562,7 +563,8 @@ fn mend(state: &State, segment: &mut SegmentFindings, base: Option<u64>) -> Opti
         created_millis: segment.state.seal.map_or(state.created_millis, |seal| seal.first_millis),
     };
     let made = head.filter(|_| ours).unwrap_or(own);
-    // An empty store has no base sector, because the base sector is written with the first frames.
+    // A missing base sector is normal in an empty store, because the base sector is written
+    // together with the first frames.
     let base_gone = !scan.runs.is_empty() && *written != Some(base);
     let unreadable = std::mem::take(&mut scan.unreadable);
     if ours && !base_gone && unreadable.is_empty() {

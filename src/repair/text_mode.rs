@@ -11,8 +11,8 @@ use crate::disk::{self, DiskFile};
 
 /// The file is converted in blocks of this size. `Original` keeps 8 bytes in memory per block.
 const BLOCK: usize = 16 << 10;
-/// The maximum number of bytes to convert. Every store fits within this limit, even after it was
-/// copied as text.
+/// The maximum number of bytes to convert. Every store fits within this limit, even after a text
+/// conversion has enlarged it.
 const MOST_BYTES: u64 = 8 << 30;
 
 /// The number of leading bytes that are read to detect the file type.
@@ -33,7 +33,7 @@ pub(super) enum Conversion {
     LineEndings,
     /// The file was read as Latin-1, and saved as UTF-8.
     Utf8,
-    /// The bytes of each pair were swapped, as by `dd conv=swab`.
+    /// Each pair of bytes was swapped, for example by `dd conv=swab`.
     ByteOrder,
 }
 
@@ -68,7 +68,7 @@ impl Conversion {
     }
 }
 
-/// The content of a file before it was copied as text.
+/// A view of a converted file that shows the file's original content.
 #[derive(Debug)]
 pub(super) struct Original {
     copy: Arc<dyn DiskFile>,

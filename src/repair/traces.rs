@@ -1,5 +1,5 @@
-//! Identifies a log that has no usable MANIFEST and no store with an intact head. The stores may
-//! still exist, for example inside an archive or a disk image.
+//! Finds the uuid of a log when the MANIFEST and all store heads are damaged or missing. The stores
+//! may still exist, for example inside an archive or a disk image.
 //!
 //! Invariant: if the files belong to several logs, this module chooses none of them.
 
@@ -16,14 +16,14 @@ use crate::segment::store::FileSource;
 
 const MOST_LOGS: usize = 16;
 
-/// The signs of logs in a directory.
+/// Evidence that a directory contains data from one or more logs.
 #[derive(Debug, Clone, Default)]
 pub struct Traces {
     /// A file that contains parts of a log.
     pub file: Option<PathBuf>,
     /// The uuid of each log, and its highest segment id.
     logs: BTreeMap<[u8; 16], u64>,
-    /// Seeds of frames in files that are named like stores.
+    /// The checksum seeds of the frames that were found. Only files with a store's file name count.
     seeds: Vec<Seed>,
 }
 

@@ -1,8 +1,8 @@
-//! Decides whether a found segment belongs to the log, although the MANIFEST does not list it. The
-//! MANIFEST may be missing or outdated. All functions are pure.
+//! The search can find segments that are unlisted, because the MANIFEST is missing or outdated.
+//! This module decides which of them belong to the log. All functions are pure.
 //!
-//! Invariant: such a segment must add records that the log lacks. It must fill a gap, or extend the
-//! log at one end.
+//! Invariant: an unlisted segment is accepted only if it adds records to the log. The segment must
+//! fill a gap, or extend the log at its start or end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -13,8 +13,8 @@ use crate::format::frame::Seed;
 use crate::manifest::State;
 use crate::recovery::Findings;
 
-/// Without a head, a segment's id must be this close to a known id. The id is computed from the
-/// checksum seed, so frames of other logs get random ids.
+/// A segment without a head is accepted only if its id is within `NEAR` of a known id. This check
+/// rejects frames from other logs: an id computed from their checksum seed is random.
 const NEAR: u64 = 16;
 
 /// The found segments that the MANIFEST does not list.
@@ -41,7 +41,8 @@ pub(super) fn choose(
     let known: BTreeSet<u64> = with_head.chain(state.segments.keys()).copied().collect();
     let mut unlisted = Unlisted::default();
     let is_unlisted = |id: u64| !state.segments.contains_key(&id) && (is_rebuilt || id > state.last_id);
-    // Go backwards, so that each earlier segment can connect to its successor.
+    // Visit the highest id first, because each segment is checked against the first offset of its
+    // successor.
     for (&id, pieces) in found.pieces.iter_mut().rev().filter(|(id, _)| is_unlisted(**id)) {
         if known.range(id.saturating_sub(NEAR)..=id.saturating_add(NEAR)).next().is_none() {
             continue;
@@ -60,7 +61,8 @@ pub(super) fn choose(
             unlisted.unplaced.extend(pieces.blocks.first().map(|_| id));
             continue;
         };
-        // An old backup can contain segments that were truncated long ago.
+        // Reject a segment that lies far before the start of the log. It may have been truncated
+        // long ago, and survived in an old backup.
         let is_detached = !is_later
             && before.is_none()
             && next.is_some_and(|(next, base)| offsets.end < base && id + NEAR < next);
@@ -73,13 +75,14 @@ pub(super) fn choose(
     unlisted
 }
 
-/// The epoch that later segments must have. Another epoch may belong to a copy of the log.
+/// Returns the log's latest epoch. A segment may extend the end of the log only if it has this
+/// epoch. A segment with another epoch could come from a copy of the log.
 fn last_epoch(findings: &Findings, state: &State, has_manifest: bool) -> Option<u64> {
     let of_store = findings.segments.iter().rev().find_map(|segment| segment.store.epoch());
     if has_manifest { Some(state.history.current().id) } else { of_store }
 }
 
-/// For each segment of the log, the offsets from its base to its last intact record.
+/// Returns the offset range of each segment, from its first offset to its last intact record.
 fn offsets(findings: &Findings) -> BTreeMap<u64, Range<u64>> {
     let offsets = findings.segments.iter().filter_map(|segment| {
         let last = segment.scan.as_ref().and_then(|scan| scan.runs.last());

@@ -25,8 +25,7 @@ pub(super) type Misnamed = BTreeMap<u64, String>;
 pub(super) enum From {
     /// Read the bytes from the store's own file, at the same position.
     Own,
-    /// Read the bytes from this file, beginning at this position. The file can also be the store's
-    /// own file.
+    /// Read the bytes from the given file and position. The file may be the store's own file.
     File(FileAt, u64),
     /// Use zeros, because no file contains these bytes.
     Zeros,
@@ -43,8 +42,7 @@ pub(super) struct Patch {
     pub(super) flip: u8,
 }
 
-/// Describes how a store is put together. All bytes outside the patches come from the store's own
-/// file.
+/// Describes how to assemble a store. All bytes outside the patches come from the store's own file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Patched {
     /// Whether the store's own file exists and is used. If `false`, all bytes outside the patches
@@ -86,7 +84,7 @@ impl<'a> View<'a> {
         View { inner, directory: directory.to_path_buf(), places, arranged, taken }
     }
 
-    /// Returns the ids of all misnamed stores, plus the ids that appear in their wrong file names.
+    /// Returns two ids for each misnamed store: its real id, and the id in its file name.
     pub(super) fn moved(&self) -> BTreeSet<u64> {
         self.taken.iter().chain(self.arranged.misnamed.keys()).copied().collect()
     }
@@ -101,7 +99,8 @@ impl<'a> View<'a> {
     fn real(&self, id: u64) -> Option<PathBuf> {
         match self.arranged.misnamed.get(&id) {
             Some(path) => Some(self.directory.join(path)),
-            // Another store uses this file name, so segment `id` has no file.
+            // The file named after segment `id` contains another segment's store. So segment `id`
+            // has no file.
             None if self.taken.contains(&id) => None,
             None => Some(self.directory.join(names::store(id))),
         }
@@ -210,7 +209,7 @@ impl Disk for View<'_> {
     }
 }
 
-/// A read-only store that is put together from several files.
+/// A read-only store that is assembled from several files.
 struct PatchedFile {
     own: Option<Arc<dyn DiskFile>>,
     own_length: u64,

@@ -8,8 +8,8 @@ use crate::format::frame::HEADER_LENGTH;
 /// The filter tests this many positions at a time.
 const LANES: usize = 32;
 
-/// Returns the number of leading positions in `bytes` that can be skipped. The ordinal and the lag
-/// of a frame must have a highest byte below `limit`.
+/// Returns how many bytes at the start of `bytes` the search can skip. `limit` is an exclusive
+/// upper bound for the most significant byte of a frame's ordinal and lag.
 pub(super) fn skippable(bytes: &[u8], limit: u8) -> usize {
     let mut skipped = 0;
     while let Some(chunk) = bytes.get(skipped..).and_then(<[u8]>::first_chunk::<{ LANES + HEADER_LENGTH }>) {

@@ -7,9 +7,10 @@
 //! 2^64. An isolated frame is accepted only near a frame or head with the same seed (see
 //! [`LONE_REACH`]).
 //!
-//! The search looks for a frame every 8 bytes, and returns one [`CarvedRun`] for each fragment of a
-//! store. A frame that is split between two fragments is not found. The search never looks inside
-//! an intact frame. The payload could be a copy of an old store, and would produce false matches.
+//! The search tests every eighth byte position, and returns one [`CarvedRun`] for each fragment of
+//! a store. It misses a frame that is split between two fragments. It also skips the payload of
+//! each intact frame. A payload could contain a copy of an old store, which would produce false
+//! matches.
 //!
 //! The search uses bounded time and memory, even on malicious input. It hashes at most
 //! [`MOST_HASHED`] bytes per input byte, and stops after [`MOST_FOUND`] results.
@@ -39,8 +40,8 @@ const BLOCK_BYTES: u64 = 64 << 20;
 const FRAME_REACH: u64 = (1 << 28) + 64;
 /// The search tracks the next expected frame for at most this many segments at a time.
 const MOST_ACTIVE: usize = 16;
-/// A store of 1 GiB can contain at most this many records. A frame with a higher ordinal is
-/// accepted only if the source is large enough.
+/// A store of 1 GiB can contain at most this many records. The search accepts a higher ordinal only
+/// if the source has space for that many records.
 const LIKELY_ORDINALS: u64 = 1 << 26;
 const SECTOR: usize = 512;
 /// One random read takes about as long as hashing this many bytes.
@@ -65,7 +66,7 @@ pub struct FoundBase {
     pub seed: Seed,
     /// The offset of the first record in the store.
     pub base: u64,
-    /// The epoch of the log when the first record was written.
+    /// The log's epoch at the time when the store got its first record.
     pub epoch: u64,
 }
 
@@ -76,8 +77,8 @@ pub struct CarvedRun {
     pub seed: Seed,
     /// The ordinals and positions of the frames. [`Run::broken`] is always `None`.
     pub run: Run,
-    /// The frames prove that all records below this offset were durable. The offset is relative to
-    /// the segment's first offset.
+    /// The frames prove that all records below this watermark were durable. The watermark is
+    /// relative to the segment's first offset.
     pub watermark: Option<i64>,
 }
 
@@ -101,8 +102,8 @@ pub struct Carved {
     pub hashed_bytes: u64,
 }
 
-/// The records to search for, keyed by their segment's seed. The search accepts their frames even
-/// if no other frame is nearby.
+/// The records to search for, keyed by their segment's seed. The search accepts a wanted record
+/// even if no other frame is nearby.
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
     ordinals: BTreeMap<u32, Vec<Range<u32>>>,
@@ -202,8 +203,8 @@ struct Carver<'a, S: Source + ?Sized> {
     active: VecDeque<Active>,
     /// All bytes before this position were already searched.
     looked_to: u64,
-    /// How many more bytes the search may hash for false candidates in this block. At 0, the search
-    /// switches to precomputed prefix checksums.
+    /// The remaining budget for hashing false candidates in this block, in bytes. When the budget
+    /// reaches 0, the search switches to precomputed prefix checksums.
     credit: u64,
     block_end: u64,
     prefixes: Option<Prefixes>,
@@ -227,7 +228,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
             let skipped = skippable(bytes, limit) as u64;
             if skipped > 0 {
                 let is_hole = bytes.len() == WINDOW_BYTES && leading_zero_words(bytes) == WINDOW_BYTES / 8;
-                // A header can begin with zeros, so stop before the end of the hole.
+                // Do not skip the last `HEADER_BYTES` of the hole, because those zeros could be the
+                // start of a header.
                 let data = if is_hole { self.window.skip_hole(position) - position } else { 0 };
                 position += skipped.max(data.saturating_sub(HEADER_BYTES)).next_multiple_of(self.step);
                 continue;
@@ -295,8 +297,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
             && header.lag.records().is_none_or(|lag| u64::from(lag) < self.most_ordinals)
     }
 
-    /// Computes the seed of a candidate frame, and returns it if the frame is real. The proof is a
-    /// matching seed in the next frame, in `active`, or in `wanted`.
+    /// Returns the seed of a candidate frame, or `None` if nothing confirms the seed. The seed is
+    /// confirmed if it also appears in the next frame, in `active`, or in `wanted`.
     fn prove(
         &mut self,
         position: u64,
@@ -308,9 +310,11 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         let is_aligned = |start: u64| position.abs_diff(start).is_multiple_of(frame::ALIGNMENT);
         let expected =
             self.active.iter().any(|it| is_aligned(it.position) && it.may_have(header.ordinal, position));
-        // Random bytes usually look like a huge record after millions of other records.
+        // Distrust a header that combines a huge length with a huge ordinal or lag. Random bytes
+        // usually decode to such values.
         let is_odd = header.length.min(header.ordinal.max(header.lag.records().unwrap_or(0))) >= 1 << 20;
-        // Small numbers in binary files often look like lengths of 16 MiB or more.
+        // Distrust lengths of 16 MiB or more in a byte-by-byte search. Small integers in binary
+        // files often decode to such lengths.
         let longest = if self.step == 1 { 1 << 24 } else { u32::MAX };
         let is_likely = expected || (is_aligned(self.start) && !is_odd && header.length < longest);
         if !is_likely && !self.window.holds(behind) && !self.may_guess(position, READ_COST) {
@@ -347,13 +351,15 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         None
     }
 
-    /// Whether the search may spend `cost` on an unlikely candidate. Binary files contain millions
-    /// of false candidates, so the budget grows only with the searched bytes.
+    /// Whether the search may spend `cost` on an unlikely candidate. The search needs a budget,
+    /// because binary files contain millions of false candidates. The budget grows with the number
+    /// of bytes searched.
     fn may_guess(&mut self, position: u64, cost: u64) -> bool {
         const FREE: u64 = 512;
         let advance = (self.end - self.start).saturating_mul(64).min(FRAME_REACH);
         let left = ((position - self.start) / 8).saturating_add(advance).saturating_sub(self.guessed);
-        // One long candidate must not use up the budget of many short ones.
+        // Give one candidate at most a quarter of the remaining budget. Otherwise, one long
+        // candidate could leave nothing for many short ones.
         let is_allowed = cost <= left / 4;
         self.guessed += if is_allowed { cost } else { 0 };
         is_allowed || cost <= FREE
@@ -390,7 +396,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
     /// function only after `prove` has accepted the frame at `position`.
     fn follow(&mut self, position: u64, ordinal: u32, seed: Seed) -> u64 {
         let is_new = !self.active.iter().any(|active| active.seed == seed);
-        // If the segment is in `wanted`, the search has already found its isolated frames.
+        // A segment in `wanted` needs no `look_back`, because the forward search has already found
+        // its isolated frames.
         if is_new && ordinal > 0 && !self.wanted.ordinals.contains_key(&seed.value()) {
             self.look_back(position, ordinal, seed);
         }
@@ -408,8 +415,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         self.active.push_front(active);
     }
 
-    /// Reads frames up to the position `end`. Stops early at a frame with the wrong seed or
-    /// ordinal.
+    /// Reads frames up to the position `end`. Stops early at a frame with another seed or a
+    /// non-consecutive ordinal.
     fn walk(&mut self, start: u64, ordinal: u32, seed: Seed, end: u64) -> CarvedRun {
         let mut run = Run {
             ordinals: ordinal..ordinal,
@@ -513,8 +520,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
 }
 
 impl Active {
-    /// Whether the record `ordinal` of this segment can be at `position`. Each missing record
-    /// before this position needs at least 16 bytes.
+    /// Whether the record `ordinal` of this segment can be at `position`. All skipped records must
+    /// fit between `self.position` and `position`. Each one needs at least 16 bytes.
     fn may_have(&self, ordinal: u32, position: u64) -> bool {
         let room = position.checked_sub(self.position).map(|bytes| bytes / HEADER_BYTES);
         match (ordinal.checked_sub(self.next), room) {

@@ -1,15 +1,15 @@
 //! Creates a complete log from existing records: salvaged ones, or records from another system.
 //!
-//! The caller passes each record with its offset. Unlike `Log::append`, the importer can skip
-//! offsets, and marks them as lost. The result is a closed log. All its segments are sealed and
-//! have indexes.
+//! The caller passes each record with its offset. Unlike `Log::append`, the importer allows gaps,
+//! and marks the offsets in a gap as lost. The result is a closed log. All its segments are sealed
+//! and have indexes.
 //!
 //! The MANIFEST is written last. So if an import is interrupted, the directory contains stores but
 //! no MANIFEST. That directory counts as a damaged log, and cannot be opened. To repeat the import,
 //! delete the directory first.
 //!
-//! The new log gets a new uuid, even if its records come from an old log. Different uuids let
-//! Stonelog tell the files of the two logs apart.
+//! The new log gets a new uuid, even if its records come from an old log. Stonelog uses the uuid to
+//! distinguish the files of the two logs.
 
 use std::fmt;
 use std::ops::Range;
@@ -31,8 +31,8 @@ use crate::segment::bulk_writer::{MOST_RECORDS, SegmentWriter};
 use crate::segment::store::{self, Base, Head, Origin, Store};
 use crate::segment::{self, Place};
 
-/// The longest gap within a segment, in records. Each missing record takes 16 bytes. After a longer
-/// gap, the importer starts a new segment.
+/// The maximum number of consecutive lost offsets inside a segment. Each lost offset takes 16 bytes
+/// in the store. If a gap exceeds this limit, the importer starts a new segment.
 const MOST_SKIPPED: u64 = 1024;
 
 /// Creates a new log from existing records, in a new directory.
@@ -89,7 +89,7 @@ struct Current {
 pub struct Imported {
     /// The uuid of the log.
     pub uuid: [u8; 16],
-    /// The range of offsets in the log. The end of this range is the offset of the next record.
+    /// The range of offsets in the log. The next appended record will get the offset `offsets.end`.
     pub offsets: Range<u64>,
     /// The number of records.
     pub records: u64,
@@ -256,8 +256,8 @@ impl Importer {
         if end > self.next {
             self.state.lost.insert(self.next..end);
             // Seal an empty segment at `end`, so that the MANIFEST remembers where the log ends.
-            // Otherwise, new records would reuse the lost offsets after a crash. The MANIFEST's
-            // `Close` entry is not enough, because opening the log removes that entry.
+            // Without this segment, the log could reuse the lost offsets after a crash. The `Close`
+            // edit also stores the end, but only until the log is opened.
             self.current = Some(self.begin_segment(end)?);
             self.seal_current()?;
             self.next = end;

@@ -1,8 +1,9 @@
 //! Writes a complete new segment, for a recovery or an import. No other code reads the segment
 //! until it is complete.
 //!
-//! Invariants: the base sector is written together with the first frames. The frames never mark
-//! this segment's records as durable, because the manifest does not list the segment yet.
+//! Two invariants hold. The base sector is written together with the first frames. No frame claims
+//! that a record of this segment is durable. That claim would be false until the MANIFEST lists the
+//! segment.
 
 use crate::disk::Disk;
 use crate::error::{Error, Result};
@@ -43,14 +44,13 @@ impl SegmentWriter {
         }
     }
 
-    /// Sets a fallback timestamp for the first record. A timestamp passed to
-    /// [`SegmentWriter::push`] has priority.
+    /// Sets the timestamp that the first record gets if [`SegmentWriter::push`] passes none.
     pub(crate) fn begin_at(&mut self, nanos: Option<u64>) {
         self.first_nanos = nanos;
     }
 
-    /// Appends a record. The caller has already computed the checksum of its payload. `nanos` is
-    /// the record's timestamp, if known.
+    /// Appends a record. The caller supplies the checksum of the payload. `nanos` is the record's
+    /// timestamp, if known.
     pub(crate) fn push(
         &mut self,
         kind: Kind,

@@ -1,16 +1,16 @@
 //! The index of a segment. For each record, the index contains the position of its frame in the
 //! store.
 //!
-//! [`MemoryIndex`] is the index in memory. [`encode`] and [`IndexHeader`] are for the index on
-//! disk. This module does no I/O. The reader checks the ordinal in each frame, and rebuilds the
-//! index if the ordinal is wrong.
+//! [`MemoryIndex`] is the index in memory. [`encode`] and [`IndexHeader`] handle the format of the
+//! index file. This module does no I/O. An index entry can be wrong. So the reader checks the
+//! ordinal in each frame, and rebuilds the index on a mismatch.
 //!
-//! The index stores each position divided by 8, and calls this value a *unit*. A unit fits into a
-//! `u32`, because all positions are multiples of 8 below 2^35. Unit 0 means "no intact frame". That
-//! value is free, because position 0 holds the store's head sector.
+//! A *unit* is a position divided by 8. The index contains units, because they fit into a `u32`:
+//! all positions are multiples of 8 below 2^35. Unit 0 means "no intact frame". No real frame has
+//! unit 0, because a store begins with its head sector.
 //!
-//! Entries have a fixed size, so a lookup can go directly to the right entry. A lookup needs at
-//! most two reads. In most logs, an entry takes at most two bytes.
+//! All entries in one index have the same size, so a lookup can compute where an entry is. A lookup
+//! needs at most two reads. In most logs, an entry takes at most two bytes.
 //!
 //! All numbers in the file are little-endian. The file has a header of 64 bytes, and then the body.
 //!
@@ -112,7 +112,7 @@ pub(crate) enum IndexDefect {
         /// The record count that the header states.
         found: u32,
     },
-    /// The store length in the index header does not match the store.
+    /// The index header states a length for the store, and the store has a different length.
     #[error("the index belongs to a store of {found} bytes, not {expected}")]
     StoreLength {
         /// The store's length in bytes.
@@ -123,7 +123,7 @@ pub(crate) enum IndexDefect {
     /// The length of the body differs from the length in the header.
     #[error("the index body has {found} bytes instead of {expected}")]
     BodyLength {
-        /// The length in the header, in bytes.
+        /// The length of the body according to the header, in bytes.
         expected: u64,
         /// The actual length in bytes.
         found: u64,
@@ -175,10 +175,11 @@ fn bases_bytes(count: u32) -> u64 {
     4 * u64::from(count.div_ceil(BLOCK_RECORDS))
 }
 
-/// Describes which encodings can represent the positions, so that the encoder can choose the
-/// smallest.
+/// Describes which encodings can represent a segment's positions. The encoder chooses the most
+/// compact of these encodings.
 struct Survey {
-    /// The first record's unit, and the stride. `None` if the records are not evenly spaced.
+    /// The first record's unit, and the distance between records. `None` if the records are not
+    /// evenly spaced.
     fixed: Option<(u32, u32)>,
     /// Whether `Form::Blocked` is possible: within each block, the units must differ by at most
     /// `u16::MAX`.
@@ -211,7 +212,7 @@ impl Survey {
     }
 
     fn form(&self, count: u32) -> Form {
-        // `Form::Blocked` has padding. So for very few records, `Form::Wide` is smaller.
+        // With very few records, the padding makes `Form::Blocked` larger than `Form::Wide`.
         let smaller = Form::Blocked.body_bytes(count) <= Form::Wide.body_bytes(count);
         match self.fixed {
             Some(_) => Form::Fixed,
@@ -223,8 +224,8 @@ impl Survey {
 
 /// Encodes an index file. Chooses the `Form` that gives the smallest file.
 ///
-/// `positions` should yield the store positions of `count` records, in order. Pass [`NO_FRAME`] for
-/// a damaged record. Missing or invalid positions are encoded as `NO_FRAME` too.
+/// `positions` should yield the position of each record, in order, for `count` records. Pass
+/// [`NO_FRAME`] for a damaged record. Missing or invalid positions are encoded as `NO_FRAME` too.
 ///
 /// To save memory, the function iterates over `positions` up to three times instead of collecting
 /// them.
@@ -269,7 +270,7 @@ pub(crate) fn encode(
             }
             let bases = bases.iter().flat_map(|base| std::iter::repeat_n(*base, BLOCK_RECORDS as usize));
             for (unit, base) in units.zip(bases) {
-                // `Survey` has checked that the value fits.
+                // `Survey` has checked that the difference fits into a `u16`.
                 let above = u16::try_from(unit.saturating_sub(base)).unwrap_or(u16::MAX);
                 file.extend_from_slice(&above.to_le_bytes());
             }
@@ -300,9 +301,10 @@ fn bases_of(units: impl Iterator<Item = u32>) -> Vec<u32> {
 enum Location {
     /// The unit itself, computed from the header.
     Unit(u64),
-    /// The unit is the `u32` at this byte of the body.
+    /// The value is a byte position in the body. The `u32` at that position is the unit.
     Entry(u64),
-    /// The unit is a sum: the `u32` at byte `base` of the body, plus the `u16` at byte `above`.
+    /// `base` and `above` are byte positions in the body. The unit is the `u32` at `base` plus the
+    /// `u16` at `above`.
     Sum { base: u64, above: u64 },
 }
 
@@ -386,8 +388,8 @@ impl IndexHeader {
         bytes
     }
 
-    /// Checks that the index belongs to this segment. The expected record count and store length
-    /// must come from the manifest.
+    /// Checks that the index belongs to the given segment. The caller must take the expected number
+    /// of records and the store's length from the MANIFEST.
     ///
     /// # Errors
     /// Returns the first difference between the header and the expected values.
@@ -439,7 +441,8 @@ impl IndexHeader {
     /// Checks a whole body.
     ///
     /// # Errors
-    /// `BodyLength` if the length is wrong. `BodyCrc` if the checksum is wrong.
+    /// Returns `BodyLength` if the body has the wrong length, and `BodyCrc` if it has the wrong
+    /// checksum.
     #[cfg(test)]
     pub(crate) fn verify_body(&self, body: &[u8]) -> Result<(), IndexDefect> {
         let mut check = self.check_body();
@@ -586,7 +589,8 @@ impl BodyCheck {
     /// Returns the result of the check. Call this function after the last `update`.
     ///
     /// # Errors
-    /// `BodyLength` if the body has a wrong length. `BodyCrc` if the checksum does not match.
+    /// Returns `BodyLength` if the body has the wrong length, and `BodyCrc` if it has the wrong
+    /// checksum.
     pub(crate) fn finish(self) -> Result<(), IndexDefect> {
         if self.found != self.expected {
             return Err(IndexDefect::BodyLength { expected: self.expected, found: self.found });

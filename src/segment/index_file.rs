@@ -1,9 +1,9 @@
 //! Opens, checks, rebuilds, and writes index files.
 //!
-//! Invariants: an index file is used only if it is complete and belongs to the segment. Its record
-//! count and store length must match the segment too. New index files are written under a temporary
-//! name, and then renamed. If part of the store is unreadable, a rebuilt index omits the records in
-//! that part. [`Scanned::unreadable`] reports where the part begins.
+//! Invariant: an index file is used only if it is complete and matches the segment's identity,
+//! record count, and length. New index files are written under a temporary name, and then renamed.
+//! If some bytes of the store are unreadable, a rebuilt index omits the records in those bytes.
+//! [`Scanned::unreadable`] reports the first unreadable position.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,7 +31,8 @@ enum IndexBody {
 }
 
 impl FileIndex {
-    /// Opens an index file. If `checked` is true, skips verifying the body's checksum.
+    /// Opens an index file. `checked` means that the body's checksum was already verified, so this
+    /// call skips that step.
     pub(super) fn load(
         place: &Place,
         id: u64,
@@ -78,7 +79,8 @@ impl FileIndex {
 pub(super) enum Unusable {
     /// The index file is missing or wrong, and must be rebuilt.
     Defect(String),
-    /// The system currently refuses to open the index file. The file may be intact.
+    /// The operating system refused to open the index file. The error may be temporary, and the
+    /// file may be intact.
     Refused(std::io::Error),
 }
 
@@ -108,8 +110,8 @@ impl std::fmt::Display for Unusable {
     }
 }
 
-/// Opens an index file, and checks that its header matches the manifest. If `checked` is true,
-/// skips verifying the body's checksum.
+/// Opens an index file, and checks that its header matches the MANIFEST. `checked` means that the
+/// body's checksum was already verified, so this call skips that step.
 pub(super) fn open_index(
     disk: &dyn Disk,
     directory: &Path,
@@ -197,8 +199,8 @@ pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> S
     };
     let outcome = scan::scan(store, &extent, |frame| {
         let ordinal = frame.header.ordinal;
-        // The scan returns the ordinals in ascending order. So each skipped ordinal is a missing
-        // record, and gets `NO_FRAME`.
+        // If the scan skips an ordinal, that record is missing and gets `NO_FRAME`. The record
+        // cannot appear later, because the scan returns ordinals in ascending order.
         if frame.header.kind.is_record() && (index.len()..count).contains(&ordinal) {
             leave_out_up_to(ordinal);
             let _ = index.push(frame.position); // Positions in a store always fit.
@@ -208,15 +210,15 @@ pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> S
     Scanned { index, unreadable: outcome.unreadable.first().map(|range| range.start) }
 }
 
-/// Whether a sealed segment has an index file with the right record count and store length. This
-/// function reads only the header of the index file.
+/// Whether a sealed segment has an index file that matches the segment's record count and length.
+/// Reads only the header of the index file.
 pub(crate) fn has_index(place: &Place, id: u64, base: u64, sealed: SealedEnd) -> bool {
     let count = record_count(base, sealed.next_offset, sealed.length);
     open_index(place.disk.as_ref(), &place.directory, &place.uuid, id, count, sealed.length, true).is_ok()
 }
 
 /// Scans the sealed store at `path`, and returns the number of damaged records. Writes the index
-/// file, unless that number exceeds `allowed`.
+/// file only if at most `allowed` records are damaged.
 pub(crate) fn build_index(
     place: &Place,
     path: PathBuf,

@@ -53,8 +53,8 @@ impl Place {
         self.directory.join(name)
     }
 
-    /// Deletes the files of dropped segments. Any leftover files are deleted the next time the log
-    /// is opened.
+    /// Deletes the files of dropped segments. If a deletion fails, the log deletes that file the
+    /// next time it opens.
     pub(crate) fn remove_files(&self, ids: &[u64]) {
         for id in ids {
             for name in [names::store(*id), names::index(*id)] {
@@ -68,7 +68,7 @@ impl Place {
     }
 }
 
-/// The offset and the store position at which a sealed segment ends.
+/// The end of a sealed segment, both as an offset and as a byte position in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SealedEnd {
     pub(crate) next_offset: u64,
@@ -89,7 +89,7 @@ pub(crate) struct Segment {
     opening: Mutex<()>,
     /// Whether the segment was read since the last call of `closed_if_unread`.
     was_read: AtomicBool,
-    /// Whether the index file was already checked after the log was opened.
+    /// Whether the index file has been verified since the log was opened.
     index_checked: AtomicBool,
     first_millis: AtomicU64,
     last_millis: AtomicU64,
@@ -156,10 +156,9 @@ impl Segment {
         }
     }
 
-    /// Lets the caller close the files of an idle segment: returns a copy of the segment without
-    /// open files. A segment is idle if nobody has read it since the last call. Returns `None` if
-    /// the segment is not idle. Also returns `None` if the files are already closed or must stay
-    /// open.
+    /// If nobody has read the segment since the last call, returns a copy that has no open files.
+    /// The caller closes the files by replacing the segment with this copy. Returns `None` if the
+    /// segment was read. Also returns `None` if the files are already closed or must stay open.
     pub(crate) fn closed_if_unread(&self) -> Option<Segment> {
         let SegmentIndex::File { rebuilt, .. } = &self.index else { return None };
         let end = self.sealed.filter(|_| self.store.get().is_some() && rebuilt.get().is_none())?;
@@ -173,7 +172,7 @@ impl Segment {
         Some(closed)
     }
 
-    /// Returns the number of bytes that the segment uses, without reserved space.
+    /// Returns the size of the segment in bytes, excluding preallocated space.
     pub(crate) fn bytes(&self) -> u64 {
         match self.sealed {
             Some(sealed) => sealed.length,
@@ -307,8 +306,8 @@ impl Segment {
                 "the index or the record is damaged, so the log builds a new index"
             );
             self.rebuild_index(rebuilt)?;
-            // If the new index lacks the record, keep the original failure in `failed` for the
-            // error message.
+            // The rebuilt index may lack the record. In that case, `failed` keeps the error of the
+            // first read, for the error message.
             if let Some(position) = self.position(ordinal)? {
                 match store.read(position, ordinal, verify, self.place.use_maps) {
                     Ok((payload, header)) => {
@@ -357,8 +356,8 @@ impl Segment {
     }
 
     /// Scans the whole store for a record. Caches the scan result if the whole store was readable.
-    /// `Err` means that the record was not found, but may be in an unreadable part. The error
-    /// contains the first unreadable position.
+    /// `Err` means that the scan did not find the record, and that some bytes were unreadable. The
+    /// `Err` value is the first unreadable position.
     fn search(&self, store: &Store, ordinal: u32) -> std::result::Result<Option<u64>, u64> {
         if let Some(index) = self.scanned.get() {
             return Ok(index.get(ordinal));
@@ -386,7 +385,7 @@ impl Segment {
     /// Returns the end position of record `offset - 1`. The log can be truncated at this position.
     pub(crate) fn position_behind(&self, offset: u64) -> Result<u64> {
         let before = self.read(offset.saturating_sub(1), true);
-        // If the previous record is damaged, use the start of the record at `offset`.
+        // If record `offset - 1` is damaged, use the start position of record `offset`.
         before
             .map(|(_, positions)| positions.end)
             .or_else(|error| self.read(offset, true).map(|(_, positions)| positions.start).map_err(|_| error))
@@ -468,8 +467,8 @@ impl Segment {
         let count = record_count(self.base, end, length.min(store.published()));
         let scanned = scan_index(store, self.base, count, length);
         let bytes = encode_index(&self.place.uuid, self.id, length, &scanned.index, count);
-        // Save only a complete index. A read error may be temporary, so a later scan may find more
-        // records.
+        // Do not save an incomplete index. The scan may have missed records because of a temporary
+        // I/O error, and the next scan may find them.
         let whole = count == self.count() && scanned.unreadable.is_none();
         let kept =
             whole && self.place.writable && write_index_bytes(&self.place, self.id, &bytes, false).is_ok();

@@ -1,8 +1,8 @@
 //! Reads an unsealed segment while another process is appending to it.
 //!
-//! The newest frames may be incomplete, and the writer may replace them after a failed write.
-//! Invariant: a record enters the index only after a later frame proves that the record is durable.
-//! An indexed record never changes.
+//! The newest frames may be incomplete, and the writer may replace them after a failed write. So a
+//! record enters the index only when a later frame proves that the record is durable. Once a record
+//! is in the index, it never changes.
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -46,9 +46,9 @@ pub(crate) fn open_store(place: &Place, id: u64) -> Result<Arc<Store>> {
 }
 
 impl Growing {
-    /// Prepares to read the records of `store`. `known` is the end of the durable records according
-    /// to the MANIFEST, as `(offset, position)`. An unreadable record before that point counts as
-    /// damaged.
+    /// Prepares to read the records of `store`. `known` is the `(offset, position)` at which the
+    /// durable records end, according to the MANIFEST. An unreadable record before `known` counts
+    /// as damaged.
     pub(crate) fn new(
         place: &Arc<Place>,
         store: Arc<Store>,
@@ -73,7 +73,8 @@ impl Growing {
         }
     }
 
-    /// The offset after the last record that was read.
+    /// Returns the offset after the last record found so far, even if that record is not durable
+    /// yet.
     pub(crate) fn end(&self) -> u64 {
         self.segment.base.saturating_add(u64::from(self.next_ordinal()))
     }
@@ -97,7 +98,8 @@ impl Growing {
         if self.read_on()? {
             return Ok(());
         }
-        // The other process may have replaced the `unproven` records after a failed write.
+        // If a write failed in the other process, that process may have replaced the `unproven`
+        // records.
         let replaced = match (self.unproven.back(), &self.last) {
             (Some(record), Some(last)) => self.header_at(record.position)? != Some(*last),
             _ => false,
@@ -170,7 +172,8 @@ pub(crate) fn base_of(store: &Store) -> Result<Option<u64>> {
     Ok(store::parse_base(&sector, store.seed()).map(|base| base.offset))
 }
 
-/// A scan source for a store that another process is writing. The last bytes may not be durable.
+/// Lets a scan read a store while another process is writing to it. The last bytes may not be
+/// durable.
 struct Written<'a>(&'a Store, u64);
 
 impl Source for Written<'_> {

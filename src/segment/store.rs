@@ -1,11 +1,11 @@
 //! A store: the file that contains the frames of a segment.
 //!
 //! A store contains a head sector, a base sector, and then the frames. The head is written when the
-//! file is created. The base sector holds the offset of the first record. That offset is not known
-//! in advance, so the base sector is written with the first frames.
+//! file is created. The base sector holds the offset of the first record, which is still unknown at
+//! that time. So the base sector is written later, together with the first frames.
 //!
-//! Readers may read up to a position called the *published end*. Invariants: the bytes below this
-//! position never change, and are never truncated. These rules make memory-mapped reads safe.
+//! Readers may read up to a position called the *published end*. Invariant: the bytes before the
+//! published end are never changed or truncated. This invariant makes memory-mapped reads safe.
 
 mod sectors;
 
@@ -32,7 +32,7 @@ pub(crate) use sectors::{SECTOR, encode_base, parse_base, parse_base_unseeded};
 pub const FIRST_FRAME: u64 = 2 * SECTOR_BYTES;
 /// The position of the base sector.
 pub const BASE_POSITION: u64 = SECTOR_BYTES;
-/// This build reads and writes this version of the store format.
+/// The version of the store format that Stonelog reads and writes.
 pub const FORMAT_VERSION: u32 = 1;
 
 /// The number of bytes to preallocate for a new store.
@@ -40,7 +40,7 @@ pub(crate) const FIRST_RESERVE: u64 = 64 << 10;
 const LARGEST_RESERVE: u64 = 16 << 20;
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
-/// The bytes of a record. These bytes are either a part of a memory map or a copy.
+/// The bytes of a record: either a slice of a memory map, or an owned copy.
 #[derive(Clone)]
 pub(crate) enum Payload {
     Mapped { map: Arc<Map>, start: u64, end: u64 },
@@ -51,7 +51,8 @@ impl Payload {
     #[inline]
     pub(crate) fn bytes(&self) -> &[u8] {
         match self {
-            // This range was checked earlier, so it is always below the published end.
+            // The range is always below the published end. It was checked before this `Payload` was
+            // created.
             Payload::Mapped { map, start, end } => {
                 let bytes = map.bytes(*start..*end);
                 debug_assert!(bytes.is_some(), "the published end of a map has decreased");
@@ -85,7 +86,7 @@ pub(crate) struct Store {
     file: Arc<dyn DiskFile>,
     reserved: AtomicU64,
     published: AtomicU64,
-    /// This process has already written zeros up to this position.
+    /// The position up to which this process has filled the preallocated space with zeros.
     zeroed: AtomicU64,
     /// The memory map, created lazily.
     map: OnceLock<Option<Arc<Map>>>,
@@ -104,8 +105,8 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Deletes any leftover file of this store. An earlier attempt to create the store may have
-    /// failed, for example on a full disk.
+    /// Deletes the file of store `id`, if it exists. A failed attempt to create the store can leave
+    /// such a file, for example on a full disk.
     pub(crate) fn clear_place(disk: &dyn Disk, directory: &Path, id: u64) -> Result<()> {
         let path = directory.join(names::store(id));
         // The deletion is part of creating the store, so the error says "creating".
@@ -235,8 +236,9 @@ impl Store {
         self.published.load(Ordering::Acquire)
     }
 
-    /// Preallocates the file up to at least `end`. The file usually doubles in size, but the step
-    /// is capped at `LARGEST_RESERVE`. The step is larger only if needed to reach `end`.
+    /// Preallocates the file up to at least `end`. The file usually doubles in size, but grows by
+    /// at most `LARGEST_RESERVE` bytes. If that growth is too small, the file grows to exactly
+    /// `end`.
     pub(crate) fn reserve(&self, end: u64, most: u64) -> Result<()> {
         let _growing = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = self.reserved();
@@ -267,7 +269,7 @@ impl Store {
     }
 
     /// Keeps the file open until the returned [`Hold`] is dropped. This call may have to reopen the
-    /// file, which fails if the process is out of file handles.
+    /// file. Reopening fails if the process has too many open files.
     pub(crate) fn hold(&self) -> Result<Hold> {
         Hold::on(&self.file).map_err(|error| Error::io("opening", &self.path, None, error))
     }
@@ -277,8 +279,8 @@ impl Store {
             .map_err(|error| Error::io_or_no_space("writing", &self.path, bytes.len() as u64, error))
     }
 
-    /// Writes a hint: bytes that do not need to survive a crash. A hint does not require a sync
-    /// before the file is closed.
+    /// Writes a hint: bytes that may safely be lost in a crash. The file can be closed without
+    /// syncing the hint.
     pub(crate) fn write_hint(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         disk::retry_interrupted(|| self.file.write_hint_at(bytes, position)).map(|_| ())
     }
@@ -287,7 +289,7 @@ impl Store {
     /// to write.
     ///
     /// The zeros make later syncs faster. Once the zeros are on disk, new records only overwrite
-    /// existing blocks. Overwriting a block needs no update of filesystem metadata.
+    /// existing blocks. So a sync does not have to write any filesystem metadata.
     pub(crate) fn zero_ahead(&self, end: u64, ahead: u64) -> io::Result<()> {
         let zeroed = self.zeroed.load(Ordering::Relaxed);
         let until = end.saturating_add(ahead).min(self.reserved());
@@ -304,7 +306,7 @@ impl Store {
         Ok(())
     }
 
-    /// Syncs the store. After an error, the content of the disk is unknown.
+    /// Syncs the store. After an error, it is unknown which bytes reached the disk.
     pub(crate) fn sync(&self, disk: &dyn Disk) -> Result<()> {
         disk::sync_file(disk, self.file.as_ref()).map_err(|error| Error::failed_sync(&self.path, error))
     }
@@ -351,8 +353,8 @@ impl Store {
             .map_err(|error| Error::io("reading", &self.path, Some(position), error))
     }
 
-    /// Returns a memory map that contains all bytes below `end`. Returns `None` if memory maps are
-    /// not available, or if there are too many of them.
+    /// Returns a memory map that contains all bytes below `end`. Returns `None` if mapping is
+    /// unavailable, or if too many maps already exist.
     #[inline]
     fn mapped(&self, end: u64) -> Option<Arc<Map>> {
         let first = match self.map.get() {
@@ -386,7 +388,8 @@ impl Store {
         }
     }
 
-    /// Returns a larger memory map. A large batch can make the store outgrow its first map.
+    /// Returns a memory map that reaches `end`, when the store's first map is too short. A large
+    /// batch can extend the store beyond its first map.
     #[cold]
     fn mapped_larger(&self, end: u64) -> Option<Arc<Map>> {
         let mut larger = self.larger_map.lock().unwrap_or_else(PoisonError::into_inner);
@@ -396,7 +399,8 @@ impl Store {
         larger.as_ref().inspect(|map| map.publish(self.published())).cloned()
     }
 
-    /// Reads the record `ordinal`, whose frame must be at `position`.
+    /// Reads record `ordinal` from the frame at `position`. Fails if that frame belongs to another
+    /// record.
     #[inline]
     pub(crate) fn read(
         &self,
@@ -428,7 +432,7 @@ impl Store {
         verify: bool,
         published: u64,
     ) -> Result<(Payload, Header), ReadFailure> {
-        // For a small record, the first read returns the whole frame.
+        // Read more than the header, so that a small record needs only one read.
         const FIRST_READ: usize = 1024;
         if position.checked_add(HEADER_BYTES).is_none_or(|end| end > published) {
             return Err(ReadFailure::Defect(Defect::LengthBeyondEnd));

@@ -1,9 +1,9 @@
 //! Reads a segment's frames in order, without the index.
 //!
 //! A `Walk` remembers where the next frame should begin, and reads from the store's memory map.
-//! Without a map, it loads many records at once into a buffer called the *window*. Invariant:
-//! `step` always checks the frame's ordinal and bounds. If `verify` is set, `step` checks the
-//! checksum too. If a check fails, the caller falls back to the index.
+//! Without a map, the walk loads many records at once into a buffer called the *window*. `step`
+//! always checks the frame's ordinal and bounds. If `verify` is set, `step` verifies the checksum
+//! too. If `step` rejects the frame, the caller uses the index to find the record.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,8 +17,9 @@ use crate::segment::store::{self, Payload, Store};
 /// The size of the first read into a window, in bytes. This size is small, because a reader may
 /// stop after a few records.
 const FIRST_WINDOW: usize = 16 << 10;
-/// The read buffer doubles with each read, up to this size. A larger buffer would not stay in the
-/// CPU cache. Exception: if a single frame is larger, the buffer grows to hold it.
+/// The window doubles in size with each read, up to this limit. The limit keeps the window small
+/// enough for the CPU cache. The window exceeds the limit only when a single frame needs more
+/// space.
 const LARGEST_WINDOW: usize = 256 << 10;
 /// The size of the first prefetch from a memory map, in bytes. The size doubles with each prefetch,
 /// up to `LARGEST_AHEAD`.
@@ -35,8 +36,8 @@ pub(crate) struct Walk {
     /// The expected position and ordinal of the next frame.
     position: u64,
     ordinal: u32,
-    /// The offset after the segment's last record. After a truncation, the store may still contain
-    /// old frames after this record.
+    /// The offset at which the segment ends. The walk must stop there, because the store may still
+    /// contain the frames of truncated records.
     end: u64,
 }
 
@@ -50,8 +51,8 @@ enum Source {
 #[derive(Debug)]
 struct Ahead {
     map: Arc<Map>,
-    /// All bytes below `end` were already prefetched. When the walk reaches `next`, it prefetches
-    /// more.
+    /// The walk starts another prefetch when it reaches the position `next`. All bytes below `end`
+    /// are already prefetched.
     next: u64,
     end: u64,
     length: u64,
@@ -91,8 +92,8 @@ impl Walk {
         }
     }
 
-    /// Reads the next record, which must have this `offset`. Returns the range of its payload. To
-    /// get the bytes, pass this range to [`Walk::bytes`].
+    /// Reads the next record, and returns the byte range of its payload. `offset` is the record's
+    /// expected offset. To get the payload, pass the range to [`Walk::bytes`].
     #[inline]
     pub(crate) fn step(&mut self, offset: u64) -> Option<Range<u64>> {
         if offset >= self.end {
@@ -136,8 +137,8 @@ impl Walk {
     }
 
     /// Like [`Walk::bytes`], but the result stays valid after the next `step`. Without a memory
-    /// map, this function copies the bytes out of the read buffer. Sharing would keep the whole
-    /// buffer alive for one small record.
+    /// map, this function copies the bytes out of the window. If the result shared the window
+    /// instead, one small record would keep the whole window in memory.
     #[inline]
     pub(crate) fn payload(&self, range: Range<u64>) -> Payload {
         match &self.source {
@@ -196,7 +197,8 @@ impl Window {
         let there = usize::try_from(published.checked_sub(position)?).unwrap_or(usize::MAX);
         let length = wanted.min(there);
         self.filled = 0;
-        // Replace the buffer if it is too small, or if a large frame made it oversized.
+        // Replace the buffer if it is too small, or if it grew beyond `LARGEST_WINDOW` for a large
+        // frame.
         if length > self.buffer.len() || self.buffer.len() > LARGEST_WINDOW {
             self.buffer = vec![0; length];
         }

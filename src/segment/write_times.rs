@@ -1,8 +1,8 @@
 //! Finds out when the records of a segment were written.
 //!
-//! Only some frames store a timestamp. The first record of each write has one. Every record whose
-//! ordinal is a multiple of [`TIMED_EVERY`] has one too. Invariant: if a record's time is unknown,
-//! a search by time never skips that record.
+//! Only some frames contain a timestamp. The first record of each write has a timestamp. So does
+//! every record whose ordinal is a multiple of [`TIMED_EVERY`]. Invariant: a search by time treats
+//! a record with an unknown time as a possible match.
 
 use std::sync::atomic::Ordering;
 
@@ -22,7 +22,8 @@ enum InFrame {
 }
 
 impl Segment {
-    /// Remembers the time of a write. The first call also sets the time of the first record.
+    /// Sets the timestamp of the segment's last record. The first call also sets the timestamp of
+    /// its first record.
     pub(crate) fn touch(&self, nanos: u64) {
         let millis = nanos / NANOS_EACH_MILLI;
         let _ = self.first_millis.compare_exchange(0, millis, Ordering::Relaxed, Ordering::Relaxed);
@@ -41,8 +42,8 @@ impl Segment {
     /// milliseconds since the Unix epoch, or 0 if unknown.
     pub(crate) fn time_range(&self, count: u32) -> (u64, u64) {
         let last = self.last_millis.load(Ordering::Relaxed);
-        // Read the times from the frames, because an earlier process may have written some of these
-        // records.
+        // Read the timestamps from the frames. The values in memory do not cover records that an
+        // earlier process wrote.
         let look =
             |ordinal| self.written_at(ordinal, true).ok().flatten().map(|nanos| nanos / NANOS_EACH_MILLI);
         let last = if last == 0 { count.checked_sub(1).and_then(look).unwrap_or(0) } else { last };
@@ -59,9 +60,10 @@ impl Segment {
         (self.sealed.is_some() && millis > 0).then_some((start, start.saturating_add(NANOS_EACH_MILLI)))
     }
 
-    /// Returns when record `ordinal` was written. Only some frames have a timestamp, so this
-    /// function searches backward from the record for the nearest one. If it meets a damaged frame,
-    /// it searches forward instead. Returns `None` if no nearby frame has a timestamp.
+    /// Returns the time at which record `ordinal` was written. If the record's frame has no
+    /// timestamp, uses the nearest timestamp before the record. If a damaged frame interrupts this
+    /// backward search, uses the nearest timestamp after the record. Returns `None` if no nearby
+    /// frame has a timestamp.
     pub(crate) fn written_at(&self, ordinal: u32, verify: bool) -> Result<Option<u64>> {
         let mut is_damaged = false;
         for before in (ordinal.saturating_sub(TIMED_EVERY)..=ordinal).rev() {
@@ -86,7 +88,8 @@ impl Segment {
         let store = self.store()?;
         let at = |position| store.time_at(position, ordinal, verify, self.place.use_maps);
         let mut found = self.position(ordinal)?.map(at);
-        // Call `read` for its side effect: it rebuilds a wrong index.
+        // The index entry may be wrong. If so, `read` rebuilds the index, and the lookup can be
+        // repeated.
         if !matches!(found, Some(Ok(_)))
             && self.read(self.base.saturating_add(u64::from(ordinal)), verify).is_ok()
         {
@@ -114,9 +117,9 @@ impl Segment {
                 time => (low, is_known) = (middle + 1, time.is_some()),
             }
         }
-        // If the time of record `low - 1` is unknown, that record might match too. Return 0 in that
-        // case, so that the caller misses nothing. Times can be unknown only for damaged records
-        // and at the start of a segment.
+        // If record `low - 1` has an unknown timestamp, it might have been written at `nanos` or
+        // later. Return 0 in that case, so that the caller misses no record. A timestamp can be
+        // unknown only for a damaged record, or at the start of a segment.
         Ok(if is_known { low } else { 0 })
     }
 }

@@ -1,7 +1,7 @@
 //! This node's identity and its list of known peers.
 //!
 //! The file `node` in the data directory contains the identity. Invariants: Each new data directory
-//! gets a unique raft id. The node counts its own starts, and saves the new count before it
+//! gets a unique raft id. At each start, the node increments and saves its start counter before it
 //! contacts other nodes.
 
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ impl Identity {
     pub(crate) fn start(file: &Sidecar, member: u64, disk: &dyn Disk) -> io::Result<Identity> {
         let mut identity = match file.load()? {
             Some(bytes) => Identity::decode(bytes).map_err(damaged)?,
-            // The raft id is never 0, because openraft's default vote is for node 0.
+            // The raft id must not be 0, because openraft uses id 0 in its default vote.
             None => Identity {
                 cluster: None,
                 member,

@@ -40,9 +40,9 @@ impl Sidecar {
         self.save_newest(|| contents)
     }
 
-    /// Replaces the file's content. When this function returns, the new content is durable. The
-    /// function calls `contents` while it holds the `saving` lock, so an older state never
-    /// overwrites a newer one.
+    /// Replaces the file's content with the result of `contents`. When this function returns, the
+    /// new content is durable. `contents` runs under the `saving` lock, so a concurrent call cannot
+    /// overwrite new data with stale data.
     pub(crate) fn save_newest<B: AsRef<[u8]>>(&self, contents: impl FnOnce() -> B) -> io::Result<()> {
         let _saving = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
         let contents = contents();

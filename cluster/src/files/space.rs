@@ -1,9 +1,9 @@
 //! Checks whether this node's disk has space for new records.
 //!
-//! Removing records requires a new Raft entry, so a node must be able to write even on a full disk.
-//! For this purpose, each node keeps two reserves of equal size: free disk space, and a file named
-//! `reserve`. After a "disk full" error, the node deletes the file and restarts the log. Invariant:
-//! the node accepts records only while both reserves have their full size.
+//! To remove records, a node must write a new Raft entry, even if its disk is full. Each node
+//! therefore keeps two reserves of equal size: free disk space, and a file named `reserve`. After a
+//! "disk full" error, the node deletes that file and restarts the failed log. Invariant: the node
+//! accepts records only while both reserves have their full size.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -83,8 +83,8 @@ impl Space {
             free = free.saturating_sub(self.bytes);
             self.held.store(held, Ordering::Relaxed);
         }
-        // Once the disk counts as full, wait until the free space is 25% above the limit. Without
-        // this margin, `is_full` could flip with every record.
+        // A full disk counts as full until its free space is 25% above `self.bytes`. Without this
+        // margin, `is_full` could change with every record.
         let wanted = if self.is_full() { self.bytes.saturating_add(self.bytes / 4) } else { self.bytes };
         self.set_full(!held || free < wanted);
     }
@@ -158,8 +158,8 @@ mod tests {
         space.look();
         assert!(space.is_full());
 
-        // Simulate a failed write: the node deletes its reserve. The freed space must stay free, so
-        // the next check must not create the reserve again.
+        // Delete the file `reserve`, as the node does after a failed write. Check that `look` does
+        // not recreate the file, because the logs need the freed space.
         space.release();
         assert_eq!(disk.used_bytes(), 0);
         space.look();

@@ -1,10 +1,10 @@
 //! Defines the entries of the Raft log, and their encoding on disk and in messages.
 //!
-//! Each entry is stored as one Stonelog record, whose offset is the entry's Raft index. An entry
-//! contains a batch of operations and the user's records, which have their own offsets. Invariant:
-//! every entry stores the offset of its first user record. An entry without user records stores the
-//! offset of the next user record. A binary search over these stored offsets finds the entry for
-//! any user record.
+//! Each entry is stored as one Stonelog record, at an offset equal to the entry's Raft index. An
+//! entry contains operations and user records, and the user records are numbered separately from
+//! the entries. Invariant: `first_offset` is the offset of the entry's first user record. In an
+//! entry without user records, it is the offset of the next user record. A binary search on
+//! `first_offset` can therefore find the entry for any user record.
 //!
 //! ```text
 //! entry:      version u8 | kind u8 | term u64 | leader u64 | first offset u64 | records u32 | body
@@ -38,8 +38,8 @@ type Payload = EntryPayload<Operations, u64, EmptyNode>;
 #[derive(Clone)]
 pub(crate) struct Entry {
     pub(crate) log_id: LogId,
-    /// The offset of the first user record in the entry. An entry without user records stores the
-    /// offset of the next user record. The store sets this field.
+    /// The offset of the entry's first user record. In an entry without user records, it is the
+    /// offset of the next user record. `replica::store` sets this field when it appends the entry.
     pub(crate) first_offset: u64,
     pub(crate) payload: Payload,
 }

@@ -1,8 +1,8 @@
 //! Defines and encodes the operations that change the replicated state.
 //!
 //! Invariant: the encoding of an operation never changes. A new kind of operation gets a new tag
-//! and a new [`Operation::level`]. The leader appends an operation only if every member supports
-//! the operation's level.
+//! and a new format version ([`Operation::level`]). The leader appends an operation only if every
+//! member can read that version.
 
 use crate::format::codec::{Malformed, Put, Reader};
 
@@ -14,8 +14,8 @@ pub(crate) const LEVEL: u32 = 1;
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
-    /// Appends records. The producer has received the answers for all sequence numbers below
-    /// `confirmed`.
+    /// Appends records. `number` is the sequence number of this write. The producer has already
+    /// received an answer for every write with a number below `confirmed`.
     Write { producer: u64, number: u64, confirmed: u64, records: u32 },
     /// Registers a new producer.
     Register,
@@ -31,8 +31,8 @@ pub(crate) enum Operation {
     /// Adds a member, or changes the address of a member. `replaces` is the raft id of the replaced
     /// member, if there is one.
     Join { member: u64, raft: u64, address: String, level: u32, replaces: Option<u64> },
-    /// Removes the member with this raft id. If a new node replaces the member, the new node has a
-    /// different raft id. So a delayed retry cannot remove the new node by mistake.
+    /// Removes the member with this raft id. A replacement node always gets a new raft id, so a
+    /// delayed `Leave` cannot remove the replacement by mistake.
     Leave { raft: u64 },
     /// Creates a log on all members.
     Create { log: String },
@@ -54,7 +54,7 @@ impl Operation {
         if let Operation::Write { records, .. } = self { *records } else { 0 }
     }
 
-    /// The level that a node needs to read this operation. See [`LEVEL`].
+    /// The format version that a node must support to read this operation. See [`LEVEL`].
     pub(crate) fn level(&self) -> u32 {
         match self {
             Operation::Write { .. }

@@ -1,8 +1,8 @@
 //! The replicated state of one log: the result of applying all its entries.
 //!
 //! [`State::apply`] is a pure function of the state and the next entry. Invariant: all nodes that
-//! applied the same entries have the same state. So this module uses no clock, no random numbers,
-//! and no disk.
+//! applied the same entries have the same state. To keep this invariant, the module uses no clock,
+//! no random numbers, and no disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,12 +44,12 @@ pub(crate) enum Outcome {
 /// What the state knows about a producer. The leader uses this data to deduplicate retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Producer {
-    /// The index of the entry with the producer's last write.
+    /// The Raft index of the producer's last write.
     used: u64,
     /// The producer has received the answers to all writes below this sequence number.
     confirmed: u64,
-    /// Maps the sequence number of each recent write to the offset of its first record. The leader
-    /// answers a retry with this offset.
+    /// The recent writes, as a map: sequence number -> offset of the write's first record. If the
+    /// producer retries a write, the leader answers with the stored offset.
     answers: BTreeMap<u64, u64>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Member {
     /// The member's raft id. Each data directory has its own raft id.
     pub(crate) raft: u64,
     pub(crate) address: String,
-    /// The highest encoding level that the node can read.
+    /// The highest format version (`LEVEL`) that the node can read.
     pub(crate) level: u32,
 }
 
@@ -98,8 +98,8 @@ pub(crate) enum Known {
     New,
     /// The write was appended before, at this offset.
     Applied(u64),
-    /// `State` no longer remembers this write. Either the producer was evicted, or the producer has
-    /// already confirmed the answer.
+    /// `State` no longer remembers this write. Either `State` has evicted the producer, or the
+    /// producer has confirmed that it received the answer.
     Unknown,
     /// The producer has too many unconfirmed writes.
     TooMany,
@@ -109,8 +109,8 @@ impl State {
     /// Applies the next entry. Returns one outcome for each operation, in the same order.
     ///
     /// # Errors
-    /// Returns a description of the problem if the entry is invalid. An invalid entry means that
-    /// the local log is damaged and must stop.
+    /// Returns an error message if the entry is invalid. An invalid entry means that the local log
+    /// is damaged, so the caller must stop that log.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Vec<Outcome>, String> {
         if entry.first_offset != self.next_offset {
             return Err(format!(
@@ -162,8 +162,8 @@ impl State {
             }
             Operation::Commit { consumer, expected, position } => {
                 let current = self.consumers.get(&consumer).copied();
-                // Succeed if the consumer is already at the new position. The caller may be
-                // retrying because the first answer was lost.
+                // Succeed if the consumer is already at `position`. This commit may be a retry of a
+                // successful commit whose answer was lost.
                 if current == expected || current == Some(position) {
                     self.consumers.insert(consumer, position);
                     Outcome::Done
@@ -268,7 +268,7 @@ impl State {
 }
 
 impl Catalogue {
-    /// The highest encoding level that all members can read. See `LEVEL`.
+    /// The highest format version that all members can read. See `LEVEL`.
     pub(crate) fn level(&self) -> Option<u32> {
         self.members.values().map(|member| member.level).min()
     }

@@ -1,8 +1,8 @@
 //! The messages between nodes, and their encoding.
 //!
-//! A connection begins with a [`Hello`] from each side. After the greetings, the client sends
-//! requests and the server answers them. Invariant: decoding invalid bytes returns [`Malformed`],
-//! and has no other effect.
+//! A connection begins with a [`Hello`] from each side. Then the client sends requests, and the
+//! server answers them. Invariant: if the bytes are invalid, the decoder returns [`Malformed`] and
+//! has no side effects.
 
 use bytes::Bytes;
 use openraft::raft::{
@@ -22,7 +22,7 @@ const MAGIC: u64 = u64::from_le_bytes(*b"STONECLU");
 /// they use the lower version.
 pub(crate) const PROTOCOL: u32 = 1;
 
-/// The greeting, which identifies the sending node.
+/// The first message on a connection. It identifies the sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub(crate) protocol: u32,
@@ -34,8 +34,8 @@ pub(crate) struct Hello {
     pub(crate) raft: u64,
     /// How many times a node has started with this data directory.
     pub(crate) starts: u64,
-    /// A random id that changes at each start. If two nodes run from copies of the same data
-    /// directory, this id tells them apart.
+    /// A random id that changes at each start. It distinguishes two nodes that run from copies of
+    /// the same data directory.
     pub(crate) run: u64,
     /// The address that other nodes use to connect to the node.
     pub(crate) address: String,
@@ -83,7 +83,7 @@ impl Hello {
 
 /// The rejection message that a stopping node sends to new connections.
 pub(crate) const STOPPING: &str = "this node is stopping";
-/// A node recognizes that it was removed when a peer's rejection message contains this text.
+/// If a peer rejects a connection with this text, the node knows that the cluster has removed it.
 pub(crate) const REMOVED: &str = "was removed from this cluster";
 
 /// A request to another node.
@@ -100,8 +100,8 @@ pub(crate) enum Request {
     Transfer { log: String, request: TransferLeaderRequest<Types> },
     /// An operation for the leader.
     Propose { log: String, proposal: Proposed },
-    /// Asks the leader for the Raft read index. The entries below this index contain all
-    /// acknowledged records.
+    /// Asks the leader for the Raft read index. Every acknowledged record is in an entry below that
+    /// index.
     ReadIndex { log: String },
 }
 
@@ -152,8 +152,8 @@ pub(crate) enum Answer {
     /// The expected offset was wrong, so nothing was appended. The value is the log's actual next
     /// offset.
     Unexpected(u64),
-    /// The cluster no longer remembers this producer. So the leader cannot tell whether an earlier
-    /// attempt succeeded.
+    /// The cluster no longer remembers this producer. So the leader cannot tell whether it has
+    /// already appended this write.
     UnknownProducer,
     /// Nothing was appended, because too many operations are waiting.
     Busy,

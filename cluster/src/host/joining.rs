@@ -1,9 +1,8 @@
 //! Creates a cluster, or joins an existing cluster.
 //!
-//! A node with an empty directory asks its peers whether they belong to a cluster. If any peer
-//! does, the node joins that cluster. If all peers answer no, the node with the lowest id creates
-//! the cluster. The other nodes join it. Invariant: only one of the nodes creates a cluster, so
-//! there are never two clusters.
+//! A node with an empty directory asks each peer: "Do you belong to a cluster?" If any peer answers
+//! yes, the node joins that peer's cluster. If all peers answer no, the node with the lowest id
+//! creates a cluster, and the others join. Invariant: the nodes never create two clusters.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,11 +22,11 @@ use crate::net::link::Link;
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a starting node waits for answers from the other nodes.
 const GREETING: Duration = Duration::from_secs(1);
-/// The pause between two log messages about missing peers.
+/// The pause between two tracing messages about peers that do not answer.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// A placeholder for `replaces` in a join request. A new node does not know the old member's raft
-/// id, so `Host::complete` fills it in.
+/// A placeholder for `replaces` in a join request. A new node does not know the raft id of the
+/// member that it replaces. `Host::complete` changes the placeholder to that id.
 const ANYBODY: u64 = 0;
 
 impl Host {
@@ -67,9 +66,9 @@ impl Host {
         }
     }
 
-    /// Tells the peers that this node has started, and how many times. The peers remember the
-    /// count. If this node later starts from an old copy of its directory, the count is too low.
-    /// This lets the peers detect and reject the old copy.
+    /// Sends this node's start counter to the peers, which remember it. The counter lets them
+    /// detect an outdated copy of this node's directory. A node that starts from that copy sends a
+    /// stale counter, and the peers reject the node.
     async fn announce(&self) -> Result<()> {
         let mut addresses = self.shared.peers.addresses();
         addresses.extend(self.shared.config.peers.iter().cloned());
@@ -151,8 +150,8 @@ impl Host {
         }
     }
 
-    /// Fills in `replaces` in a join request. The joining node does not know the raft id of the
-    /// member that it replaces.
+    /// Sets the field `replaces` of a join request. The joining node cannot set this field, because
+    /// it does not know the old member's raft id.
     pub(crate) fn complete(&self, operation: Operation) -> Operation {
         match operation {
             Operation::Join { member, raft, address, level, replaces: Some(ANYBODY) } => {
@@ -188,8 +187,8 @@ impl Host {
                 {
                     return Err(error);
                 }
-                // No new entries arrived, so check whether the cluster has removed this node. If it
-                // has, `announce` fails.
+                // No new entries arrived. The cluster may have removed this node. In that case,
+                // `announce` returns an error.
                 Err(_) => {
                     self.announce().await?;
                     continue;

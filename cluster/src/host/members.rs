@@ -1,10 +1,11 @@
 //! The catalogue lists the members of the cluster. This module makes the membership of each log
 //! match the catalogue.
 //!
-//! A log's leader adds new members as learners (non-voting members). When the learners have caught
-//! up, the leader switches to the new set of voters in one step. If the leader fails during the
-//! switch, the next leader completes it. Invariant: peers accept connections from a removed member
-//! until it has left every log. A log may need the member's vote to complete the removal.
+//! A log's leader adds new members as learners (non-voting members). When the learners are up to
+//! date, the leader switches to the new set of voters in one step. If the leader fails during the
+//! switch, the next leader completes the switch. Invariant: peers accept connections from a removed
+//! member until it has left every log. The reason is that a log may need the member's vote to
+//! complete the removal.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -24,7 +25,7 @@ use crate::replica::group::Group;
 
 /// The pause between two membership checks.
 const PAUSE: Duration = Duration::from_millis(200);
-/// A learner becomes a voter when it is at most this many entries behind.
+/// A learner becomes a voter when it is at most this many entries behind the leader.
 const CAUGHT_UP: u64 = 64;
 
 /// Updates the members of a log regularly, until the log stops.
@@ -62,9 +63,9 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
     if done(&wanted) {
         return Ok(());
     }
-    // Keep a removed member in the catalogue log until it has left all other logs. The member may
-    // still be the leader of one of those logs. It steps down only after the catalogue tells it
-    // about the removal.
+    // Keep replicating the catalogue to a removed member until it has left all other logs. The
+    // member may still be the leader of one of those logs. It resigns only after it reads about its
+    // removal in the catalogue.
     let is_catalogue = &*group.name == CATALOGUE;
     let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
     let logs = node.catalogue().logs;
@@ -143,7 +144,7 @@ impl Host {
         errors.any(|error| error.kind() == ErrorKind::PermissionDenied && error.to_string().contains(REMOVED))
     }
 
-    /// Rejects the connections of all removed members that have left every log.
+    /// Starts to reject connections from each removed member that has left every log.
     pub(crate) fn forget_former_members(&self, catalogue: &Catalogue) {
         let peers = &self.shared.peers;
         for raft in &catalogue.gone {
@@ -153,7 +154,8 @@ impl Host {
         }
     }
 
-    /// Whether `raft` may still be a member of any log on this node.
+    /// Whether the node with id `raft` may still be a member of any log, according to the local
+    /// state.
     fn may_be_in_a_log(&self, catalogue: &Catalogue, raft: u64) -> bool {
         let mut logs = catalogue.logs.keys().map(String::as_str).chain([CATALOGUE]);
         logs.any(|log| self.may_be_in(log, raft))

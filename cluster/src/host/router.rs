@@ -1,7 +1,7 @@
 //! Finds the leader of a log, and repeats a request until a leader answers.
 //!
-//! Invariant: if an attempt gets no answer, it may have appended the records. The outcome then
-//! stays unknown, even if a later attempt is rejected.
+//! Invariant: after an unanswered attempt, the outcome is unknown, because the leader may have
+//! appended the records. The outcome stays unknown even if a leader rejects a retry.
 
 use std::io;
 use std::sync::Arc;
@@ -83,7 +83,8 @@ impl Host {
                 }
                 Attempt::Answer(Answer::UnknownProducer) => Some(Failure::Expired),
                 // The log is already past the expected offset, so nothing was appended. This result
-                // is final: a delayed earlier attempt would fail for the same reason.
+                // is final. If a previous attempt reaches the leader late, it fails the same offset
+                // check.
                 Attempt::Answer(Answer::Unexpected(next)) if proposed.expected < Some(next) => {
                     return Err(Failure::Unexpected(next));
                 }
@@ -120,8 +121,8 @@ impl Host {
         match hint.or_else(|| group.leader()) {
             None => Attempt::Missed,
             Some(leader) if leader == own => Attempt::Answer(group.propose(proposed.clone(), sent).await),
-            // Stop waiting if a new leader is elected. The old leader may be cut off from the
-            // network, and may never answer.
+            // Stop waiting if a new leader is elected. The old leader may be unreachable, and may
+            // never answer.
             Some(leader) => tokio::select! {
                 biased;
                 attempt = self.ask(leader, log, proposed, sent) => attempt,
@@ -160,7 +161,8 @@ impl Host {
         }
     }
 
-    /// Waits until this node has applied everything that was acknowledged before this call.
+    /// Waits until this node has applied all entries that the cluster acknowledged before this
+    /// call.
     pub(crate) async fn latest(&self, log: &str, deadline: Instant) -> Result<(Arc<Group>, Progress)> {
         let latest = async {
             let mut hint = None;

@@ -1,8 +1,8 @@
 //! Starts the logs of this node, and restarts them after temporary failures.
 //!
-//! The catalogue is a special replicated log. It lists all logs of the cluster, and every member
-//! runs the listed logs. Invariant: a damaged log never restarts, because a node that has lost
-//! entries must not vote.
+//! The catalogue is a special replicated log that lists all logs of the cluster. Every member runs
+//! the listed logs. Invariant: a damaged log never restarts. It may have lost entries, so Raft must
+//! not count its vote.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -21,7 +21,7 @@ use crate::replica::store::Failure;
 /// The pause before a failed log starts again.
 const RESTART: Duration = Duration::from_millis(500);
 
-/// The polling interval when the catalogue does not change.
+/// How long `attend` waits for a catalogue change before it runs its checks anyway.
 const RECHECK: Duration = Duration::from_millis(500);
 
 /// The advice in the error message for a damaged log.
@@ -117,7 +117,7 @@ pub(crate) async fn attend(node: Weak<Host>) {
     }
 }
 
-/// Tells the cluster about a new address or a new version of this node. Repeats the request until
+/// Tells the cluster that this node has a new address or format version. Repeats the request until
 /// the catalogue contains the change.
 pub(crate) async fn advertise(node: Weak<Host>) {
     while let Some(host) = node.upgrade() {

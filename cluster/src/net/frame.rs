@@ -1,17 +1,18 @@
 //! Reads and writes messages in frames. A frame contains the length of the message (32 bits), a
 //! request id (64 bits), and the message. An answer repeats the id of its request.
 //!
-//! Invariant: the buffer of a message grows only when bytes arrive. So a peer cannot use up the
-//! memory by sending a false length.
+//! Invariant: the read buffer grows only as bytes arrive. So a peer cannot exhaust this node's
+//! memory by announcing a huge length.
 
 use std::io;
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The maximum size of a message in bytes. The largest entry fits into one message.
+/// The maximum size of a message in bytes. The limit is high enough for the largest possible Raft
+/// entry.
 pub(crate) const MAX_BYTES: usize = 64 << 20;
-/// The maximum size of a greeting in bytes. The greeting must be the first message of a peer.
+/// The maximum size of a `Hello` in bytes. `Hello` is the first message that a peer sends.
 pub(crate) const MAX_HELLO_BYTES: usize = 4 << 10;
 
 /// Reads a frame. Returns the request id and the message, or `None` if the peer closed the

@@ -23,8 +23,9 @@ use crate::net::socket::Socket;
 /// The maximum number of requests that wait to be sent.
 const QUEUE: usize = 64;
 
-/// A connection counts as broken if no answer arrives within this timeout. The operating system
-/// does not notice every broken connection. For example, a firewall may drop all packets.
+/// A connection counts as broken if no answer arrives within this timeout. The timeout is necessary
+/// because the operating system does not detect every broken connection. For example, a firewall
+/// may silently drop all packets.
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// The requests that wait for an answer. `None` after the connection ended.
@@ -33,7 +34,7 @@ type Waiting = Arc<Mutex<Option<Requests>>>;
 #[derive(Debug, Default)]
 struct Requests {
     answers: BTreeMap<u64, oneshot::Sender<Bytes>>,
-    /// When this connection began to wait for an answer. The value is `None` if no request is
+    /// The time at which this connection began to wait for an answer. `None` if no request is
     /// pending.
     silent: Option<Instant>,
 }
@@ -81,7 +82,7 @@ impl Link {
     /// Exchanges greetings with the other node.
     ///
     /// # Errors
-    /// `PermissionDenied` if the other node rejects this node. The error contains the reason.
+    /// Returns `PermissionDenied` if the peer rejects this node. The error contains the reason.
     pub(crate) async fn greet(mut socket: Socket, hello: &Hello) -> io::Result<Link> {
         frame::write(&mut socket, 0, &hello.encode()).await?;
         socket.flush().await?;
@@ -98,7 +99,7 @@ impl Link {
         Ok(Link { peer, frames, waiting, next: AtomicU64::new(1), tasks: [writer, reader] })
     }
 
-    /// Puts a request in the queue. Requests are sent in the order of these calls.
+    /// Adds a request to the send queue. The queue is FIFO.
     pub(crate) async fn begin(&self, request: &Request) -> io::Result<Pending> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, answer) = oneshot::channel();

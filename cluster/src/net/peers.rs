@@ -4,8 +4,8 @@
 //! removed members and members of other clusters. It also rejects a peer that started from an
 //! outdated copy of its data directory.
 //!
-//! All logs share two connections to each node. `Lane::Data` carries entries and appends.
-//! `Lane::Control` carries votes and heartbeats, which must not wait behind large messages.
+//! All logs share two connections to each node. `Lane::Data` carries entries and append requests.
+//! `Lane::Control` carries votes and heartbeats, so that large messages cannot delay them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,8 +31,8 @@ const CONNECTING: Duration = Duration::from_secs(2);
 /// full.
 const REACHABLE: Duration = Duration::from_secs(3);
 
-/// The maximum number of nodes to remember. Without this limit, a faulty node could use up the
-/// memory by connecting with many different identities.
+/// The maximum number of peers to remember. Without this limit, a faulty peer could exhaust this
+/// node's memory by connecting with many different identities.
 const MOST_PEERS: usize = 1000;
 
 /// The purpose of a connection.
@@ -56,13 +56,14 @@ pub(crate) struct Peers {
     identity: Arc<Mutex<Identity>>,
     file: Sidecar,
     io: Io,
-    /// Whether the node has shut down. A background save holds this lock.
+    /// Whether the node has shut down. The background task of `save_soon` holds this lock while it
+    /// writes the identity file.
     is_shut_down: Arc<tokio::sync::Mutex<bool>>,
     gone: Mutex<BTreeSet<u64>>,
     links: Mutex<BTreeMap<(u64, Lane), Slot>>,
     /// The nodes whose last reply reported a full disk. The value is the time of the reply.
     full: Mutex<BTreeMap<u64, Instant>>,
-    /// The highest encoding level that all members can read. See `operation::LEVEL`.
+    /// The highest format version that all members can read. See `operation::LEVEL`.
     level: AtomicU32,
     /// Whether a test has disconnected this node from the other nodes. See `Node::cut_off`.
     cut: watch::Sender<bool>,
@@ -92,8 +93,8 @@ impl Peers {
             gone: Mutex::default(),
             links: Mutex::default(),
             full: Mutex::default(),
-            // Start at encoding level 1, which every version can read. `learn` raises the level
-            // once all members support a higher one.
+            // Start with format version 1, which every node can read. `learn` switches to a newer
+            // version once all members support it.
             level: AtomicU32::new(1),
             cut: watch::Sender::default(),
         }
@@ -182,7 +183,7 @@ impl Peers {
         Ok(())
     }
 
-    /// The highest encoding level that all members can read. See `operation::LEVEL`.
+    /// The highest format version that all members can read. See `operation::LEVEL`.
     pub(crate) fn level(&self) -> u32 {
         self.level.load(Ordering::Relaxed)
     }
@@ -241,12 +242,12 @@ impl Peers {
         self.io.run(move || file.save_newest(|| lock(&identity).encode())).await
     }
 
-    /// Saves the list of known peers in the background. No caller waits, because the saved list is
-    /// only a precaution.
+    /// Saves the list of known peers in the background. Callers need not wait for the result,
+    /// because saving the list is only a precaution.
     fn save_soon(&self) {
-        // Until this node is a member, leave the saving to `join`. If the cluster rejects this
-        // node, the application may restart it. An unfinished background write could interfere with
-        // that restart.
+        // Do not save before this node is a member. The cluster may still reject the node, and the
+        // application may then restart it. A background task that is still writing the file could
+        // interfere with that restart. `join` saves the file when the node becomes a member.
         if lock(&self.identity).cluster.is_none() {
             return;
         }
@@ -264,8 +265,8 @@ impl Peers {
         });
     }
 
-    /// Waits for a background save, and prevents further saves. A late save could overwrite the
-    /// identity file of the node's next run.
+    /// Waits for any running `save_soon` task, and disables future ones. Otherwise, an old task
+    /// could overwrite the identity file after the node has restarted.
     pub(crate) async fn stop_saving(&self) {
         *self.is_shut_down.lock().await = true;
     }
@@ -278,8 +279,8 @@ impl Peers {
     /// Connects to the node at `address`.
     ///
     /// # Errors
-    /// `PermissionDenied` if the peer rejects this node. `InvalidData` if this node rejects the
-    /// peer.
+    /// Returns `PermissionDenied` if the peer rejects this node. Returns `InvalidData` if this node
+    /// rejects the peer.
     pub(crate) async fn dial(&self, address: &str) -> io::Result<Link> {
         if *self.cut.borrow() {
             return Err(io::Error::new(io::ErrorKind::NotConnected, "this node is cut off"));
@@ -344,8 +345,8 @@ impl Peers {
         }
     }
 
-    /// Waits for the end of a simulated disconnection (`cut_off`). Returns whether this node was
-    /// disconnected.
+    /// Waits for the end of a simulated disconnection (`cut_off`). Returns `true` if it had to
+    /// wait.
     pub(crate) async fn connected(&self) -> bool {
         let was = *self.cut.borrow();
         if was {
@@ -373,8 +374,8 @@ impl Peers {
         };
     }
 
-    /// Whether a node recently reported a full disk. Old reports are ignored, because the cluster
-    /// does not wait for an unresponsive node.
+    /// Whether a node recently reported a full disk. A report expires after `REACHABLE`, so that an
+    /// unresponsive node cannot block the cluster.
     pub(crate) fn is_full(&self, raft: u64) -> bool {
         lock(&self.full).get(&raft).is_some_and(|reported| reported.elapsed() < REACHABLE)
     }

@@ -20,9 +20,9 @@ use crate::net::frame::{self, MAX_BYTES, MAX_HELLO_BYTES};
 use crate::net::socket::Socket;
 use crate::net::transport::Listener;
 
-/// The time limit for a new connection to send its greeting.
+/// A peer must send its `Hello` within this time after it connects.
 const GREETING: Duration = Duration::from_secs(5);
-/// The maximum number of connections that have not sent their greeting yet.
+/// The maximum number of connections that have not sent their `Hello` yet.
 const STRANGERS: usize = 64;
 /// The memory limit for unanswered requests, in KiB per connection.
 const OPEN_KIB: u32 = 64 << 10;
@@ -32,7 +32,7 @@ const CONNECTIONS: usize = 16;
 
 /// Answers requests.
 pub(crate) trait Service: Send + Sync + 'static {
-    /// Answers a greeting. If the node rejects the peer, the answer contains the reason.
+    /// Answers a peer's `Hello`. If this node rejects the peer, the answer contains the reason.
     fn greet(&self, peer: &Hello) -> Hello;
     fn answer(&self, peer: &Arc<Hello>, request: Request) -> BoxFuture<'static, Reply>;
 }
@@ -46,8 +46,8 @@ impl Connections {
     /// connection.
     fn add(&self, peer: &Hello) -> oneshot::Receiver<()> {
         let (open, closing) = oneshot::channel();
-        // A node that has not joined the cluster could send any id. So all non-members share one
-        // connection limit.
+        // All non-members share one connection limit. A limit per id would not work, because a
+        // non-member can claim any id.
         let node = if peer.cluster.is_some() { peer.raft } else { 0 };
         let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let connections = nodes.entry(node).or_default();
@@ -137,9 +137,9 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
         let permit = room.clone().acquire_many_owned(kib).await.map_err(io::Error::other)?;
         let request = Request::decode(message).map_err(damaged)?;
         let mut answer = service.answer(&peer, request);
-        // The first poll passes the request to its log. Poll each `answer` future before reading
-        // the next request, so that the requests stay in order. `unconstrained` stops tokio from
-        // delaying this poll.
+        // Poll `answer` once before reading the next request. This poll delivers the request to its
+        // log, so the log receives all requests in order. `unconstrained` prevents tokio from
+        // delaying the poll.
         match futures_util::poll!(tokio::task::unconstrained(&mut answer)) {
             std::task::Poll::Ready(reply) => {
                 let _ = replies.send((number, reply, permit));
@@ -159,8 +159,9 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
 /// The request id, the reply, and the request's memory permit.
 type Answered = (u64, Reply, OwnedSemaphorePermit);
 
-/// Writes the replies. A request keeps its memory permit until its reply is written. If a peer
-/// stops reading replies, the permits run out. This node then stops reading that peer's requests.
+/// Writes the replies. A request keeps its memory permit until its reply is written. This rule
+/// creates backpressure: if a peer stops reading replies, this node eventually stops reading the
+/// peer's requests.
 async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::UnboundedReceiver<Answered>) {
     let mut socket = BufWriter::with_capacity(64 << 10, socket);
     while let Some((number, reply, _permit)) = queue.recv().await {

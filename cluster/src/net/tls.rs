@@ -1,4 +1,4 @@
-//! Mutual TLS: both nodes must show a certificate that the cluster's authority has signed.
+//! Mutual TLS: both nodes must present a certificate signed by the cluster's CA.
 
 use std::fmt;
 use std::io;

@@ -35,7 +35,7 @@ pub(crate) struct Tcp {
 }
 
 impl Tcp {
-    /// Rejects plain TCP to other machines, unless the configuration allows it.
+    /// Rejects plain TCP to other machines, unless `insecure` is set.
     fn check(&self, address: &SocketAddr) -> io::Result<()> {
         if self.tls.is_some() || self.insecure || address.ip().is_loopback() {
             return Ok(());
@@ -83,8 +83,8 @@ impl Transport for Tcp {
     }
 }
 
-/// Listens on the address. If a node stopped a moment ago, its address may still be in use. So this
-/// function tries several times.
+/// Listens on `address`. Tries several times, because a recently stopped node may not have released
+/// the address yet.
 async fn bind(address: &str) -> io::Result<TcpListener> {
     for _ in 0..20 {
         match TcpListener::bind(address).await {

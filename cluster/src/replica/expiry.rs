@@ -1,9 +1,9 @@
 //! Finds the records that exceed the limits for retention.
 //!
 //! The leader checks the retention limits every few seconds. To delete expired records on all
-//! nodes, the proposer appends an ordinary `TruncateFront` entry. Invariant: the proposer reads the
-//! consumers' positions only after all earlier entries are applied. So the proposer never misses a
-//! position that was committed before the truncation.
+//! nodes, its proposer task appends an ordinary `TruncateFront` entry. Invariant: the proposer
+//! waits until all existing entries are applied, and only then reads the consumers' positions. So
+//! it sees every position that was committed before the truncation.
 
 use std::io;
 use std::sync::Arc;
@@ -50,8 +50,8 @@ struct Segment {
     complete: bool,
 }
 
-/// Returns the index of the first entry to keep. `most` is the size limit in bytes. Skips sealed
-/// segments, oldest first, until the remaining segments fit within the limit.
+/// Returns the index of the first entry to keep. The result excludes just enough of the oldest
+/// segments to fit the log into `most` bytes. Unsealed segments are always kept.
 fn first_within(most: u64, segments: &[Segment]) -> u64 {
     let mut bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
     let mut first = 0;
@@ -65,8 +65,8 @@ fn first_within(most: u64, segments: &[Segment]) -> u64 {
     first
 }
 
-/// The offset of the first record that is within the limits. `clock` is the current time since the
-/// Unix epoch.
+/// The offset of the oldest record that has not expired. `clock` is the current time since the Unix
+/// epoch.
 fn first_to_keep(limits: &Limits, store: &Store, clock: Duration, now: Progress) -> io::Result<u64> {
     let by_bytes = match limits.bytes {
         Some(most) => {
@@ -84,7 +84,8 @@ fn first_to_keep(limits: &Limits, store: &Store, clock: Duration, now: Progress)
         None => 0,
     };
     let by_records = limits.records.map_or(0, |most| now.next_offset.saturating_sub(most));
-    // The log can end with entries that are not committed yet.
+    // The index may point to an uncommitted entry at the end of the log. In that case, use the
+    // offset after the last applied record.
     let first = match by_bytes.max(by_age) {
         index if index >= now.end => now.next_offset,
         index if index <= store.indexes().start => now.first_offset,
@@ -93,7 +94,7 @@ fn first_to_keep(limits: &Limits, store: &Store, clock: Duration, now: Progress)
     Ok(first.max(by_records))
 }
 
-/// Tells the proposer which records exceed the limits. Does nothing unless this node is the leader.
+/// Tells the proposer which records have expired. Only the leader does this work.
 pub(crate) async fn watch(
     config: Arc<Config>,
     raft: Raft,
@@ -155,8 +156,7 @@ mod tests {
 
     #[test]
     fn no_more_segments_are_deleted_than_the_limit_needs() {
-        // Each case has four segments. A segment has at most 2 bytes, and the newest segments may
-        // be incomplete.
+        // Each case has four segments of 0 to 2 bytes. The first `complete` segments are sealed.
         for case in 0..81_u64 {
             for complete in 0..=4 {
                 let segment = |place: u64| Segment {

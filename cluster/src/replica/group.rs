@@ -31,7 +31,8 @@ use crate::replica::network::Network;
 use crate::replica::proposer::{Proposal, Proposer, QUEUE};
 use crate::replica::store::Store;
 
-/// The maximum size of a record in the Raft log, in bytes. Each record contains one entry.
+/// The maximum size of an encoded Raft entry, in bytes. Each entry is stored as one Stonelog
+/// record.
 const ENTRY_LIMIT: u32 = 48 << 20;
 
 /// A running log.
@@ -58,8 +59,8 @@ pub(crate) struct Shared {
 }
 
 impl Group {
-    /// Opens the log and starts it. An initial member passes the ids of all initial members in
-    /// `members`. Any other node passes `None`.
+    /// Opens the log and starts it. If this node is one of the log's initial members, `members`
+    /// contains all their ids. Otherwise, `members` is `None`.
     pub(crate) async fn open(
         shared: &Shared,
         name: &str,
@@ -116,8 +117,8 @@ impl Group {
 
     /// Waits until this node learns that another node has replaced `leader`.
     pub(crate) async fn replaced(&self, leader: u64) {
-        // `self.leader()` may be stale: the caller may have learned the newer `leader` from another
-        // node.
+        // Do not mistake `known` for the replacement. `known` may be older than `leader`, because
+        // the caller may have learned `leader` from another node.
         let known = self.leader();
         let mut changes = self.raft.server_metrics();
         while changes.changed().await.is_ok() {
@@ -126,8 +127,8 @@ impl Group {
                 return;
             }
         }
-        // The log has stopped, so this node will never know a new leader. Wait for ever, because
-        // the caller has its own time limit.
+        // The log has stopped, so this node will never learn about a new leader. Waiting forever is
+        // safe, because the caller has its own timeout.
         std::future::pending().await
     }
 
@@ -145,8 +146,8 @@ impl Group {
     }
 
     /// Passes an operation to the proposer. If this node is not the leader, the answer is
-    /// `NotLeader`. Sets `sent` to `true` once the operation is queued, because a queued operation
-    /// may be appended.
+    /// `NotLeader`. Sets `sent` to `true` when the operation enters the queue. From that moment,
+    /// the caller must assume that the operation may be appended.
     pub(crate) async fn propose(&self, proposed: Proposed, sent: &AtomicBool) -> Answer {
         let (answer, outcome) = oneshot::channel();
         let wait = proposed.wait;
@@ -168,9 +169,9 @@ impl Group {
         }
     }
 
-    /// Returns the Raft read index, for linearizable reads. The entries below this index contain
-    /// all acknowledged records. Only the leader knows this index. Other nodes return `Err`, which
-    /// contains the leader's id if it is known.
+    /// Returns the Raft read index, for linearizable reads. Every acknowledged record is in an
+    /// entry below that index. Only the leader knows the index. Other nodes return `Err`, with the
+    /// leader's id if they know it.
     pub(crate) async fn read_index(&self) -> Result<u64, Option<u64>> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(read.log_id().index().saturating_add(1)),
@@ -279,9 +280,9 @@ fn open(config: &Config, name: &str, io: Io) -> io::Result<(Arc<Store>, Machine)
     Ok((store, machine))
 }
 
-/// Purges old entries after all their records were truncated. This function requests a snapshot
-/// before the purge, because openraft purges only entries that a snapshot covers. The function
-/// retries, because openraft does not purge while it is sending a snapshot to a follower.
+/// Purges entries that contain only truncated records. openraft purges an entry only if a snapshot
+/// covers it, so this function requests a snapshot before the purge. While openraft is sending a
+/// snapshot to a follower, it does not purge, so this function retries.
 async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) {
     let mut progress = applied.progress();
     let mut done = 0;

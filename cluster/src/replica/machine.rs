@@ -1,9 +1,10 @@
 //! Applies committed entries to the state of one log, and saves that state to disk.
 //!
-//! The *checkpoint* file holds a recent state, which makes restarts fast. The *snapshot* file holds
-//! the state just before the oldest retained entry. New members start from the snapshot. Invariant:
-//! a checkpoint covers only entries that are already on disk. Invariant: a snapshot covers only
-//! obsolete entries, because openraft deletes the covered entries.
+//! The *checkpoint* file holds a recent state, so a restart replays only the entries after that
+//! state. The *snapshot* file holds the state just before the oldest retained entry. New members
+//! start from the snapshot. Invariant: a checkpoint covers only entries that are already on disk.
+//! Invariant: a snapshot covers only entries whose records were truncated, because openraft deletes
+//! every covered entry.
 
 use std::io;
 use std::ops::Range;
@@ -33,10 +34,10 @@ type SnapshotMetaOf = openraft::type_config::alias::SnapshotMetaOf<Types>;
 /// checkpoints.
 const CHECKPOINT_ENTRIES: u64 = if cfg!(test) { 50 } else { 50_000 };
 const CHECKPOINT_BYTES: usize = 256 << 20;
-/// The approximate read size in bytes when the node builds a snapshot.
+/// To build a snapshot, the node reads entries in chunks of about this many bytes.
 const PIECE_BYTES: usize = 4 << 20;
 
-/// How far this node has applied a log.
+/// This node's progress in applying the committed entries of a log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// The offset of the first record that was not truncated.
@@ -126,8 +127,8 @@ impl Machine {
             Some(bytes) => State::decode(bytes).map_err(damaged)?,
             None => State::default(),
         };
-        // A crash during a snapshot installation can leave old entries in the log. openraft removes
-        // them now.
+        // If the node crashed while it installed a snapshot, the log may still contain obsolete
+        // entries. openraft will purge them at startup, so tell the store where the snapshot ends.
         if let Some(applied) = state.applied {
             store.installed(applied, state.next_offset);
         }
@@ -221,7 +222,8 @@ impl RaftStateMachine<Types> for Machine {
                 self.applied.publish(&state);
                 outcomes
             };
-            // Publish the state before answering, so that the writer can read its own record.
+            // Publish the new state before answering the client, so that the client can immediately
+            // read its own record.
             if let Some(responder) = responder {
                 responder.send(outcomes);
             }
@@ -308,7 +310,7 @@ impl Builder {
                     state.apply(&entry).map_err(damaged)?;
                 }
             }
-            // A member that starts from this snapshot does not have the earlier records.
+            // A member that starts from this snapshot has no records below `next_offset`.
             state.first_offset = state.first_offset.max(state.next_offset);
         }
         let bytes = Bytes::from(state.encode());

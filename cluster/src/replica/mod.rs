@@ -1,8 +1,8 @@
 //! One replicated log on this node.
 //!
 //! `group` starts and stops the log. `proposer` appends entries on the leader. `store` keeps the
-//! entries on disk, and `machine` applies the committed entries. `network` carries the messages of
-//! openraft. `expiry` finds old records.
+//! entries on disk, and `machine` applies the committed entries. `network` sends openraft's
+//! messages. `expiry` finds the records that exceed the retention limits.
 
 pub(crate) mod expiry;
 pub(crate) mod group;

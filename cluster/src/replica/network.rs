@@ -1,7 +1,7 @@
 //! Sends the requests of openraft to other nodes.
 //!
-//! Requests with entries use the data connection. They are pipelined: the sender does not wait for
-//! each answer. Heartbeats and votes use the control connection.
+//! Requests that carry entries go over the data connection. They are pipelined: the sender does not
+//! wait for each answer. Heartbeats and votes go over the control connection.
 
 use std::io;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 const INSTALLING: Duration = Duration::from_secs(30);
 
 type RpcError = RPCError<Types>;
-/// The answer to one request with entries.
+/// The answer to one AppendEntries request.
 type Appended = Result<StreamAppendResult<Types>, RpcError>;
 
 /// Creates the connections of one log.
@@ -123,7 +123,7 @@ impl Connection {
         Ok(stream_result(self.appended(reply)?, previous, previous))
     }
 
-    /// Sends a request with entries. Returns a future for the answer.
+    /// Sends an AppendEntries request. Returns a future for the answer.
     async fn send(
         &self,
         link: &Link,
@@ -149,8 +149,8 @@ impl Connection {
     }
 }
 
-/// Converts a response for openraft. A faulty peer could answer `Conflict` even when `previous` is
-/// `None`. This wrapper handles that case, because openraft's own converter would panic.
+/// Wraps openraft's `into_stream_result`, which panics on `Conflict` if `previous` is `None`. A
+/// faulty peer could send that response, so this wrapper handles it.
 fn stream_result(
     response: AppendEntriesResponse<Types>,
     previous: Option<LogId>,
@@ -167,8 +167,8 @@ struct Pipeline<S> {
     connection: Connection,
     requests: stream::Fuse<S>,
     answers: FuturesOrdered<BoxFuture<'static, Appended>>,
-    /// The data connection, which is set when the stream sends its first entries. The stream keeps
-    /// using this connection, so its requests arrive in order.
+    /// The data connection. `None` until the stream sends its first entries. The stream never
+    /// switches to another connection, so its requests arrive in order.
     link: Option<Arc<Link>>,
     ended: bool,
 }
@@ -183,8 +183,8 @@ impl<S> Pipeline<S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
-    /// Returns the next answer or the next request, whichever arrives first. Takes no request while
-    /// `WINDOW` requests are in flight.
+    /// Returns the next answer from the peer or the next request from openraft, whichever arrives
+    /// first. While `WINDOW` requests are in flight, the function waits only for an answer.
     async fn event(&mut self) -> Event {
         let room = self.answers.len() < WINDOW && !self.requests.is_done();
         if self.answers.is_empty() && !room {

@@ -1,9 +1,9 @@
 //! Appends entries on the leader. Every operation goes through this module.
 //!
 //! The proposer batches pending operations into one entry. It builds the next entry only after the
-//! previous entry is applied, so it always sees the current state. It uses that state to
-//! deduplicate retries and to check conditional appends. Invariant: if the leader changes between
-//! the checks and the append, openraft rejects the entry (`with_leader`).
+//! previous entry is applied, so it always sees the current state. It uses that state to detect
+//! retries and to check expected offsets. Invariant: if the leader changes after these checks but
+//! before the append, openraft rejects the entry (`with_leader`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ use crate::replica::expiry::Expired;
 use crate::replica::machine::{Applied, Raft};
 use crate::rules::{Rule, broken};
 
-/// The maximum number of waiting proposals. Further proposals wait, or get the answer `Busy`.
+/// The capacity of the proposal queue. When the queue is full, a caller either waits or gets the
+/// answer `Busy`.
 pub(crate) const QUEUE: usize = 4096;
 /// The proposer stops adding operations when an entry reaches this size.
 const ENTRY_BYTES: usize = 1 << 20;
@@ -32,7 +33,7 @@ const ENTRY_BYTES: usize = 1 << 20;
 /// another leader.
 const SETTLING: Duration = Duration::from_millis(500);
 
-/// An operation that waits for the leader, and the channel for its answer.
+/// A queued operation, together with the channel for its answer.
 #[derive(Debug)]
 pub(crate) struct Proposal {
     pub(crate) proposed: Proposed,
@@ -47,7 +48,7 @@ pub(crate) struct Proposer {
     pub(crate) peers: Arc<Peers>,
     pub(crate) space: Arc<Space>,
     pub(crate) queue: mpsc::Receiver<Proposal>,
-    /// The records that exceed the limits for retention.
+    /// Receives reports about expired records from `expiry::watch`.
     pub(crate) expired: mpsc::Receiver<Expired>,
 }
 
@@ -86,8 +87,8 @@ impl Proposer {
         }
     }
 
-    /// Deletes expired records. A consumer's unprocessed records are kept until they exceed a
-    /// `max_held_*` limit.
+    /// Deletes expired records. If a consumer still needs a record, the record stays until it
+    /// exceeds a `max_held_*` limit.
     async fn delete(&self, expired: Expired) {
         let Ok(leader) = self.lead().await else { return };
         let (end, held) = {
@@ -146,7 +147,8 @@ impl Proposer {
                 }
                 Ok(Err(ClientWriteError::ForwardToLeader(other))) => Answer::NotLeader(other.leader_id),
                 Ok(Err(ClientWriteError::PreconditionFailed(_))) => Answer::NotLeader(None),
-                // Another node may have the entry on disk, and the entry may be committed later.
+                // The outcome is unknown. Another node may have stored the entry, so the cluster
+                // may still commit it.
                 _ => Answer::Lost,
             },
         };
@@ -155,8 +157,8 @@ impl Proposer {
         }
     }
 
-    /// Whether the disk is full on this node or on any voter. Even with a full disk, the leader
-    /// accepts operations such as `TruncateFront`, which frees space.
+    /// Whether the disk is full on this node or on any voter. A full disk does not block all
+    /// operations. For example, the leader still accepts `TruncateFront`, which frees space.
     fn disk_is_full(&self) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = openraft::async_runtime::watch::WatchReceiver::borrow_watched(&metrics);
@@ -172,16 +174,18 @@ fn size(proposal: &Proposal) -> usize {
 /// reply channel.
 type Writers = Vec<(usize, oneshot::Sender<Answer>)>;
 
-/// Limits for new entries. They depend on the current members.
+/// Restrictions on what the leader may append. They depend on the members' disk space and format
+/// versions.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     /// Whether the disk of a member is full.
     full: bool,
-    /// The highest encoding level that all members can read.
+    /// The highest format version that all members can read.
     level: u32,
 }
 
-/// Puts all valid operations into one entry. Answers the other proposals at once.
+/// Builds one entry from the proposals that the leader accepts. Answers all other proposals
+/// immediately.
 fn gather(state: &State, proposals: Vec<Proposal>, limits: Limits) -> (Batch, Writers) {
     let mut batch = Batch::default();
     let mut writers = Writers::new();

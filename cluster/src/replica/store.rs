@@ -1,10 +1,10 @@
 //! The Raft log storage, built on Stonelog.
 //!
-//! Each Raft entry is one Stonelog record, and its Raft index is its Stonelog offset. User records
-//! have separate offsets, which this module assigns through each entry's `first_offset`. Invariant:
-//! an entry is readable as soon as it is appended. Invariant: a vote is saved only after all
-//! earlier entries are on disk. Invariant: if a crash interrupts a purge, the next `open` completes
-//! the purge.
+//! Each Raft entry is one Stonelog record, stored at the offset that equals its Raft index. User
+//! records are numbered separately: this module sets each entry's `first_offset`. Invariant: an
+//! entry is readable as soon as it is appended. Invariant: a vote is saved only after all
+//! previously appended entries are on disk. Invariant: if a crash interrupts a purge, the next
+//! `open` completes the purge.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -26,8 +26,8 @@ use crate::format::types::Types;
 use crate::io::{Io, damaged};
 use crate::rules::{Rule, broken};
 
-/// The size limit of the in-memory cache of recent entries. The followers and the state machine
-/// usually read these entries next.
+/// The size limit for the cache of recent entries. The cache helps because the followers and the
+/// state machine usually read an entry soon after it is appended.
 const RECENT_BYTES: usize = 16 << 20;
 /// About how many bytes the leader reads at a time when it sends entries to a follower.
 const PIECE_BYTES: usize = 1 << 20;
@@ -64,7 +64,7 @@ impl Failure {
     }
 }
 
-/// The in-memory state of the log's tail, which the next append needs.
+/// The in-memory state of the log's tail. The next append continues from this state.
 #[derive(Debug, Default)]
 struct Tail {
     last: Option<LogId>,
@@ -82,7 +82,7 @@ struct Tail {
 struct Base {
     /// The entry before the position.
     log_id: LogId,
-    /// The offset of the first user record after the position.
+    /// The offset of the first user record after the entry `log_id`.
     next_offset: u64,
 }
 
@@ -145,8 +145,8 @@ impl Store {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Saves the fatal error for `failure()` to return. This copy is needed because openraft keeps
-    /// only the error message.
+    /// Saves a fatal error, so that `failure()` can return it later. openraft cannot provide the
+    /// error, because it keeps only the message text.
     pub(crate) fn failed(&self, error: io::Error) -> io::Error {
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         failure.get_or_insert_with(|| Failure::of(&error));
@@ -167,8 +167,7 @@ impl Store {
         self.log.segments()
     }
 
-    /// The index of the first entry that this node wrote at `time` or later. `time` is a Unix
-    /// timestamp.
+    /// The index of the first entry that this node wrote at or after `time` (a Unix timestamp).
     pub(crate) fn written_since(&self, time: Duration) -> io::Result<u64> {
         self.log.offset_at(UNIX_EPOCH + time).map_err(io::Error::from)
     }
@@ -212,8 +211,8 @@ impl Store {
             if entry.index() != index {
                 return Err(damaged(format!("entry {} came where entry {index} is next", entry.log_id)));
             }
-            // An entry from the leader already has a `first_offset`, which must match this node's
-            // next offset.
+            // The leader has already set `first_offset` in the entries that it sends. Reject an
+            // entry if this value differs from the local `next_offset`.
             if entry.first_offset != 0 && entry.first_offset != next_offset {
                 return Err(damaged(format!(
                     "entry {} begins at offset {} on the leader, and at {next_offset} here",
@@ -228,7 +227,7 @@ impl Store {
         Ok(numbered)
     }
 
-    /// Adds entries to the tail after the log has accepted them.
+    /// Adds entries to the in-memory `Tail` after the Stonelog log has accepted them.
     fn publish(&self, entries: Vec<Entry>) {
         let mut tail = self.tail();
         for entry in entries {
@@ -308,8 +307,8 @@ impl Store {
         entry.transpose()
     }
 
-    /// Finds the first entry that must stay when the records below `offset` are removed. `end` is
-    /// the index after the last applied entry. The last applied entry always stays.
+    /// Returns the first entry to keep after the records below `offset` are truncated. The last
+    /// applied entry, at index `end - 1`, is always kept.
     pub(crate) fn cut(&self, offset: u64, end: u64) -> io::Result<u64> {
         Ok(self.find(offset, end)?.min(end.saturating_sub(1)))
     }
@@ -478,8 +477,7 @@ impl RaftLogStorage<Types> for Arc<Store> {
         self.clone()
     }
 
-    /// openraft assumes that all earlier entries are on disk when a vote is saved. So the log syncs
-    /// these entries before the vote.
+    /// Syncs all appended entries, and then saves the vote. openraft relies on this order.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (store, vote) = (self.clone(), encode_vote(vote));
         self.io
@@ -498,7 +496,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
         I::IntoIter: Send,
     {
         let mut entries = entries.into_iter().peekable();
-        // The leader's own new entries do not have a `first_offset` yet, so the field is still 0.
+        // If `first_offset` is still 0 (not set), this node has just created the entries as the
+        // leader.
         let is_own = entries.peek().is_some_and(|entry| entry.first_offset == 0);
         let entries = self.number(entries).map_err(|error| self.failed(error))?;
         if entries.is_empty() {

@@ -102,7 +102,7 @@ async fn three_nodes_take_appends_everywhere_and_survive_the_loss_of_one() {
             acknowledged.push((log.append(&record).await.unwrap(), record));
         }
     }
-    // The leader shuts down. The other nodes must continue without it.
+    // Stop the leader, and check that the other nodes continue without it.
     let leader = nodes[0].status().logs[0].leader.unwrap() as usize;
     drop(logs);
     nodes.remove(leader - 1).shutdown().await.unwrap();
@@ -220,8 +220,8 @@ async fn an_old_copy_of_a_disk_and_a_foreign_cluster_are_refused() {
         .status();
     assert!(copied.unwrap().success());
     cluster.start(2).await.shutdown().await.unwrap();
-    // The old copy reports a start counter of 2. The cluster has already seen that value from the
-    // original directory, so it must reject the copy.
+    // Start node 2 from the old copy of its directory. The node sends a start counter of 2, which
+    // the cluster has already seen. Check that the cluster rejects the node.
     cluster.directories[1] = copy;
     let refusal = Node::start(cluster.config(2)).await.unwrap_err();
     assert!(refusal.to_string().contains("old copy"), "{refusal}");
@@ -260,7 +260,7 @@ async fn a_survivor_starts_again_alone_with_everything_it_has() {
     let dumped: Vec<_> =
         crate::offline::dump(disk, survivor, "orders").unwrap().map(Result::unwrap).collect();
     assert_eq!(dumped.len(), 51);
-    // A new node joins the cluster of the remaining node.
+    // A new node joins the survivor's cluster.
     let fresh = tempfile::tempdir().unwrap();
     let config = Config::new(fresh.path()).id(1).listen(&cluster.addresses[0]).peers([&cluster.addresses[1]]);
     let second = Node::start(config.timeout(Duration::from_secs(30))).await.unwrap();

@@ -67,7 +67,7 @@ async fn log_repair_works_on_a_nodes_log_and_the_dump_marks_what_is_not_proven()
     assert!(dumped[..19].iter().all(|(_, committed)| *committed));
     assert!(!dumped[19].1, "no later entry proves the last record");
 
-    // After a shutdown, the checkpoint covers all records, so all of them are committed.
+    // After a clean shutdown, the checkpoint proves that all records are committed.
     let node = cluster.start(1).await;
     node.log("orders").await.unwrap().latest().await.unwrap();
     node.shutdown().await.unwrap();
@@ -88,7 +88,8 @@ async fn a_node_with_a_damaged_log_says_so_and_serves_no_wrong_record() {
     let path = store(directory);
     let mut bytes = std::fs::read(&path).unwrap();
     let place = bytes.windows(100).position(|window| window == [7; 100]).unwrap();
-    // Damage several bytes, because a repair can correct a single flipped bit.
+    // The test needs damage that a repair cannot correct. One flipped bit is correctable, so
+    // overwrite several bytes.
     bytes[place + 40..place + 60].fill(0xff);
     std::fs::write(&path, bytes).unwrap();
     assert_eq!(log_repair(&["check"], directory).0, 4);

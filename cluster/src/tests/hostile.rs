@@ -44,8 +44,8 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Members with other versions of Stonelog must be able to read these bytes. If this test fails,
-/// the new encoding needs a new version number or a new tag. It also needs a higher level
-/// (`operation::LEVEL`).
+/// you have changed the encoding. Give the new encoding its own version number or tag, and raise
+/// `operation::LEVEL`.
 #[test]
 fn the_encoding_of_entries_does_not_change() {
     assert_eq!(hex(&entry().encode()), ENTRY);
@@ -144,7 +144,7 @@ async fn a_node_closes_connections_that_send_garbage_and_goes_on() {
     for attack in attacks {
         let mut socket = TcpStream::connect(node.address()).await.unwrap();
         socket.write_all(&attack).await.unwrap();
-        // The node may send its own greeting before it closes the connection.
+        // The node may send its own `Hello` before it closes the connection.
         let mut answer = Vec::new();
         let _ = socket.read_to_end(&mut answer).await;
     }

@@ -61,8 +61,8 @@ async fn appends_wait_or_fail_while_the_majority_is_away_and_a_retry_appends_onc
     let outcome = orders.append_with([b"unknown"], soon).await;
     let Err(Error::OutcomeUnknown(unknown)) = outcome else { panic!("{outcome:?}") };
 
-    // Reach the handle's limit of pending appends. With `fail_when_busy`, one more append must fail
-    // instead of waiting.
+    // Start as many pending appends as the handle allows. Then check that one more append with
+    // `fail_when_busy` returns `Busy`.
     let records: Vec<String> = (0..1024).map(|number| format!("waiting-{number}")).collect();
     let waiting = futures_util::future::join_all(records.iter().map(|record| orders.append(record)));
     let mut waiting = Box::pin(waiting);
@@ -156,8 +156,9 @@ async fn a_full_disk_rejects_appends_until_records_are_removed() {
     fill_the_disk_of_a_follower(0).await;
 }
 
-/// A follower's disk becomes full while the follower is catching up. The `TruncateFront` entry
-/// would free space, but the follower has no room for the entries before it.
+/// A follower's disk becomes full while the follower receives the entries that it missed. A
+/// `TruncateFront` entry would free space. But that entry comes after the missed entries, which do
+/// not fit on the disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_fills_its_disk_while_it_catches_up_recovers() {
     fill_the_disk_of_a_follower(300).await;
@@ -183,7 +184,7 @@ async fn fill_the_disk_of_a_follower(missed: u64) {
         }
         nodes[2].cut_off(false);
         until(async || nodes[2].status().disk_full).await;
-        // Give the follower time to use up its reserve.
+        // Give the follower time to fill its reserved disk space.
         sleep(Duration::from_secs(3)).await;
     }
     let mut count = 1 + missed;
@@ -199,8 +200,8 @@ async fn fill_the_disk_of_a_follower(missed: u64) {
 
     // The nodes continue without a restart.
     until(async || {
-        // Retry in a loop. A simulated disk has no background threads, so the old files may remain
-        // until a later write.
+        // Retry in a loop, because the space may not be free at once. With a simulated disk, no
+        // background thread deletes the truncated segments. They may remain until a later write.
         orders.truncate_front(count).await.unwrap();
         orders.append(record).await.is_ok()
     })
@@ -294,8 +295,8 @@ async fn records_are_deleted_when_they_are_too_old() {
     assert_eq!(orders.append(b"c").await.unwrap(), 2);
 }
 
-/// In a two-member cluster, a majority means both members. So each log needs the leaving member's
-/// vote to commit the removal.
+/// In a two-member cluster, a majority means both members. So each log needs a member's own vote to
+/// remove that member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_can_stop_as_soon_as_it_was_removed() {
     for (caller, leaving) in [(0, 0), (0, 1), (1, 0), (1, 1)] {

@@ -55,11 +55,12 @@ fn the_storage_passes_openrafts_suite() {
 /// What the storage may contain after a power cut.
 #[derive(Debug, Default)]
 struct Model {
-    /// The id and the record offsets of each appended entry, except truncated entries.
+    /// The appended entries, as pairs of (entry id, record offsets). Truncated entries are not
+    /// included.
     entries: Vec<(LogId, Range<u64>)>,
-    /// The number of entries that must survive.
+    /// The number of durable entries. The test fails if a power cut loses any of them.
     durable: usize,
-    /// The possible indexes of the first entry. All earlier entries were purged.
+    /// The indexes at which the log may start after a power cut. Each purge moves the start.
     starts: Vec<usize>,
     /// The votes that the storage may contain.
     votes: Vec<Option<Vote>>,
@@ -115,12 +116,13 @@ async fn work(store: &mut Arc<Store>, model: &mut Model, term: &mut u64) -> std:
                 model.votes.push(Some(vote));
                 store.save_vote(&vote).await?;
                 model.votes = vec![Some(vote)];
-                // `save_vote` also syncs all earlier entries, so they must survive a crash.
+                // `save_vote` syncs all entries appended so far, so they are now durable.
                 model.durable = end;
             }
             1 if end > start => {
                 let keep = end - random() as usize % (end - start).min(5);
-                // Until `truncate_after` returns, a crash may restore the removed entries.
+                // If the disk crashes during `truncate_after`, the entries may or may not be
+                // removed.
                 model.durable = model.durable.min(keep);
                 store.truncate_after(keep.checked_sub(1).map(|last| model.entries[last].0)).await?;
                 model.entries.truncate(keep);

@@ -64,8 +64,8 @@ impl tracing::Subscriber for Events {
     fn exit(&self, _: &span::Id) {}
 }
 
-/// The metrics recorder and the tracing subscriber are thread-local, so all nodes run in the test's
-/// thread.
+/// All nodes must run in the test's thread, because the metrics recorder and the tracing subscriber
+/// are thread-local.
 #[tokio::test]
 async fn metrics_and_events_have_stable_names() {
     let (gauges, events) = (Gauges::default(), Events::default());

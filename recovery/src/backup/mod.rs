@@ -1,7 +1,7 @@
 //! The commands `backup` and `restore`. A backup can be in a directory or in object storage. The
 //! Stonelog library does the actual copying.
 //!
-//! Both commands only read the source, so they work even while a program uses the source log. If a
+//! Neither command changes the source, so both work even while a program uses the source log. If a
 //! command is interrupted, run it again to finish the copy.
 
 #[cfg(feature = "object-store")]
@@ -40,8 +40,8 @@ The backup is not changed. DIR must be new or empty. Before you restore, stop th
 
 /// Copies a log to a backup directory, even while a program uses the log.
 ///
-/// The backup is a consistent snapshot of the log. A program can open the backup, and all other
-/// commands work on it.
+/// The backup is a consistent snapshot, and is itself a normal log. You can open it in a program,
+/// or pass it to any other log-repair command.
 #[derive(Debug, clap::Args)]
 #[command(after_help = BACKUP_EXAMPLES)]
 pub(crate) struct BackupArguments {
@@ -58,8 +58,8 @@ pub(crate) struct BackupArguments {
 
 /// Restores a log from a backup.
 ///
-/// The restored log contains no records that are newer than the backup. New records are appended
-/// after the backup's last record.
+/// Records that were appended after the backup are not restored. The restored log continues after
+/// the backup's last record.
 #[derive(Debug, clap::Args)]
 #[command(after_help = RESTORE_EXAMPLES)]
 pub(crate) struct RestoreArguments {

@@ -321,8 +321,8 @@ impl Builder {
         Ok(())
     }
 
-    /// Creates an unrelated log with `count` records. Copies the file `name` from there into the
-    /// practice log, replacing the original.
+    /// Creates an unrelated log with `count` records. Then overwrites the file `name` in the
+    /// practice log with the unrelated log's version.
     pub(super) fn take_from_another_log(&mut self, name: &str, count: u64) -> Result<(), Failure> {
         const ANOTHER: &str = "another";
         let mut other = Builder::new(&self.directory.join(ANOTHER), self.disk.random());

@@ -1,8 +1,8 @@
 //! A simulated disk for practice logs. If the seed is the same, `demo` always writes the same
 //! bytes.
 //!
-//! Random numbers come from the seed. The clock advances by a fixed step. Background work runs in
-//! the calling thread. To simulate a crash, `cut_power` makes all later writes fail.
+//! Random numbers come from the seed. The clock advances by a fixed step. Background jobs run in
+//! the calling thread. `cut_power` simulates a crash: every write after that call fails.
 
 use std::io;
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! Defines the kinds of practice logs. Each kind has a name, a description, a list of expected
-//! findings, and code that damages the log.
+//! findings, and a function that damages the log.
 //!
 //! Most kinds have a single cause of damage. Only `many` and `two-accidents` have several causes.
 
@@ -41,7 +41,8 @@ macro_rules! kinds {
                 }
             }
 
-            /// The codes that `check` reports for this log, without duplicates.
+            /// The codes of the findings that `check` reports for this kind of log. Each code
+            /// appears once.
             pub(super) const fn codes(self) -> &'static [&'static str] {
                 match self {
                     $(Kind::$variant => &[$($code),*],)*
@@ -165,13 +166,15 @@ fn torn_tail(builder: &mut Builder) -> Result<(), Failure> {
     let last = builder.find(RECORDS - 1)?;
     let bytes = last.bytes();
     let half = (bytes.start + (bytes.end - bytes.start) / 2).next_multiple_of(8);
-    // The extra 16 bytes erase the mark frame that follows the record.
+    // Zero 16 bytes beyond the record too, to erase the mark that follows it. A mark is a frame
+    // without a record.
     let what = format!("the second half of record {} was not written", RECORDS - 1);
     builder.zero(&names::store(last.id), half..bytes.end + 16, Some(RECORDS - 1), &what)
 }
 
-/// Simulates a power cut that loses the first sector of an unsynced batch. The later sectors
-/// survive. Without an fsync, a disk may write the sectors in any order.
+/// Simulates a power cut during an unsynced batch. The batch's first sector is lost, but its other
+/// sectors reach the disk. This loss is realistic, because a disk may write unsynced sectors in any
+/// order.
 fn power_cut(builder: &mut Builder) -> Result<(), Failure> {
     let log = builder.open(DamagePolicy::Refuse)?;
     builder.append(&log, RECORDS - 6)?;
@@ -184,11 +187,13 @@ fn power_cut(builder: &mut Builder) -> Result<(), Failure> {
     let start = first.bytes().start;
     let what = "these bytes were never written to the disk";
     builder.zero(&name, start..(start + 8).next_multiple_of(512), Some(RECORDS - 6), what)?;
-    // Erase the mark frame after the batch, as if the mark never reached the disk.
+    // A mark (a frame without a record) follows the batch. Erase the mark, as if it never reached
+    // the disk.
     builder.put(&name, last.bytes().end, &[0; 16])
 }
 
-/// Replaces a store file with an old copy of it. The copy was made while the program was writing.
+/// Replaces a store file with an outdated copy. The copy was made while the store was still
+/// growing.
 fn older_store(builder: &mut Builder) -> Result<(), Failure> {
     let log = builder.open(DamagePolicy::Refuse)?;
     builder.append(&log, RECORDS / 2)?;

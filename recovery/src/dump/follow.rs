@@ -1,7 +1,7 @@
 //! `dump --follow`: prints each record as soon as the record is durable.
 //!
-//! The library's `Follower` waits for new records. The log may delete a record before it is
-//! printed. The command always tells the user about skipped records.
+//! The library's `Follower` waits for new records. The log may delete a record before the command
+//! can print it. In that case, the command skips the record and tells the user.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -69,15 +69,16 @@ impl Printer<'_> {
                 ));
                 Ok(log.follow(start))
             }
-            // The error is about the whole log, not about one record.
+            // The follower did not advance, so the error affects the whole log, not just one
+            // record. Stop here.
             error if follower.offset() == offset => {
                 self.tell_trouble()?;
                 Err(error.into())
             }
             error => {
                 self.note(offset, &error)?;
-                // Jump straight to the next readable record. A damaged file may have too many
-                // missing records to try one by one.
+                // Jump to the next readable record. Trying each offset could be too slow, because a
+                // damaged file can lack very many records.
                 let next = log.readable_from(follower.offset()).min(end);
                 if next <= follower.offset() {
                     return Ok(follower);

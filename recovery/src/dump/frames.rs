@@ -1,7 +1,7 @@
 //! `dump --frames`: prints the valid and invalid frames of every store file.
 //!
-//! This command works without a MANIFEST. An invalid frame does not affect the exit code, because
-//! it may be just an interrupted write. Use `check` to find out whether the log is damaged.
+//! This command works without a MANIFEST. Invalid frames do not affect the exit code, because a
+//! harmless interrupted write can also produce them. To test the log for damage, use `check`.
 
 use std::io;
 use std::ops::Range;

@@ -1,8 +1,8 @@
 //! `dump` prints the records of a log. With `--frames`, it shows how the records are stored.
 //!
-//! The command opens the log read-only with `DamagePolicy::Serve`. It prints the same records that
-//! a program would read with that policy. It reports every unreadable record. Records go to stdout,
-//! and messages go to stderr.
+//! The command opens the log read-only with `DamagePolicy::Serve`. So the output shows exactly what
+//! a program could read with that policy. Readable records go to stdout. Unreadable records are
+//! reported on stderr, like all other messages.
 //!
 //! The module `follow` implements the option `--follow`.
 
@@ -188,13 +188,14 @@ impl Printer<'_> {
                 Err(error) => error,
             };
             if reader.offset() == offset {
-                // The error is about the whole log, not about one record.
+                // The reader did not advance, so the error affects the whole log, not just one
+                // record. Stop here.
                 self.tell_trouble()?;
                 return Err(error.into());
             }
             self.note(offset, &error)?;
-            // Jump straight to the next readable record. A damaged file may have too many missing
-            // records to try one by one.
+            // Jump to the next readable record. Trying each offset could be too slow, because a
+            // damaged file can lack very many records.
             let next = log.readable_from(reader.offset()).min(at.end);
             if next > reader.offset() {
                 self.stretch(next);
@@ -265,8 +266,8 @@ impl Printer<'_> {
                 self.output.line(styled(style, line))
             }
             Format::Text | Format::Raw => {
-                // Stdout and stderr may share one terminal. Flush stdout, so that the message
-                // appears after the earlier records.
+                // Flush the buffered records before printing the message. Otherwise, a terminal
+                // that shows both stdout and stderr would show them out of order.
                 self.output.flush()?;
                 self.output.complain(&format!(
                     "{}: {state}: {}{file}",

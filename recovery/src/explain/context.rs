@@ -1,8 +1,8 @@
 //! Collects the input of `explain`: the MANIFEST, one store, and the findings of `check`.
 //!
-//! `explain` reads only one segment completely. For the other segments, it reads just enough to
-//! open the log. So `explain` is fast even for a huge log, but it can miss damage in the other
-//! segments.
+//! `explain` reads only one segment completely. From the other segments, it reads only the parts
+//! that are needed to open the log. So `explain` is fast even for a huge log, but it can miss
+//! damage in the other segments.
 
 use std::ops::Range;
 use std::path::Path;
@@ -163,8 +163,8 @@ impl Store {
         self.state.as_ref().and_then(|state| state.seal).map(|seal| seal.length)
     }
 
-    /// Reads a range of bytes. Bytes after the end of the file are left out. If the disk cannot
-    /// read the range, the result is empty.
+    /// Reads a range of bytes, but stops at the end of the file. If the disk cannot read the range,
+    /// the result is empty.
     pub(super) fn read(&self, bytes: Range<u64>) -> Vec<u8> {
         let end = bytes.end.min(self.length());
         let mut read = vec![0; usize::try_from(end.saturating_sub(bytes.start)).unwrap_or(0)];
@@ -174,7 +174,8 @@ impl Store {
         }
     }
 
-    /// Scans the file. Returns the wanted frame, and the nearest valid frame on each side.
+    /// Scans the file for the frame that `wanted` describes. Returns that frame, the last valid
+    /// frame before it, and the first valid frame after it.
     pub(super) fn walk(&self, wanted: Wanted) -> Option<Walked> {
         let extent = Extent {
             seed: self.seed()?,
@@ -226,7 +227,7 @@ impl Store {
     }
 }
 
-/// The frame that a scan must find.
+/// Describes which frame a scan looks for.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Wanted {
     /// Find the frame that contains the byte at this position.

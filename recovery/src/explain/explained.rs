@@ -15,20 +15,20 @@ pub(super) struct Explained {
     /// The file's name in the log directory.
     pub(super) file: Option<String>,
     pub(super) segment: Option<u64>,
-    /// The offset of the explained record, if any.
+    /// The offset of the record that is being explained, if any.
     pub(super) offset: Option<u64>,
-    /// The explained byte range of the file.
+    /// The byte range that this explanation covers.
     pub(super) bytes: Option<Range<u64>>,
     /// The description in one line.
     pub(super) title: String,
-    /// Whether the explained bytes are intact. `None` if unknown.
+    /// Whether the range `bytes` is intact. `None` if unknown.
     pub(super) valid: Option<bool>,
     pub(super) fields: Vec<Field>,
     pub(super) reasons: Vec<Reason>,
     pub(super) facts: Vec<Fact>,
     /// The bytes to print.
     pub(super) shown: Vec<Piece>,
-    /// The findings of `check` about the explained bytes.
+    /// The findings that `check` reports for the range `bytes`.
     pub(super) findings: Vec<Finding>,
     /// A command to try next.
     pub(super) next: String,

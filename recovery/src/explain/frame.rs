@@ -1,7 +1,7 @@
 //! Explains a frame, the bytes of a gap, or the first two sectors of a store.
 //!
-//! This module shows whether a frame meets each rule in docs/FORMAT.md. But the final verdict,
-//! valid or invalid, comes from the library's scanner.
+//! This module shows whether a frame meets each rule in docs/FORMAT.md. These checks are only for
+//! display. The library's scanner decides whether the frame is valid.
 
 use std::ops::Range;
 
@@ -64,7 +64,7 @@ impl Raw {
         matches!(self.kind, 4 | 5) && self.length >= TIME_BYTES
     }
 
-    /// Whether the frame's kind is valid and its length fits that kind.
+    /// Whether the frame has a known kind, and a length that is allowed for that kind.
     const fn has_kind(&self) -> bool {
         matches!(self.kind, 1 | 2) || (self.kind == 3 && self.length == 0) || self.is_timed()
     }
@@ -163,7 +163,7 @@ fn computed(store: &Store, position: u64, header: &[u8], raw: &Raw, seed: Seed) 
     Some(word(&bytes))
 }
 
-/// Selects the frame's bytes for the hex dump. The middle of a long frame is left out.
+/// Selects the frame's bytes for the hex dump. Omits the middle of a long frame.
 fn shown(store: &Store, bytes: &Range<u64>, most: u64) -> Vec<Piece> {
     let piece = |range: Range<u64>| Piece { start: range.start, bytes: store.read(range) };
     if bytes.end.saturating_sub(bytes.start) <= HEADER_BYTES.saturating_add(most).saturating_add(8) {

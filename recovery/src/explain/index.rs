@@ -166,8 +166,8 @@ fn of_entry(
     let blocks = u64::from(head.count).div_ceil(BLOCK);
     let entries = HEAD.saturating_add(blocks.saturating_mul(4));
     let into = position.saturating_sub(HEAD);
-    // `start` and `size` locate the index entry. `record` is the record's ordinal. `unit` is the
-    // record's position in the store, divided by 8.
+    // `start` and `size` give the entry's byte range in the index file. `record` is the record's
+    // ordinal. `unit` is the record's position in the store, divided by 8.
     let (start, size, record, unit) = match head.form {
         BLOCKED if position < entries => {
             let start = position - into % 4;
@@ -220,8 +220,8 @@ fn of_entry(
     Ok(told)
 }
 
-/// Explains the base of one block in a `BLOCKED` index. Each entry in the block is relative to the
-/// base, which is the lowest record position.
+/// Explains the base of one block in a `BLOCKED` index. The base is the lowest position of any
+/// record in the block. The block's entries are relative to the base.
 fn of_block_base(start: u64, block: u64, length: u64, bytes: Vec<u8>) -> Explained {
     let title = format!("the lowest position of records {}..{}", block * BLOCK, (block + 1) * BLOCK);
     let mut told = Explained::new("index-entry", title);

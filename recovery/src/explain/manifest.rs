@@ -1,6 +1,6 @@
 //! Explains the header or one entry of the MANIFEST.
 //!
-//! The library decides which entries are valid.
+//! This module relies on the library to determine whether an entry is valid.
 
 use stonelog::internals::frame::{self, HEADER_BYTES, Kind, PayloadChecksum, Seed};
 use stonelog::internals::manifest::edit::Edit;

@@ -1,8 +1,9 @@
 //! `explain`: shows the bytes of one record and the name of every field. Also says why the record
 //! is valid or invalid.
 //!
-//! The submodules [`frame`], [`manifest`] and [`index`] decode the bytes. For these bytes, the
-//! command reports the same problems as `check`. If the bytes are damaged, the exit code is 4.
+//! The submodules [`frame`], [`manifest`] and [`index`] decode the bytes that the user selected.
+//! The command also shows any findings that `check` would report for the selected bytes. If the
+//! selected bytes are damaged, the exit code is 4.
 
 mod context;
 mod explained;
@@ -117,7 +118,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     Ok(exit)
 }
 
-/// Whether a finding is about the explained bytes.
+/// Whether `finding` applies to the bytes that `told` explains.
 fn is_about(finding: &Finding, told: &Explained) -> bool {
     let same_file = finding.file.is_some() && finding.file == told.file;
     let overlaps = |bytes: &Range<u64>| match (finding.position, finding.position_end) {
@@ -133,7 +134,8 @@ fn is_about(finding: &Finding, told: &Explained) -> bool {
         }
         _ => false,
     };
-    // If a finding has no byte position, match it by its record offsets.
+    // If a finding has no byte position, compare its offsets with the offset of the explained
+    // record.
     let elsewhere =
         finding.position.is_none() && finding.offsets.is_some() && told.offset.is_some() && !record;
     (here && !elsewhere) || (record && finding.code != Code::Unclean)
@@ -160,7 +162,7 @@ fn of_offset(context: &mut Context, offset: u64, most: u64) -> Result<Explained,
         return of_offset_without_manifest(context, offset, most);
     };
     let front = state.front;
-    // The last segment that begins at or before the offset.
+    // Find the last segment that begins at or before `offset`.
     let id =
         context.findings.segments.iter().filter(|segment| segment.base.is_some_and(|base| base <= offset));
     let id = id.map(|segment| segment.id).next_back();
@@ -423,7 +425,7 @@ fn of_store(
 }
 
 fn read_whole(context: &Context, name: &str) -> Result<Vec<u8>, Failure> {
-    // The library rejects a MANIFEST that is larger than 64 MiB.
+    // Reading 64 MiB is enough, because no valid MANIFEST exceeds that size.
     read_some(context, name, 0, 64 << 20)
 }
 

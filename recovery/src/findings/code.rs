@@ -25,8 +25,8 @@ pub(crate) enum Severity {
 pub(crate) enum Certainty {
     /// No other explanation is possible.
     Certain,
-    /// The finding is probably right, but there is one other possible explanation. The `because`
-    /// field describes it.
+    /// The finding is probably right, but one other explanation is possible. The field `because`
+    /// gives that explanation.
     Likely,
     /// The finding may be wrong. Run `check` again before you act on it.
     Possible,
@@ -67,8 +67,8 @@ macro_rules! codes {
                 }
             }
 
-            /// The default text for the `effect` line of the report. If the damaged offsets are
-            /// known, the report lists the unreadable records instead.
+            /// The default text for the `effect` line of the report. If a finding has offsets, the
+            /// line lists the unreadable records instead of this text.
             pub(crate) const fn effect(self) -> &'static str {
                 match self {
                     $(Code::$variant => $effect,)*
@@ -212,8 +212,8 @@ mod tests {
         assert_eq!(Code::Unclean.severity(), Severity::Note);
     }
 
-    /// Damage to the last acknowledged records looks exactly like an interrupted write. See
-    /// docs/GUARANTEES.md.
+    /// `check` cannot be certain that a write was interrupted. Damage to the last acknowledged
+    /// records would look exactly the same. See docs/GUARANTEES.md.
     #[test]
     fn a_torn_write_is_never_certain() {
         for code in [Code::TailTorn, Code::ManifestTorn] {

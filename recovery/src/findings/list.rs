@@ -1,8 +1,8 @@
 //! Converts the library's inspection results into findings for an operator. All functions are pure.
 //!
-//! The library decides what counts as damage. This module describes the damage: what is wrong, the
-//! evidence, and what to do. A library error reports only the first problem, but this module lists
-//! every problem once.
+//! The library decides what counts as damage. This module describes each problem, gives the
+//! evidence, and says what to do. An error from the library names only the first problem. This
+//! module lists all problems, without duplicates.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,7 +26,7 @@ use crate::output::{self, records};
 pub(crate) struct Seen<'a> {
     /// The findings of the library.
     pub(crate) findings: &'a Findings,
-    /// The store files of this log that have a wrong name or are in a wrong directory.
+    /// This log's store files that were renamed, or moved into a subdirectory.
     pub(crate) strays: &'a [Stray],
     /// The stores found in the directory. Used only when the MANIFEST is missing or damaged.
     pub(crate) orphans: &'a [OrphanStore],
@@ -247,8 +247,9 @@ impl<'a> Lister<'a> {
         self.found.push(finding);
     }
 
-    /// Avoids two findings for one truncated store. If `damage` covers the store's last records,
-    /// merges `damage` into the existing `SegmentShort` finding. Returns `true` after a merge.
+    /// A truncated store should produce only one finding. So if `damage` covers the store's last
+    /// records, this function merges `damage` into the store's `SegmentShort` finding. Returns
+    /// whether it merged them.
     fn is_told_with_the_length(&mut self, damage: &DamageFound, seal: Option<Seal>) -> bool {
         let short = self.short.get(&damage.id).and_then(|place| self.found.get_mut(*place));
         let (Some(short), Some(seal)) = (short, seal) else { return false };
@@ -259,7 +260,7 @@ impl<'a> Lister<'a> {
         at_the_end
     }
 
-    /// What to do about a missing store.
+    /// Returns the advice for the operator when a store is missing.
     fn find_the_store(&self, id: u64) -> String {
         let name = names::store(id);
         let plan = self.see_the_plan();
@@ -303,9 +304,9 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Reports damaged base sectors. Stonelog writes the base sector together with the store's
-    /// first frames. If those frames were durable, a crash cannot explain an invalid base sector.
-    /// The damage loses no records, because the MANIFEST has a copy of the sector's data.
+    /// Reports damaged base sectors. A base sector becomes durable together with the store's first
+    /// frames. After that, an invalid base sector means damage, not an interrupted write. No
+    /// records are lost, because the MANIFEST has a copy of the sector's data.
     fn bases(&mut self, state: &State, assessment: &Assessment) {
         for segment in &self.seen.findings.segments {
             let StoreFindings::Present { head: Some(head), base: written, .. } = &segment.store else {
@@ -464,8 +465,8 @@ impl<'a> Lister<'a> {
 
     fn unnamed(&mut self, state: &State) {
         if self.seen.is_live() {
-            // An unlisted store is normal while the log is in use. The program creates the file
-            // before it updates the MANIFEST.
+            // While the log is in use, a store may briefly be missing from the MANIFEST. The writer
+            // creates the store before it updates the MANIFEST.
             return;
         }
         let refuses = matches!(self.seen.opening, NextOpening::Refuses(_));
@@ -608,7 +609,7 @@ fn stray(end: u64) -> Finding {
 }
 
 /// Returns the end of the gap that begins at `position`. The gap extends to the next intact frame.
-/// If no intact frame follows, the gap covers the rest of the data.
+/// If no intact frame follows, the gap extends to the end of the store's data.
 fn gap_end(segment: &SegmentFindings, position: u64) -> Option<u64> {
     let scan = segment.scan.as_ref()?;
     let next = scan.runs.partition_point(|run| run.positions.start <= position);

@@ -1,8 +1,8 @@
 //! Findings are facts that an operator should know about a log.
 //!
 //! [`list`] converts the library's inspection results into findings. [`scan_orphans`] and
-//! [`orphans`] handle logs without a usable MANIFEST. Scripts rely on each [`Code`], so its meaning
-//! never changes.
+//! [`orphans`] handle logs without a usable MANIFEST. The meaning of a [`Code`] never changes,
+//! because scripts rely on it.
 
 mod code;
 mod finding;

@@ -1,8 +1,8 @@
 //! Creates findings about store files that are not listed in a MANIFEST. All functions are pure.
 //!
-//! Without a MANIFEST, the end of the log is unknown. A gap in a store may be just an interrupted
-//! write. The gap counts as damage only if a later frame in that store proves the missing records
-//! were durable.
+//! Without a MANIFEST, the end of the log is unknown. So a gap in a store could be just an
+//! interrupted write. A gap counts as damage only if the missing records were durable. The proof
+//! must come from a later frame in the same store.
 
 use std::ops::Range;
 use std::path::Path;

@@ -1,7 +1,8 @@
 //! Finds stores that have a wrong name, are in a subdirectory, or belong to another log.
 //!
-//! A repair never uses the stores of another log. But a new log may have replaced the log that the
-//! operator wants. So `check` says how to get the other log's records.
+//! A repair never uses the stores of another log. But the operator may want those stores, for
+//! example if a new log has replaced the original log. So `check` explains how to recover their
+//! records.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +16,9 @@ use super::code::Code;
 use super::finding::Finding;
 use crate::output;
 
-/// Finds the store files of this log that have a wrong name or are in a subdirectory. Skips the
-/// search if the directory looks normal: an intact MANIFEST, no missing store, and no unknown file
-/// name.
+/// Finds this log's store files that were renamed, or moved into a subdirectory. Skips the search
+/// if the directory looks normal. A normal directory has an intact MANIFEST, all listed stores, and
+/// no unknown files.
 pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
     let listing = &findings.listing;
     let uuid = match &findings.manifest {
@@ -31,13 +32,13 @@ pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
         Reading::Absent | Reading::Damaged(_) => None,
     };
     let mut strays = library::strays(disk, &findings.directory);
-    // Ignore the stores of other logs. Without a MANIFEST, this log's uuid is unknown, so ignore
-    // every subdirectory that contains its own log.
+    // Use the uuid to ignore the stores of other logs. Without a MANIFEST, the uuid is unknown. In
+    // that case, ignore every subdirectory that contains a separate log.
     strays.retain(|stray| uuid.map_or(!stray.is_in_log, |uuid| uuid == stray.head.uuid));
     strays
 }
 
-/// Returns one finding for each other log that has stores in the directory.
+/// Looks in the directory for stores that belong to other logs. Returns one finding per log.
 pub(crate) fn other_logs(disk: &dyn Disk, findings: &Findings) -> Vec<Finding> {
     let Reading::Whole { state, .. } = &findings.manifest else { return Vec::new() };
     let unlisted =

@@ -21,8 +21,8 @@ use crate::findings::{Code, Finding, Severity};
 use crate::next_opening::NextOpening;
 use crate::output::Span as Offsets;
 
-/// The maximum number of spans in a bar. If there are more, `bounded` merges neighbouring spans. A
-/// merged span gets the worst state of its parts.
+/// The maximum number of spans in a bar. The function `bounded` enforces this limit by merging
+/// neighbouring spans. A merged span gets the worst state of the original spans.
 const MOST_SPANS: usize = 2048;
 
 /// The state of a byte. The variants are ordered from best to worst.
@@ -38,7 +38,7 @@ pub(crate) enum State {
     /// Bytes outside the log: after the end of a segment, or in a store that the MANIFEST does not
     /// list.
     Outside,
-    /// Remains of an interrupted write, or bytes after the end of the log.
+    /// Bytes left by an interrupted write, or bytes after the end of the log.
     Torn,
     /// Records that an operator accepted as lost during a repair.
     Lost,
@@ -100,8 +100,8 @@ pub(crate) struct Span {
 pub(crate) struct Bar {
     pub(crate) segment: u64,
     pub(crate) file: String,
-    /// The state of the segment: complete, active, spare, missing, unreadable, unlisted, or unknown
-    /// (without a MANIFEST).
+    /// The state of the segment: `complete`, `active`, `spare`, `missing`, `unreadable`, or
+    /// `unlisted`. If the log has no MANIFEST, the state is `unknown`.
     pub(crate) kind: &'static str,
     /// Why the store was created. "roll" means that the log needed a store for new records. "copy"
     /// means that recovery copied records into the store. The value is `None` if the store's head
@@ -115,7 +115,7 @@ pub(crate) struct Bar {
     /// The length of the bar in bytes. If the file is missing or too short, the bar has the file's
     /// expected length.
     pub(crate) length: u64,
-    /// The position where the segment ends, if the segment is complete.
+    /// The position where the segment ends, if the segment is sealed.
     pub(crate) sealed_at: Option<u64>,
     pub(crate) worst: State,
     pub(crate) spans: Vec<Span>,
@@ -130,8 +130,8 @@ impl Bar {
     }
 }
 
-/// Returns one bar for each store file. The stores of the log come first, in order. All other
-/// stores come after them.
+/// Returns one bar for each store file. The stores that belong to the log come first, in order,
+/// followed by the unlisted stores.
 pub(crate) fn bars(report: &Report, extra: &Extra) -> Vec<Bar> {
     let mut by_store: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
     for (place, finding) in report.list.iter().enumerate() {
@@ -187,7 +187,7 @@ struct Limits<'a> {
     /// The position of the log's first record. `None` if another store contains that record.
     front_position: Option<u64>,
     lost: Option<&'a OffsetRanges>,
-    /// From this offset on, records may be unacknowledged.
+    /// Records at or above this offset may never have been acknowledged.
     torn_from: Option<u64>,
     /// The offset after the segment's last record, and the length of the store file. Only a sealed
     /// segment has these values.
@@ -246,7 +246,7 @@ impl Painter<'_> {
         bar.offsets = match (segment.base, seal, &segment.scan) {
             (Some(base), Some(seal), _) => Some(Offsets { start: base, end: seal.next_offset.max(base) }),
             (Some(base), None, Some(scan)) => held(base, scan).and_then(|held| {
-                // Leave out records after the end of the log.
+                // Omit records after the end of the log.
                 let end = ends.map_or(held.end, |(valid, proven)| held.end.min(valid.max(proven)));
                 (held.start < end).then_some(Offsets { end, ..held })
             }),
@@ -254,8 +254,8 @@ impl Painter<'_> {
         };
         let mut layers = self.sectors(&segment.store);
         if let Some(scan) = &segment.scan {
-            // Set `torn_from` only if the log will open normally. In a damaged log, the map must
-            // not show the records after the damage as an interrupted write.
+            // Set `torn_from` only if the log will open normally. In a damaged log, `torn_from`
+            // would wrongly mark the records after the damage as an interrupted write.
             let opens = matches!(self.report.opening, NextOpening::Opens(_));
             let limits = Limits {
                 front: state.front,
@@ -375,7 +375,8 @@ impl Painter<'_> {
     }
 }
 
-/// The default state of a gap between two frames. A finding of `check` can make the state worse.
+/// The default state of a gap between two frames. A finding of `check` can override the default
+/// with a worse state, such as `Damaged`.
 fn gap_state(missing: Option<Offsets>, limits: &Limits<'_>, unproven: State) -> State {
     match (missing, limits.lost) {
         (Some(missing), Some(lost)) if lost.covers(&(missing.start..missing.end)) => State::Lost,
@@ -387,7 +388,8 @@ fn gap_state(missing: Option<Offsets>, limits: &Limits<'_>, unproven: State) -> 
 
 /// Converts a finding to a layer of the bar.
 fn painted(finding: &Finding, bar: &Bar, scan: Option<&Outcome>, base: Option<u64>) -> Option<Layer> {
-    /// The map draws a missing frame at least as large as one frame header.
+    /// The minimum size of a missing frame on the map, in bytes. This value is the size of a frame
+    /// header.
     const LEAST: u64 = 16;
     let state = match (finding.code.severity(), finding.code) {
         (Severity::Damage, _) => State::Damaged,
@@ -436,8 +438,8 @@ fn flatten(length: u64, mut layers: Vec<Layer>) -> Vec<Span> {
     edges.sort_unstable();
     edges.dedup();
     layers.sort_by_key(|(bytes, ..)| bytes.start);
-    // A heap of the layers that have started so far, with the worst state on top. A layer that has
-    // ended stays in the heap until it reaches the top.
+    // A heap of the layers that start at or before the current position. The layer with the worst
+    // state is on top. Layers that have ended are removed lazily, when they reach the top.
     let mut open: std::collections::BinaryHeap<(State, u64, usize)> = std::collections::BinaryHeap::new();
     let mut coming = layers.iter().enumerate().peekable();
     let mut spans: Vec<Span> = Vec::new();

@@ -16,9 +16,9 @@ use crate::read_only::StoreSource;
 /// Extra facts for the map. `check` does not collect them.
 #[derive(Debug, Default)]
 pub(crate) struct Extra {
-    /// The non-zero bytes after the end of each segment.
+    /// Maps each segment id to the range of non-zero bytes after the segment's end.
     pub(crate) beyond: BTreeMap<u64, Range<u64>>,
-    /// The segment id and the position of the log's first record.
+    /// The location of the log's first record, as `(segment id, position)`.
     pub(crate) front: Option<(u64, u64)>,
 }
 

@@ -1,8 +1,8 @@
 //! `map`: draws a log, in the terminal or as a web page.
 //!
 //! `check` finds the damage. [`bars`] computes the state of every byte. [`terminal`] and [`page`]
-//! draw the map. The web page is the only file that `map` writes. The command refuses to write this
-//! file into the log's directory.
+//! draw the map. The `map` command writes only one file: the web page. It refuses to save the page
+//! in the log's directory.
 
 mod bars;
 mod extra;
@@ -166,8 +166,8 @@ fn refuse_inside(directory: &Path, file: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes a temporary file, and then renames it to `path`. If `path` is a link, the new file
-/// replaces the link. The target of the link does not change.
+/// Writes a temporary file, and then renames it to `path`. If `path` is a link, the rename replaces
+/// only the link. The file that the link pointed to stays unchanged.
 fn save(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let said = |error: std::io::Error| {
         Failure::Said(format!("writing {} failed: {error}. Choose another file", names::shell(path)))
@@ -201,7 +201,7 @@ impl Map<'_> {
         Some(Span { start: state.front, end })
     }
 
-    /// The number of bytes in each state. States without bytes are left out.
+    /// The number of bytes in each state. Omits states whose total is 0.
     fn totals(&self) -> Vec<Total> {
         let total = |state: State| {
             let spans = self.bars.iter().flat_map(|bar| &bar.spans).filter(|span| span.state == state);

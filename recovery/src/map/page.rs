@@ -1,8 +1,8 @@
 //! Draws the map as a web page. The page is one file, and needs no network.
 //!
-//! The page embeds all its data as JSON, and its script displays the data as text, never as HTML.
-//! So an attacker cannot inject code through the contents of a log. The page's content security
-//! policy blocks all network requests. The page has a size limit, even for a very large log.
+//! An attacker cannot inject code into the page through the contents of a log. The page embeds all
+//! data as JSON, and displays it as text, never as HTML. In addition, a `Content-Security-Policy`
+//! blocks all network requests. The size of the page stays bounded, even for a very large log.
 
 use serde::Serialize;
 use stonelog::disk::{Disk, OsDisk};
@@ -263,8 +263,8 @@ mod tests {
         let told: Vec<_> = rows.iter().map(|row| row["row"].as_str().unwrap()).collect();
         assert_eq!(told, ["fold", "segment", "fold"]);
         assert_eq!((&rows[0]["segments"], &rows[1]["segment"]), (&70_000.into(), &70_001.into()));
-        // If all segments are damaged, the page shows only some of them. The page says how many
-        // segments it left out.
+        // If all segments are damaged, no rows can be merged. So the page omits some segments, and
+        // says how many.
         bars.iter_mut().for_each(|bar| bar.worst = State::Damaged);
         let (html, data) = page(&bars, &[]);
         assert!(html.len() < 4 << 20, "{}", html.len());

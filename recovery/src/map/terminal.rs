@@ -110,8 +110,8 @@ pub(super) fn draw(map: &Map<'_>, style: &Style, output: &mut Output) -> io::Res
     findings(map, output)
 }
 
-/// Merges neighbouring clean segments into one line, if the map has more than `FOLD_FROM` bars. The
-/// active segment is always shown.
+/// If the map has more than `FOLD_FROM` bars, merges neighbouring clean segments into one line. The
+/// active segment always gets its own line.
 fn fold(bars: &[Bar]) -> Vec<Row<'_>> {
     if bars.len() <= FOLD_FROM {
         return bars.iter().map(Row::Bar).collect();

@@ -1,10 +1,10 @@
 //! Computes the digest of a log directory. Each repair plan contains this digest. A plan can be
 //! applied only if the log still has the same digest.
 //!
-//! The digest covers the MANIFEST, the stores and the indexes, including each file's name and
-//! length. It ignores LOCK, `quarantine/`, `repair/` and unrelated files. Another person may apply
-//! the plan days later, and must be sure that the log is unchanged. So the digest uses a
-//! cryptographic hash (BLAKE3).
+//! The digest covers the name, length and content of the MANIFEST, the stores and the indexes. It
+//! ignores LOCK, `quarantine/`, `repair/` and unrelated files. A plan may be applied days after it
+//! was made, and by a different person. The digest must prove to that person that the log is
+//! unchanged, so it uses a cryptographic hash (BLAKE3).
 
 use std::io;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::Failure;
 
 /// The size of the read buffer.
 const PIECE_BYTES: usize = 1 << 20;
-/// The page size. After a read error, this module retries the read page by page.
+/// The page size. If a read fails, this module retries it one page at a time.
 const PAGE_BYTES: usize = 4096;
 
 /// The digest in hexadecimal.

@@ -123,7 +123,7 @@ pub(crate) fn repair(arguments: &RepairArguments, output: &mut Output) -> Result
 struct Task<'a> {
     verb: &'static str,
     choices: &'a Choices,
-    /// The offsets of the records that the operator gives up.
+    /// The offsets of the records whose loss the operator has accepted.
     accepted: Vec<Range<u64>>,
 }
 
@@ -213,8 +213,8 @@ impl<'a> Task<'a> {
         Ok(planned)
     }
 
-    /// Repairs the log. If the plan file `wanted` is out of date, this function fails and changes
-    /// nothing.
+    /// Repairs the log. `wanted` is an optional plan file. If that plan is outdated, this function
+    /// fails and changes nothing.
     fn apply(&self, wanted: Option<&Path>, output: &mut Output) -> Result<Exit, Failure> {
         let progress = self.progress(output);
         let disk = progress.disk();
@@ -348,7 +348,8 @@ fn check_fresh(planned: &Planned, path: &Path, directory: &Path) -> Result<(), F
     })
 }
 
-/// The maximum size of a plan file. A larger file is read only in part, so it fails to parse.
+/// The maximum size of a plan file. Reading stops at this limit, so an oversized file causes a
+/// parse error.
 const MOST_PLAN_BYTES: u64 = 64 << 20;
 
 fn read_whole(path: &Path) -> std::io::Result<Vec<u8>> {

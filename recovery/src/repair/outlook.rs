@@ -18,14 +18,15 @@ pub(crate) struct Outlook {
     pub(crate) plan: Plan,
     /// The number of compressed or unreadable files that the search skipped.
     unsearched: u64,
-    /// All skipped files, even if no record is known to be missing.
+    /// All files that the search skipped. Unlike `unsearched`, this field includes them even when
+    /// the log seems complete.
     skipped: Vec<unsearched::Unsearched>,
 }
 
 impl Outlook {
-    /// Searches for all missing records of the log in `directory`. `seen` contains the results of
-    /// an earlier check, so intact stores are not read twice. Returns `None` if planning fails. To
-    /// see the error, the operator can run `log-repair plan`.
+    /// Searches for all missing records of the log in `directory`, and plans a repair. `seen`
+    /// contains the results of the preceding check, which avoids reading intact stores again.
+    /// Returns `None` on any error. To see the error, the operator can run `log-repair plan`.
     pub(crate) fn of(
         disk: &dyn Disk,
         directory: &Path,

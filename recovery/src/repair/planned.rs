@@ -131,8 +131,9 @@ impl Planned {
         }
     }
 
-    /// The ranges of records that the operator must give up. The last range can have an unknown
-    /// end. The result omits that range until the operator sets the end with `--accept-loss`.
+    /// The ranges whose loss the operator must accept. If the end of the last range is unknown, the
+    /// result omits that range. The range appears once the operator sets its end with
+    /// `--accept-loss`.
     fn to_accept(&self) -> Vec<Range<u64>> {
         let mut ranges = self.plan.to_accept();
         if self.plan.loss.open_from.is_some() && self.accepted.is_empty() {
@@ -225,11 +226,11 @@ pub(crate) struct RecoveredDocument {
     how: &'static str,
     /// The file in which the records were found.
     file: Option<String>,
-    /// The position of the records in `file`. If the repair corrects a flipped bit, the value is
-    /// the corrected byte's position in the store.
+    /// The position of the records in `file`. For a bit correction, this field says which byte of
+    /// the store is corrected.
     position: Option<u64>,
-    /// The chance that a bit correction is wrong, as 1 in `odds`. A correction can be wrong because
-    /// other damage can look like one flipped bit.
+    /// A bit correction is wrong with a probability of 1 / `odds`. The risk exists because other
+    /// kinds of damage can look like one flipped bit.
     odds: Option<u64>,
     what: String,
 }

@@ -115,7 +115,7 @@ fn open_loss(planned: &Planned, from: u64) -> String {
     )
 }
 
-/// What to do before giving up records.
+/// Advice to the operator: look for a copy before accepting a loss.
 const LOOK_FIRST: &str = "look for a copy of the lost records in backups, in replicas, in lost+found, and on unmounted disks. To search one of these places, add --search PLACE to this command. \
                           Accept the loss only if you find no copy";
 
@@ -158,8 +158,8 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
         output
             .line(format!("If record {} was the last record of the log, replace B with {from}.", from - 1))?;
     }
-    // If the plan leaves out records after a gap, offer a second command that keeps them. The
-    // operator chooses which command to run.
+    // The plan may drop intact records that follow a gap. In that case, offer the operator an
+    // alternative command that keeps those records.
     match planned.plan.beyond.first().filter(|_| planned.plan.loss.open_from.is_none()) {
         Some(kept) => {
             output.line(format!(

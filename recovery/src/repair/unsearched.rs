@@ -24,8 +24,8 @@ pub(crate) struct Unsearched {
 
 /// Describes the skipped files, except those that the operator has already unpacked.
 pub(super) fn list(directory: &Path, plan: &Plan, survey: &Survey) -> Vec<Unsearched> {
-    // The plan cannot detect every loss if the end of the log is unknown. A compressed file may
-    // contain more records.
+    // If the end of the log is unknown, the last records can be lost unnoticed. A compressed file
+    // may contain them, so list compressed files even if the plan shows no loss.
     let is_open = survey.state().is_none_or(|state| state.closed.is_none());
     let matters = |skipped: &&Skipped| {
         !plan.loss.is_nothing() || (is_open && !matches!(skipped.obstacle, Obstacle::Unreadable(_)))
@@ -38,12 +38,12 @@ pub(super) fn describe_all<'a>(
     files: impl Iterator<Item = &'a Skipped>,
 ) -> Vec<Unsearched> {
     let mut all: Vec<Unsearched> = files.filter_map(|skipped| describe(directory, skipped)).collect();
-    // All objects of a Git repository have the same description.
+    // List a Git repository only once, not once per Git object.
     all.dedup_by(|one, other| one.file == other.file);
     all
 }
 
-/// Lists the compressed files in `directory`. Use this function if no log was found there.
+/// Lists the compressed files in `directory`. Use this function if `directory` contains no log.
 pub(crate) fn packed(disk: &dyn Disk, directory: &Path) -> Vec<Unsearched> {
     let files = stonelog::repair::packed_files(disk, directory);
     describe_all(directory, files.iter())
@@ -79,7 +79,8 @@ fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Un
     let path = full(name);
     let (from, to) = (names::shell(&path), names::shell(&target));
     let (what, command) = match obstacle {
-        // The command may run as root, so it must not write through another user's link.
+        // Refuse a symbolic link. The printed command may run as root, and another user may have
+        // created the link.
         _ if target.is_symlink() => {
             (format!("{from} cannot be unpacked to the symbolic link {to}. Remove the link"), None)
         }
@@ -139,7 +140,8 @@ fn unpack(format: &str, path: &Path, to: &str) -> Option<String> {
             format!("{format} -d < {from} > {to}")
         }
         "zip" if path.ends_with("fixed.zip") => format!("unzip -qB {from} -d {to}"),
-        // `unzip` needs the table at the end of the file. `zip -FF` can rebuild this table.
+        // `unzip` needs the table of contents at the end of the zip file. `zip -FF` can rebuild
+        // this table.
         "zip" => {
             format!("mkdir -p {to} && unzip -qB {from} -d {to} || echo y | zip -FF {from} -O {to}/fixed.zip")
         }
@@ -168,8 +170,8 @@ fn volumes(path: &Path) -> Option<String> {
     })
 }
 
-/// Whether `path` is a non-empty file or directory. An empty file proves nothing: `gzip -d < a > b`
-/// creates `b` even if `gzip` is missing.
+/// Whether `path` is a non-empty file or directory. An empty file does not prove that unpacking
+/// succeeded. For example, `gzip -d < a > b` creates `b` even if `gzip` is not installed.
 fn has_content(path: &Path) -> bool {
     let length = || OsDisk.open(path, stonelog::disk::OpenMode::Read)?.length();
     OsDisk.list(path).is_ok_and(|entries| !entries.is_empty()) || length().is_ok_and(|length| length > 0)

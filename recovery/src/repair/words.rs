@@ -153,7 +153,7 @@ pub(super) fn shown(path: &Path) -> String {
     output::escaped(path.as_os_str().as_encoded_bytes())
 }
 
-/// Whether any of the recovered bytes were in the wrong file or at the wrong position.
+/// Whether any recovered bytes were found outside their original file or position.
 pub(super) fn is_elsewhere(recovered: &Recovered) -> bool {
     matches!(recovered.how, How::Found(..) | How::Joined(..) | How::Moved(_) | How::Reassembled { .. })
 }

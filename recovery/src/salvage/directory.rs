@@ -1,8 +1,7 @@
 //! Finds every intact record in the directory of a log.
 //!
-//! This module decides which segment each file contains. If the head or the name of a store is
-//! wrong, the module uses the frames to find the segment. The module reports and skips unreadable
-//! files.
+//! This module decides which segment each file contains. If a store has a wrong head or file name,
+//! its frames identify the segment. Unreadable files are reported and skipped.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -113,8 +112,8 @@ fn most_heads(stores: &[StoreFile]) -> Option<[u8; 16]> {
 
 fn missing_stores(found: &Found, stores: &[StoreFile]) -> Vec<String> {
     let Some(state) = found.manifest.state() else { return Vec::new() };
-    // List a missing store only if the end of its segment is unknown. A Seal entry or a Close entry
-    // gives the end. For a segment with a known end, the report already lists the missing records.
+    // Skip a missing store if a Seal or Close entry says where its segment ends. The report already
+    // lists the records of that segment as missing.
     let unbounded = |seal: bool| !seal && state.closed.is_none();
     let named = state.segments.iter().filter(|(_, segment)| unbounded(segment.seal.is_some()));
     named
@@ -283,8 +282,8 @@ pub(super) fn add_carved(carved: &Carved, run: &carve::CarvedRun, piece: Piece, 
     segment.pieces.push(piece);
 }
 
-/// Whether a segment id is plausible. The caller computes the id from a checksum seed and a uuid. A
-/// wrong uuid usually gives a huge id.
+/// Whether a segment id is plausible. The caller computes the id from a checksum seed and a uuid.
+/// The uuid of another log usually gives a huge id, so this function rejects huge ids.
 pub(super) fn is_likely_id(id: u64, found: &Found) -> bool {
     let named = found.manifest.state().map_or(0, |state| state.last_id);
     let highest = found.segments.last_key_value().map_or(0, |(id, _)| *id).max(named);

@@ -29,8 +29,8 @@ impl SourceFile {
     }
 }
 
-/// An open file. `read` pads the file's data with zeros, up to a multiple of `ALIGNMENT`. So the
-/// last record stays readable even if its padding was cut off.
+/// An open file. `read` pads the file's data with zeros, up to a multiple of `ALIGNMENT`. If the
+/// last record has lost its padding, these zeros keep the record readable.
 pub(super) struct OpenFile {
     file: Arc<dyn DiskFile>,
     file_length: u64,
@@ -84,8 +84,8 @@ pub(super) struct Segment {
     /// only if copies of that sector disagree.
     pub(super) bases: BTreeSet<u64>,
     pub(super) pieces: Vec<Piece>,
-    /// The highest watermark in the frames of the segment. All records below a watermark were
-    /// durable. The value is relative to the first offset of the segment.
+    /// The highest watermark in the segment's frames, relative to the segment's first offset. A
+    /// watermark proves that all records below it were durable.
     pub(super) watermark: Option<i64>,
     /// The number of records, if the segment looks complete. A complete segment has no gap and no
     /// unfinished batch. Only zeros follow its last frame.

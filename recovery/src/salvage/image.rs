@@ -1,8 +1,8 @@
 //! Finds records in arbitrary files, such as a disk image or the result of an undelete tool.
 //!
-//! This module finds out which log and which segment the records belong to. If the log or the
-//! segment is uncertain, the records go into the unplaced log (`DEST-unplaced`). A MANIFEST in
-//! these files may be outdated, so this module ignores it.
+//! This module determines the log and the segment of each record. If either is uncertain, the
+//! record goes into the unplaced log (`DEST-unplaced`). The module ignores any MANIFEST that it
+//! finds, because that MANIFEST may be outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use super::found::{Found, Loose, Manifest, Piece, Segment};
 use super::records::Records;
 use crate::Failure;
 
-/// The maximum depth of directories that are searched.
+/// The maximum directory depth of the search.
 const MOST_DEPTH: usize = 16;
 /// The highest plausible MANIFEST generation.
 const MOST_GENERATIONS: u64 = 1 << 24;
@@ -126,8 +126,8 @@ fn assign(disk: &dyn Disk, carved: &[(usize, Carved)], found: &mut Found) {
         })
         .chain(found.uuid)
         .collect();
-    // Add the segment ids from the store heads now. Below, `is_likely_id` compares each computed id
-    // with the highest known id.
+    // Add the segment ids from the store heads before the calls to `is_likely_id` below. That
+    // function needs the highest known id.
     for (uuid, id) in names.values() {
         if Some(*uuid) == found.uuid {
             found.segments.entry(*id).or_default();
@@ -190,8 +190,8 @@ fn is_of_a_manifest(
 }
 
 /// Assigns new segment ids in offset order. The original ids are unknown because no store head was
-/// found. If the offsets overlap, the segments may come from different logs, so all their records
-/// stay unplaced.
+/// found. Segments with overlapping offsets may come from different logs. If any segments overlap,
+/// all records go into the unplaced log.
 fn number_by_base(nameless: BTreeMap<u32, Segment>, found: &mut Found) {
     let end =
         |segment: &Segment| segment.pieces.iter().map(|piece| piece.run.ordinals.end).max().unwrap_or(0);

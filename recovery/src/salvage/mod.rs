@@ -77,7 +77,7 @@ pub(crate) struct Arguments {
     json: bool,
 }
 
-/// The uuid of a log, as it is printed.
+/// The uuid of a log, parsed from the command line.
 #[derive(Debug, Clone, Copy)]
 struct Uuid([u8; 16]);
 

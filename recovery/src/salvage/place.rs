@@ -2,9 +2,10 @@
 //! pure.
 //!
 //! The first offset of a segment comes from the MANIFEST, the base sector, or the neighbouring
-//! segments. If the offset is unknown, the records go into the unplaced log (`DEST-unplaced`). The
-//! MANIFEST also says which records were removed. Without a MANIFEST, a segment ends where a later
-//! segment begins. The report always counts the records that are left out.
+//! segments. If that offset is unknown, the segment's records go into the unplaced log
+//! (`DEST-unplaced`). The MANIFEST says which records were removed from the log. Without a
+//! MANIFEST, a segment ends where a segment with a higher id begins. The report counts every record
+//! that the salvage skips.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -210,16 +211,16 @@ fn bases(found: &Found, wishes: Wishes, placement: &mut Placement) -> BTreeMap<u
     bases
 }
 
-/// The first offset of a segment, according to the MANIFEST. Returns `None` if the previous
-/// segment's Seal entry claims more records than that segment can hold.
+/// The first offset of a segment, according to the MANIFEST. Returns `None` if the previous segment
+/// has an implausible Seal entry (see `is_possible`).
 fn said_base(id: u64, state: &State) -> Option<u64> {
     let before = state.segments.range(..id).next_back();
     let segment = state.segments.get(&id).filter(|_| before.is_none_or(|(_, before)| is_possible(before)))?;
     segment.base
 }
 
-/// Whether the segment's Seal entry is plausible. The number of records in the entry must fit into
-/// the entry's `length`.
+/// Whether the segment's Seal entry is plausible: can a store of `length` bytes hold the claimed
+/// number of records?
 fn is_possible(segment: &SegmentState) -> bool {
     let (Some(base), Some(seal)) = (segment.base, segment.seal) else { return true };
     let most = seal.length.saturating_sub(FIRST_FRAME) / HEADER_BYTES;
@@ -229,10 +230,10 @@ fn is_possible(segment: &SegmentState) -> bool {
 /// Infers the unknown first offsets of segments from their neighbours.
 ///
 /// The result is certain if the records exactly fill the range between two known offsets. With only
-/// one known offset, the result is a guess. A segment can lose its last records and still look
-/// complete, because zeroed records look like preallocated space. By default, this function uses a
-/// guess only if the MANIFEST lists the segment and its neighbour. `--guess-offsets` allows a guess
-/// without a MANIFEST.
+/// one known offset, the result is a guess, because a segment may have lost its last records. The
+/// loss can be invisible: zeroed records look like preallocated space. By default, this function
+/// guesses only if the MANIFEST lists the segment and its neighbour. `--guess-offsets` allows a
+/// guess without a MANIFEST.
 fn infer(found: &Found, wishes: Wishes, bases: &mut BTreeMap<u64, u64>, placement: &mut Placement) {
     if !found.ids_are_known {
         return;
@@ -271,8 +272,9 @@ fn next_segment(id: u64, found: &Found) -> Option<u64> {
     }
 }
 
-/// Counts records to infer where the segments after segment `first` begin. Keeps the result only if
-/// the count ends exactly at the next known offset.
+/// Starts at segment `first`, and counts records to compute where each following segment begins.
+/// Stops at the next segment with a known first offset. If the computed offset differs from the
+/// known offset, the function discards all its results.
 fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement: &mut Placement) {
     let Some(mut end) = bases.get(&first).copied() else { return };
     let mut fits = Vec::new();
@@ -297,8 +299,8 @@ fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement:
 }
 
 /// Computes the first offset of segment `id` from one neighbour. Returns that offset and the
-/// neighbour's id. The earlier of the two segments must look complete. The later segment must have
-/// a watermark at or above its own first offset.
+/// neighbour's id. For two consecutive segments A and B, the computation has two requirements. A
+/// must look complete. B's watermark must prove that all records before B were durable.
 fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>, wishes: Wishes) -> Option<(u64, u64)> {
     // `--guess-offsets` assumes that a segment ends with its last intact record.
     let end = |segment: &Segment| {
@@ -364,8 +366,8 @@ fn limit(
             return Some((seal.next_offset, BEYOND_SEAL));
         }
         let active = state.unsealed().next().is_some_and(|(first, _)| first == id);
-        // Ignore the Close entry if later MANIFEST entries are missing. The log may have been
-        // reopened since that Close.
+        // Ignore the Close entry if the MANIFEST has lost entries after it. The log may have been
+        // reopened after that Close.
         let close = state.closed.filter(|close| active && close.length > 0 && !lacks_an_edit(found, state));
         return close.map(|close| (close.next_offset, BEYOND_SEAL));
     }
@@ -380,16 +382,16 @@ fn later_base(id: u64, bases: &BTreeMap<u64, u64>) -> Option<u64> {
     bases.range(id.saturating_add(1)..).map(|(_, base)| *base).min()
 }
 
-/// Whether the MANIFEST lacks an entry. The evidence is a non-empty store whose id is above
-/// `last_id`. Stores with `Origin::Copy` are ignored, because they may be unfinished.
+/// Whether the MANIFEST has lost an entry. A non-empty store with an id above `last_id` proves the
+/// loss. Stores with `Origin::Copy` do not count, because they may be unfinished.
 pub(super) fn lacks_an_edit(found: &Found, state: &State) -> bool {
     let later = found.segments.range(state.last_id.saturating_add(1)..);
     later.into_iter().any(|(_, segment)| segment.origin != Some(Origin::Copy) && !segment.pieces.is_empty())
 }
 
 /// A recovery may have copied records of this segment to a new store. This function returns the
-/// offset after the last copied record. If the copy is damaged, the salvage reads these records
-/// from the old store.
+/// offset after the last copied record. If the new store is damaged, the salvage reads the copied
+/// records from the original store.
 fn segment_fill(id: u64, piece: &Piece, found: &Found, bases: &BTreeMap<u64, u64>) -> Option<u64> {
     if let Some(state) = found.manifest.state() {
         state.segments.get(&id)?;
@@ -398,7 +400,7 @@ fn segment_fill(id: u64, piece: &Piece, found: &Found, bases: &BTreeMap<u64, u64
     }
     let (next, _) = bases.range(id.saturating_add(1)..).next()?;
     let copied = found.segments.get(next)?.origin == Some(Origin::Copy);
-    // A recovery copies all complete batches before the first gap in the segment.
+    // A recovery copies complete batches, and stops at the first gap in the segment.
     let chain = piece.run.ordinals.start == 0;
     let end = bases.get(&id)?.saturating_add(u64::from(piece.run.whole_ordinal));
     Some(end).filter(|_| copied && chain)

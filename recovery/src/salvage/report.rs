@@ -1,8 +1,8 @@
 //! Prints the result of a salvage as text or as JSON.
 //!
 //! The report lists missing records, skipped records, conflicts, and anything that the salvage
-//! could not determine. Skipping records on purpose, such as truncated records, does not make a
-//! salvage incomplete.
+//! could not determine. The salvage skips some records on purpose, such as truncated records. It
+//! still counts as complete in that case.
 
 use std::io;
 use std::path::Path;
@@ -60,7 +60,7 @@ struct Log {
     /// Intact records that may never have been acknowledged.
     records_not_proven: u64,
     proven_end: u64,
-    /// Records that were already lost in the source.
+    /// Records that the source log already lists as lost.
     declared_lost: Vec<Span>,
 }
 
@@ -280,8 +280,7 @@ impl Report {
         list(output, BAD, "unreadable", unreadable, MOST_SHOWN)
     }
 
-    /// Prints the records that were left out on purpose, and the offsets that were guessed or
-    /// computed.
+    /// Prints the deliberately skipped records, and the guessed or computed offsets.
     fn show_leftovers(&self, output: &mut Output) -> io::Result<()> {
         let plain = Style::new();
         let left_out = self.left_out.iter().map(|left| {

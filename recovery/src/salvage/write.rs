@@ -2,8 +2,8 @@
 //! all other records.
 //!
 //! This module writes each record once, even if the source has several copies. If the copies
-//! differ, the copy from the later segment wins. The report lists each conflict. This module never
-//! keeps a whole log in memory.
+//! differ, the copy from the newest segment wins, and the report lists a conflict. This module
+//! never keeps a whole log in memory.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -23,7 +23,7 @@ use super::records::Records;
 use crate::Failure;
 use crate::output::{self, SCHEMA_VERSION, Span};
 
-/// The maximum number of conflicts in the list. The report counts all conflicts.
+/// The report lists at most this many conflicts, but its total includes all conflicts.
 const MOST_LISTED: usize = 1000;
 
 /// Two different records with the same offset.
@@ -274,7 +274,8 @@ pub(super) fn unplaced(
             while records.ordinal().is_some() {
                 let payload = records.payload()?;
                 on_record(payload.len() as u64);
-                // Each record is a batch of its own, because the old batches may be incomplete.
+                // Write each record as a separate batch, because the batches in the source may be
+                // incomplete.
                 builder.push(next, true, &payload)?;
                 next += 1;
                 records.advance()?;
@@ -322,7 +323,7 @@ pub(super) fn missing(written: &Written, declared: &OffsetRanges) -> OffsetRange
     missing
 }
 
-/// The records that were left out, grouped by file and reason.
+/// The skipped records, grouped by file and reason.
 pub(super) fn left_out(placement: &Placement) -> Vec<(usize, &'static str, u64, OffsetRanges)> {
     let mut by: BTreeMap<(usize, &'static str), OffsetRanges> = BTreeMap::new();
     for left in &placement.left_out {

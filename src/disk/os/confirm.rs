@@ -1,17 +1,17 @@
 //! Checks whether a successful sync really wrote its data.
 //!
-//! On ext4 and xfs, `fdatasync` can return 0 although the data is lost. Data in preallocated blocks
-//! is durable only after the journal marks these blocks as written. Suppose that the disk's cache
-//! flush fails while another thread or process commits the journal. The filesystem aborts the
-//! journal and never marks our blocks, but our `fdatasync` reports no error. However, every later
-//! metadata change fails.
+//! On ext4 and xfs, `fdatasync` can report success although the data is lost. Data in preallocated
+//! blocks is durable only after the filesystem's journal marks these blocks as written. If a cache
+//! flush fails during another thread's journal commit, the filesystem aborts the journal. Our
+//! blocks stay unmarked, but our `fdatasync` reports no error. The abort is still detectable,
+//! because it makes all further metadata changes fail.
 //!
 //! To detect an aborted journal, the log attempts a metadata change after each sync. It tries to
-//! remove a nonexistent extended attribute from LOCK. The call changes nothing, but it reports a
-//! disk error if the journal was aborted. The log uses LOCK because that file is always open.
+//! remove a nonexistent extended attribute from the LOCK file, which is always open. On a healthy
+//! filesystem, this attempt has no effect. With an aborted journal, it returns a disk error.
 //!
-//! Invariant: only `EIO` and `EROFS` count as a disk failure. Other errors can occur on a healthy
-//! disk, so the log only warns and turns the check off.
+//! Invariant: only `EIO` and `EROFS` count as a disk failure, because other errors can occur on a
+//! healthy disk. After any other error, the log emits a warning and stops checking its syncs.
 
 use std::fs::File;
 use std::io;
@@ -67,8 +67,7 @@ fn change_nothing(lock: &File) -> Result<(), Errno> {
         Ok(()) | Err(Errno::NODATA) => Ok(()),
         Err(Errno::OPNOTSUPP) => {
             // The filesystem has no extended attributes, so update the file's timestamps instead.
-            // Two updates are needed: ext4 notices an aborted journal during the first, but only
-            // the second returns the error.
+            // Update them twice, because ext4 reports an aborted journal only on the second update.
             touch(lock)?;
             touch(lock)
         }
@@ -88,9 +87,10 @@ fn is_needed(lock: &OsFile) -> bool {
     // The `statfs` magic numbers of btrfs and tmpfs. Neither filesystem needs the check: btrfs
     // reports every lost write, and tmpfs has no disk.
     const UNAFFECTED: [u32; 2] = [0x9123_683e, 0x0102_1994];
-    // The magic numbers of network filesystems and FUSE. Their disks are usually remote, so the
-    // check would cost a round trip and prove nothing. The order is NFS, SMB (three entries), AFS
-    // (two entries), Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
+    // The `statfs` magic numbers of network filesystems and FUSE. The log does not confirm syncs on
+    // these filesystems, because their disks are usually remote. The check would cost a round trip,
+    // and could not detect lost data. The order is NFS, SMB (three entries), AFS (two entries),
+    // Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
     const REMOTE: [u32; 13] = [
         0x6969,
         0x517b,

@@ -65,9 +65,8 @@ impl DiskFile for OsFile {
         self.file.seek_read(buffer, position)
     }
 
-    /// Uses `O_DIRECT`, because normal reads would fill the page cache, even with pages of zeros. A
-    /// direct read still sees the latest bytes, because the kernel flushes dirty pages before the
-    /// read.
+    /// Uses `O_DIRECT`, so that these bytes do not fill the page cache. A direct read never returns
+    /// stale data, because the kernel flushes dirty pages before the read.
     #[cfg(target_os = "linux")]
     fn read_past_cache_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         match self.direct.read(&self.file, buffer, position) {
@@ -124,8 +123,9 @@ impl DiskFile for OsFile {
 
     #[cfg(unix)]
     fn is_deleted(&self) -> io::Result<bool> {
-        // Ask only for the link count, not for timestamps. Since Linux 6.13, reading a timestamp
-        // forces an inode update on the next write. That update makes the next sync slower.
+        // Request only the link count, because requesting timestamps would make the next sync
+        // slower. In Linux 6.13 and later, reading a timestamp forces the next write to update the
+        // inode.
         #[cfg(target_os = "linux")]
         {
             use rustix::fs::{AtFlags, StatxFlags, statx};

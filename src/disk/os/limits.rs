@@ -7,7 +7,7 @@ use super::OsDisk;
 use crate::disk::fork::PerProcess;
 use crate::disk::{Pool, maps};
 
-/// The default open-file limit never exceeds this value.
+/// The upper bound for the result of `default_limit`.
 const MOST_OPEN_FILES: u64 = 256;
 const NOT_SET: usize = usize::MAX;
 
@@ -46,7 +46,7 @@ impl OsDisk {
     /// segments.
     ///
     /// A map stays open while a record or a reader uses it. So the number of maps can exceed the
-    /// limit. If it reaches twice the limit, the logs use normal file reads instead of new maps.
+    /// limit. At twice the limit, the logs stop creating maps and use normal reads instead.
     ///
     /// If the operating system refuses to create a map, the log uses normal reads for that file.
     /// The logs also close half of their maps, to free address space for the rest of the program.

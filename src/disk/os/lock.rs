@@ -1,8 +1,9 @@
-//! The advisory lock on a log. A writer locks the directory first, and then the file LOCK in it.
+//! The advisory lock on a log. A writer takes two locks: first on the log's directory, and then on
+//! the LOCK file.
 //!
-//! Both locks are necessary. Without the directory lock, somebody could delete LOCK, and a second
-//! writer could create and lock a new one. LOCK is necessary because NFS cannot lock directories,
-//! and because older Stonelog versions use only LOCK.
+//! Locking only the LOCK file is not enough. If somebody deleted the file, a second writer could
+//! recreate it and lock it. Locking only the directory is not enough either. NFS cannot lock
+//! directories, and older Stonelog versions check only the LOCK file.
 //!
 //! Invariant: only the locks decide who may write. The process id in LOCK is just for diagnostics.
 //!
@@ -24,8 +25,8 @@ use crate::disk::{DiskFile, DiskLock, LockAttempt, read_up_to, write_all_at};
 #[derive(Debug)]
 pub(super) struct LogDirectory {
     pub(super) file: Unshared<File>,
-    /// Whether this handle holds the lock. The flag prevents locking twice through the same handle,
-    /// which the operating system would allow.
+    /// Whether this handle holds the lock. The operating system lets the same handle take the lock
+    /// twice. This flag makes the second attempt fail.
     is_locked: AtomicBool,
 }
 
@@ -97,8 +98,8 @@ pub(super) fn try_lock(
     let file = Arc::new(Unshared::open(|| open().map(OsFile::new))?);
     match fs2::FileExt::try_lock_exclusive(&file.file) {
         Ok(()) => {
-            // Writing the process id can fail on a full disk, but locking must still succeed. After
-            // a failed write, empty the file, so that it does not show the previous holder's id.
+            // Locking must work on a full disk, so writing the process id is optional. If the write
+            // fails, truncate the file to remove the previous holder's id.
             if is_only_lock(&file) && leave_process_id(&file).is_err() {
                 let _ = file.set_length(0);
             }
@@ -125,17 +126,16 @@ fn is_only_lock(file: &OsFile) -> bool {
     return file.file.metadata().is_ok();
 }
 
-/// Overwrites LOCK with the id of this process, and then truncates the rest of the file. Emptying
-/// the file before the write would free its disk block. On a full disk, the file might not get a
-/// new block.
+/// Writes the process id over the start of LOCK, and then truncates the rest. The opposite order
+/// could fail on a full disk: truncating would free the block that the write needs.
 fn leave_process_id(file: &OsFile) -> io::Result<()> {
     let line = format!("{}\n", std::process::id());
     write_all_at(file, line.as_bytes(), 0)?;
     file.set_length(line.len() as u64)
 }
 
-/// Returns the process id in the lock file, or `None`. Only the first line counts. After that line,
-/// the file may briefly contain leftover digits of an older id.
+/// Returns the process id in the lock file, or `None`. Parses only the first line, because digits
+/// of the previous holder's id may follow it.
 fn read_process_id(file: &OsFile) -> Option<u32> {
     let mut text = [0; 16];
     let length = read_up_to(file, &mut text, 0).ok()?;

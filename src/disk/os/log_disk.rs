@@ -37,8 +37,8 @@ const ITSELF: &str = ".";
 #[derive(Debug)]
 pub(super) struct Directory {
     handle: Arc<LogDirectory>,
-    /// The absolute path that the directory had when it was opened. Stonelog shows this path in
-    /// messages, and checks that requested paths begin with it. System calls do not use this path.
+    /// The absolute path that the directory had when it was opened. All paths passed to this disk
+    /// must begin with this prefix. Messages show this path, but system calls use `handle` instead.
     path: PathBuf,
     /// The user id of the directory's owner, or `None` if the current user owns the directory.
     stranger: Option<u32>,
@@ -58,7 +58,7 @@ pub(super) struct Creation {
 }
 
 impl Creation {
-    /// Changes the owner of a new file. Only root can change the owner. For other users, this
+    /// Changes the owner of a new file. This change requires root privileges. Without them, the
     /// function does nothing.
     fn give_away(self, created: impl AsFd, mode: u32) -> io::Result<()> {
         let Some((user, group)) = self.owner else { return Ok(()) };
@@ -131,8 +131,8 @@ impl Directory {
     fn open_existing(&self, parent: impl AsFd, name: &OsStr, flags: OFlags) -> io::Result<File> {
         let file = open_file(parent, name, flags, 0)?;
         let status = rustix::fs::fstat(&file)?;
-        // The directory's owner could use a hard link to trick this process into opening another
-        // user's file.
+        // Reject a hard link to another user's file. The directory's owner could have created the
+        // link to trick this process into opening that file.
         if status.st_nlink > 1 && self.stranger.is_some_and(|owner| owner != status.st_uid) {
             return Err(refused("it has a second name (a hard link), and another owner than the directory"));
         }
@@ -225,9 +225,9 @@ impl Disk for Directory {
         rustix::fs::mkdirat(&parent, name, Mode::from_raw_mode(mode))?;
         if self.creation.owner.is_some() {
             let created = open_directory(parent.as_fd(), name)?;
-            // Change the owner only if the directory is empty (just `.` and `..`). After `mkdirat`,
-            // another process may have moved an unrelated directory to this path. That directory
-            // must keep its owner.
+            // Another process may have replaced the new directory with an unrelated one. To protect
+            // unrelated directories, change the owner only if the directory is empty. An empty
+            // directory has two entries: `.` and `..`.
             if Dir::read_from(&created)?.filter_map(Result::ok).count() <= 2 {
                 self.creation.give_away(&created, mode)?;
             }

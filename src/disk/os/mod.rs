@@ -1,8 +1,8 @@
 //! The real disk: [`Disk`] and [`DiskFile`](super::DiskFile) for the operating system.
 //!
-//! This file contains the clock, the process id, random numbers, and access to files by path. A log
-//! accesses files by path only until it has opened its directory. After that, the log uses
-//! [`log_disk`].
+//! This file implements the clock, the process id, random numbers, and path-based file access. A
+//! log needs path-based access only to create and open its directory. For the files in the
+//! directory, the log uses [`log_disk`].
 //!
 //! Invariants: this disk never retries a failed call, and adds no context to errors. The lock file
 //! is never deleted. Otherwise, one process could lock the deleted file while another process locks
@@ -61,8 +61,8 @@ impl Default for OsDisk {
 }
 
 impl OsDisk {
-    /// The options for opening a file. Opening never truncates a file, because LOCK must keep the
-    /// lock holder's process id.
+    /// The options for opening a file. They never include `truncate`, which would erase the process
+    /// id in LOCK.
     fn options(self, mode: OpenMode) -> OpenOptions {
         let mut options = OpenOptions::new();
         options.read(true).write(mode != OpenMode::Read).create_new(mode == OpenMode::CreateNew);

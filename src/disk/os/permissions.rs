@@ -1,7 +1,7 @@
 //! The modes of new files and directories.
 //!
-//! Invariant: by default, only the log's owner has access. Even read access to LOCK or the
-//! directory is enough to take the lock. With that access, another user could block all writers.
+//! Invariant: by default, only the log's owner can access the log. Even read access is a risk. A
+//! user who can read LOCK or the directory can take the lock and block all writers.
 
 /// The mode of new files. The modes of directories and of LOCK are derived from this mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 //! Invariant: reserving space never writes to the existing part of the file, because other threads
 //! may be writing there. glibc's `posix_fallocate` breaks this rule if the filesystem lacks
 //! `fallocate` (ext2, ext3, NFS, some FUSE filesystems). In that case, glibc reads one byte of
-//! every block and writes it back. If another thread writes a record between these two steps, the
-//! old byte corrupts the record.
+//! every block and writes it back. If another thread writes a record between these two steps, glibc
+//! overwrites one byte of that record.
 //!
 //! This module calls `fallocate` directly, to avoid glibc's emulation. If the filesystem does not
 //! support `fallocate`, the module appends zeros to the file.
@@ -21,8 +21,8 @@ const ZERO_BYTES: usize = 64 * 1024;
 /// Makes the file at least `length` bytes long, and reserves space for all these bytes.
 ///
 /// During the call, other threads may write to the existing part of the file. They must not change
-/// its length. A failed call restores the old length, but does not free blocks that it allocated
-/// for existing holes.
+/// the file's length. If the call fails, it restores the original length. Blocks that it has
+/// already allocated within that length stay allocated.
 pub(super) fn reserve(handle: &File, file: &dyn DiskFile, length: u64) -> io::Result<()> {
     if length == 0 {
         return Ok(());
@@ -52,17 +52,17 @@ fn allocate(handle: &File, length: u64) -> io::Result<()> {
     })
 }
 
-/// Reports every failure as `Unsupported`, because `fs2` can return a stale error code. The caller
-/// falls back to writing zeros, and gets the correct error if the disk is full. This function is
-/// not tested.
+/// Reports every failure as `Unsupported`, because `fs2` can return a stale error code. After
+/// `Unsupported`, the caller writes zeros instead. On a full disk, that write returns the correct
+/// error. This function is not tested.
 #[cfg(not(target_os = "linux"))]
 fn allocate(handle: &File, length: u64) -> io::Result<()> {
     fs2::FileExt::allocate(handle, length).map_err(|_| io::ErrorKind::Unsupported.into())
 }
 
-/// Writes zeros from `old` to `length`. Does not fill holes before `old`, because the zeros could
-/// overwrite new records. A later write into a hole can fail on a full disk. The log handles that
-/// error.
+/// Writes zeros from `old` to `length`. Does not fill holes before `old`, because another thread
+/// may be writing records there. These holes stay unallocated, so writing to them can fail on a
+/// full disk. The log handles that error.
 fn extend_with_zeros(file: &dyn DiskFile, old: u64, length: u64) -> io::Result<()> {
     if length <= old {
         return Ok(());

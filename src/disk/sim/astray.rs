@@ -1,7 +1,7 @@
 //! Simulates lost and misdirected writes. The faulty device reports success for both.
 //!
-//! Invariant: the cache contains the write at the right position, and the file has the right
-//! length. Only the durable bytes are wrong.
+//! Invariant: these faults affect only the durable bytes. The cached bytes and the file's length
+//! are the same as after a normal write.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ impl Medium {
         Ok(count)
     }
 
-    /// Sends a write to a wrong position, where it overwrites durable data.
+    /// Simulates a misdirected write. The bytes overwrite durable data at a random position,
+    /// instead of going to `position`.
     pub(super) fn misdirect(
         &mut self,
         file: u64,
@@ -47,7 +48,7 @@ impl Medium {
     fn place_elsewhere(&self, file: u64, position: u64, chance: &mut Chance) -> Option<(u64, u64)> {
         let sector = self.sector();
         let own = position / sector;
-        // Count the candidate sectors. Exclude the write's intended sector.
+        // Count the sectors that the write could hit. The sector at `position` does not count.
         let places = |(id, node): (&u64, &Arc<File>)| {
             let sectors = node.durable.length().div_ceil(sector);
             (*id, sectors.saturating_sub(u64::from(*id == file && own < sectors)))

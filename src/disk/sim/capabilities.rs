@@ -1,8 +1,9 @@
 //! The guarantees of the simulated device and its filesystem.
 //!
-//! Invariant: the defaults model the worst behavior of real disks, except for `unwritten_bytes`. By
-//! default, a power failure leaves zeros in place of lost appends, as on most filesystems. Do not
-//! change that default: tests with saved seeds depend on it.
+//! Invariant: the defaults model the worst behavior of real disks. The exception is
+//! `unwritten_bytes`: by default, appended bytes read as zeros if they are lost in a power failure.
+//! Most filesystems behave this way. Do not change that default, because tests with saved seeds
+//! depend on it.
 
 use crate::disk::SECTOR_BYTES;
 
@@ -10,16 +11,16 @@ use crate::disk::SECTOR_BYTES;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {
-    /// The size of a sector in bytes. The device writes a whole sector or nothing. 0 counts as 1.
-    /// Default: 512.
+    /// The size of a sector in bytes. The device writes each sector atomically. A size of 0 is
+    /// treated as 1. Default: 512.
     pub sector_bytes: u64,
     /// Whether directory changes become durable in order, like on a journaling filesystem. Default:
     /// no.
     pub directory_operations_in_order: bool,
     /// Whether syncing a file also makes its name durable. Default: no.
     pub file_sync_persists_entry: bool,
-    /// Whether the filesystem has `fallocate`. Without it, `reserve` extends the file and then
-    /// writes zeros in separate calls, as `OsDisk` does. Default: yes.
+    /// Whether the filesystem has `fallocate`. If not, `reserve` behaves as on `OsDisk`: it extends
+    /// the file, and then fills the new part with zeros. Default: yes.
     pub fallocate: bool,
     /// Whether the filesystem supports hard links. Default: yes.
     pub hard_links: bool,
@@ -42,19 +43,21 @@ impl Default for Capabilities {
 
 /// What a file contains after an append is lost in a power failure.
 ///
-/// This setting does not affect synced space from `reserve` or `set_length`. That space contains
-/// zeros until you write to it.
+/// This setting does not apply to space that was added with `reserve` or `set_length` and then
+/// synced. That space contains zeros until you write to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum UnwrittenBytes {
-    /// The new length survives only if the bytes survive. This setting models ext4 with
-    /// `data=ordered`.
+    /// If appended bytes are lost in a power failure, the file ends before those bytes. This
+    /// setting models ext4 with `data=ordered`.
     Never,
-    /// The new length may survive even if the bytes are lost. The lost bytes read as zeros.
+    /// After a power failure, a file may keep its increased length but lose the appended bytes.
+    /// Reading that part of the file returns zeros.
     #[default]
     Zeros,
-    /// The new length may survive even if the bytes are lost, as on ext4 with `data=writeback`. The
-    /// lost bytes are replaced by zeros, random bytes, or data from deleted files.
-    /// [`Loss::Everything`](super::Loss::Everything) ignores this setting.
+    /// After a power failure, a file may keep its increased length but lose the appended bytes.
+    /// Reading that part of the file returns zeros, random bytes, or data from deleted files. This
+    /// setting models ext4 with `data=writeback`. It has no effect with
+    /// [`Loss::Everything`](super::Loss::Everything).
     Stale,
 }

@@ -1,7 +1,7 @@
-//! One change in the cache that is not durable yet.
+//! A pending change: it is in the cache, but it is not durable yet.
 //!
-//! Invariant: each directory change can be applied without the earlier changes. For example, a
-//! rename stores the file's id, so it does not need to look up the old name.
+//! Invariant: each directory change contains all the information that is needed to apply it. For
+//! example, a rename contains the file's id, so applying it needs no lookup of the old name.
 
 use std::sync::Arc;
 

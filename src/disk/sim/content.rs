@@ -1,10 +1,11 @@
 //! The bytes of one simulated file. Each file has a cached version and a durable version.
 //!
-//! Invariants: every page starts before the end of the file. In the last page, all bytes after the
-//! end are zero, so extending the file never exposes old data. A missing page is a hole: it takes
+//! Invariants: no page lies completely beyond the end of the file. The unused part of the last page
+//! contains zeros, so extending the file never exposes old data. A missing page is a hole: it takes
 //! no space and reads as zeros.
 //!
-//! Pages are shared through `Arc`, because tests copy the disk for millions of crash states.
+//! Copies of a disk share their pages through `Arc`. Copying must be cheap, because crash tests
+//! make millions of copies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

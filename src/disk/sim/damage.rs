@@ -1,7 +1,7 @@
 //! Damage to a disk that is not in use: flipped bits, blank sectors, files copied by mistake.
 //!
-//! Invariant: before a function damages a file, it syncs the whole disk. So the damage is durable,
-//! and no later sync repairs it.
+//! Invariant: the damage is durable. Each function syncs the whole disk before it damages a file,
+//! so no pending write can overwrite the damage.
 
 use std::io;
 use std::ops::Range;
@@ -12,9 +12,9 @@ use super::change::Entry;
 use super::content::Content;
 use super::medium::Medium;
 
-/// Reads and damages files while no program uses the disk. These calls do not count as steps, and
-/// faults do not affect them. Before a function changes a file, it syncs the whole disk. The change
-/// itself is durable at once.
+/// These methods read and damage files while no program uses the disk. They do not count as steps,
+/// and injected faults do not affect them. Each method that changes a file syncs the whole disk
+/// before and after the change.
 impl SimDisk {
     /// Returns the bytes of a file, including unsynced changes. Returns `None` if the file does not
     /// exist.
@@ -64,8 +64,8 @@ impl SimDisk {
     pub fn flip_bit(&self, path: impl AsRef<Path>, position: u64, bit: u8) -> io::Result<()> {
         self.damage(path.as_ref(), position.saturating_add(1), |content| {
             let mut byte = [0];
-            // After a failed sync, the durable version of the file can be shorter than the cached
-            // version.
+            // The byte may be missing in the durable version of the file. After a failed sync, that
+            // version can be shorter than the cached version.
             if content.read(&mut byte, position) == 1 {
                 content.write(position, &byte.map(|byte| byte ^ (1 << (bit % 8))));
             }
@@ -117,7 +117,8 @@ impl SimDisk {
     /// Copies the bytes of `from` to `to`. Creates `to` if needed.
     ///
     /// # Errors
-    /// `NotFound` if `from` is missing. For other errors, see [`write_file`](Self::write_file).
+    /// Returns `NotFound` if `from` is missing. For other errors, see
+    /// [`write_file`](Self::write_file).
     pub fn copy_file(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
         let content = {
             let medium = &self.state().medium;
@@ -129,7 +130,7 @@ impl SimDisk {
     /// Swaps the bytes of two files.
     ///
     /// # Errors
-    /// `NotFound` if one of the files is missing.
+    /// Returns `NotFound` if one of the files is missing.
     pub fn swap_files(&self, one: impl AsRef<Path>, other: impl AsRef<Path>) -> io::Result<()> {
         self.at_rest(|medium| {
             let (one, other) = (medium.find_file(one.as_ref())?, medium.find_file(other.as_ref())?);

@@ -1,9 +1,9 @@
 //! Faults of a running disk: errors, interruptions, short writes, and syncs that return success but
 //! lose data.
 //!
-//! This module decides which call fails. `medium` decides what happens to the file. Invariant: each
-//! fault counts only one kind of call. For example, a fault on the third write does not count reads
-//! or syncs.
+//! This module decides which call fails. `medium` decides what happens to the file. Invariant: the
+//! countdown to a fault includes only one kind of call. For example, `write_error(3)` makes the
+//! third write fail, regardless of any reads or syncs.
 
 use std::io;
 
@@ -16,9 +16,10 @@ pub enum Fault {
     /// The n-th call of this operation fails, and changes nothing. The count starts when the fault
     /// is added.
     ///
-    /// A failed [`Operation::Sync`] also loses data, as on Linux. The file's unsynced changes stay
-    /// readable in the cache, but no later sync writes them to disk. They disappear at the next
-    /// power loss. Exception: a sync that fails with [`FaultError::Interrupted`] loses nothing.
+    /// A failed [`Operation::Sync`] loses data, as on Linux. The file's unsynced changes stay
+    /// readable in the cache until the next power loss. They never reach the disk, even if the file
+    /// is synced again. Exception: a sync that fails with [`FaultError::Interrupted`] loses
+    /// nothing.
     Error {
         /// The operation to count.
         operation: Operation,
@@ -27,9 +28,9 @@ pub enum Fault {
         /// The error to return.
         error: FaultError,
     },
-    /// The n-th file sync returns success, but the file's unsynced changes never reach the disk.
-    /// Real ext4 can behave this way if another file's sync fails at the same time. After the false
-    /// sync, every [`Operation::ConfirmSync`] fails until the next boot or
+    /// The n-th sync of a file reports success, but writes nothing. The file's unsynced changes
+    /// never reach the disk. Real ext4 can behave this way if another file's sync fails at the same
+    /// time. After this fault, every [`Operation::ConfirmSync`] fails until the next boot or
     /// [`SimDisk::clear_faults`](super::SimDisk::clear_faults).
     FalseSync {
         /// Which sync is affected. 1 is the next sync.
@@ -40,20 +41,21 @@ pub enum Fault {
         /// Which write is affected. 1 is the next write.
         nth: u64,
     },
-    /// Each later write has a 50% chance of being a short write.
+    /// While this fault is active, each write has a 50% chance of accepting only some of its bytes.
     ShortWrites,
-    /// The n-th write returns success, but its bytes reach only the cache. They are readable, but a
-    /// power loss removes them, even if the file was synced. The file keeps its new length. A later
-    /// write to the same sector repairs that sector.
+    /// The n-th write reports success, but its bytes stay in the cache, even after a sync. They are
+    /// readable until the next power loss. The file's length changes as for a normal write. Writing
+    /// to an affected sector again repairs that sector.
     ///
     /// The disk reports no error, so only a checksum can detect the lost write.
     LostWrite {
         /// Which write is affected. 1 is the next write.
         nth: u64,
     },
-    /// The n-th write returns success, but goes to the wrong position on the disk. It overwrites
-    /// durable data in the same file or in another file. The cache hides the damage until the next
-    /// power loss. If there is no data to overwrite, the write is simply lost.
+    /// The n-th write reports success, but its bytes go to a random position on the disk. They
+    /// overwrite durable data in the same file or in another file. Until the next power loss,
+    /// reading still returns the correct bytes from the cache. If the disk has no data to
+    /// overwrite, the write is simply lost.
     MisdirectedWrite {
         /// Which write is affected. 1 is the next write.
         nth: u64,
@@ -130,7 +132,7 @@ pub(super) enum Fate {
     False,
     /// A write stays in the cache and never reaches the disk.
     Lost,
-    /// A write reaches the wrong position on the disk.
+    /// A write goes to a random position instead of the requested position.
     Misdirected,
     Fail(FaultError),
     /// The machine stops.

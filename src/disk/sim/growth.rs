@@ -1,12 +1,12 @@
-//! Decides what the newly appended part of a file contains after a power loss. Some writes survive,
-//! and the gaps between them can contain stale bytes.
+//! Decides what the unsynced end of a file contains after a power loss. If only some appends
+//! reached the disk, the gaps between them can contain stale bytes.
 //!
 //! [`UnwrittenBytes`] selects which stale bytes can appear. Invariant: synced data never changes.
-//! Stale bytes appear only beyond the file's previous durable length. They never overwrite a sector
-//! that was written successfully.
+//! Stale bytes appear only in the part of a file that was added since the last sync. They never
+//! overwrite a sector that was written successfully.
 //!
-//! Stale bytes can come from deleted files on the same disk. Deleted files contain frames with
-//! valid checksums, which are harder to reject than random bytes.
+//! Stale bytes can come from deleted files on the same disk. These files contain frames with valid
+//! checksums, so they test recovery better than random bytes do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,10 +72,10 @@ pub(super) struct Growth {
 /// Tracks one file's surviving changes during a simulated power loss.
 #[derive(Debug)]
 struct Grown {
-    /// The file's durable length before the power loss. A truncation that survives the power loss
-    /// can lower this value.
+    /// The file's durable length before the power loss. If a pending truncation reaches the disk,
+    /// this value is capped at the truncated length.
     from: u64,
-    /// The byte ranges of the surviving writes.
+    /// The byte ranges that reached the disk before the power loss.
     written: Vec<(u64, u64)>,
 }
 
@@ -94,7 +94,7 @@ impl Growth {
         Self { unwritten, sector: capabilities.sector_bytes.max(1), seed, files: BTreeMap::new() }
     }
 
-    /// Makes the surviving part of one change durable.
+    /// Makes `change` durable: completely, partly, or not at all, depending on `keep`.
     pub(super) fn apply(&mut self, durable: &mut Content, change: &Change, keep: Keep) {
         let Some(file) = change.writes_to() else { return };
         let from = durable.length();
@@ -140,13 +140,15 @@ impl Growth {
         }
     }
 
-    /// Returns a file position. A write that starts after this position cannot survive. Applies
-    /// only to `UnwrittenBytes::Never`, where length and bytes become durable together.
+    /// Returns the highest position at which a write can start and still survive the power loss.
+    /// The limit applies only to `UnwrittenBytes::Never`, where a lost append must not leave a gap
+    /// in the file.
     fn reach(durable: &Content, position: u64, before: u64) -> u64 {
         if durable.length() >= before { durable.length().max(position) } else { durable.length() }
     }
 
-    /// The files that may have grown. Empty unless the setting is `UnwrittenBytes::Stale`.
+    /// Returns the files that may get stale bytes. The list is always empty for settings other than
+    /// `UnwrittenBytes::Stale`.
     pub(super) fn stale_files(&self) -> Vec<u64> {
         if self.unwritten == UnwrittenBytes::Stale {
             self.files.keys().copied().collect()
@@ -155,13 +157,14 @@ impl Growth {
         }
     }
 
-    /// Fills the newly added part of a file with stale bytes. Skips the sectors of surviving
-    /// writes.
+    /// Fills the newly added part of a file with stale bytes. Skips sectors whose data reached the
+    /// disk.
     pub(super) fn fill(&self, file: u64, durable: &mut Content, recycled: &Recycled) {
         let Some(grown) = self.files.get(&file) else { return };
         let mut chance = Chance::new(scramble(self.seed ^ scramble(file)));
-        // `way` selects the stale bytes. 0 leaves zeros. 1 copies from a single deleted file, at
-        // the same positions. 2 and 3 choose a random source for each sector.
+        // `way` selects the source of the stale bytes. With 0, the bytes stay zero. With 1, all
+        // bytes come from the same positions in one deleted file. With 2 or 3, each sector gets a
+        // random source.
         let way = chance.below(4);
         let whole = if way == 1 { recycled.any(&mut chance) } else { None };
         let mut at = grown.from.div_ceil(self.sector).saturating_mul(self.sector);

@@ -117,9 +117,8 @@ impl DiskFile for SimFile {
         Ok(None)
     }
 
-    /// Includes the boot counter, so a file's identity changes at each crash. The log compares
-    /// identities when it reopens a file. The mismatch stops a crashed log from reopening its
-    /// files.
+    /// The identity includes the boot counter, so it changes at each crash. A log reopens a file
+    /// only if the identity is unchanged. So a log from before the crash cannot reopen its files.
     fn identity(&self) -> io::Result<Option<FileIdentity>> {
         Ok(Some(FileIdentity { device: u64::from(self.boot), inode: self.file }))
     }

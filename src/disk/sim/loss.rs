@@ -1,8 +1,8 @@
 //! Decides which unsynced changes survive a power loss.
 //!
-//! Invariants: a directory change survives only if all earlier changes to the same name survive. If
-//! a rename survives, its target directory survives too. Otherwise the renamed file would be
-//! unreachable. All other changes survive independently, because real disks can reorder them.
+//! Invariants: changes to the same file name reach the disk in order. If a rename survives a power
+//! loss, its target directory survives too. Otherwise, the renamed file would be unreachable. Every
+//! other change is kept or lost independently, because real disks can reorder changes.
 
 use std::collections::BTreeSet;
 
@@ -78,8 +78,9 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
         .map(|change| match (change, chance.below(4)) {
             (_, 0) => Keep::No,
             (_, 1) => Keep::Whole,
-            // Decide sector by sector for only half of the writes. Otherwise a large write would
-            // almost always be torn, and rarely kept or lost as a whole.
+            // Half of the writes get a separate decision for each sector. The other half are kept
+            // or lost completely. With only per-sector decisions, a large write would almost always
+            // be torn.
             (Change::Write { .. }, _) => Keep::Sectors { seed: chance.next(), spoilt: false },
             (_, 2) => Keep::No,
             _ => Keep::Whole,
@@ -99,8 +100,8 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
     decisions
 }
 
-/// Adds dependencies to `kept`. For example, keeping a file's rename requires keeping the file's
-/// creation.
+/// If a change is marked in `kept`, marks the changes that it depends on. For example, a file's
+/// rename depends on the file's creation.
 pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabilities: Capabilities) {
     let mut names = BTreeSet::new();
     let mut directories = BTreeSet::new();
@@ -123,7 +124,7 @@ pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabiliti
         later_kept = true;
         names.extend(touched);
         directories.extend(change.moves_into());
-        // All parent directories of the new name must survive too.
+        // This directory survives the power loss, so keep its parent directory too.
         if is_home && let Some((parent, _)) = change.names().next() {
             directories.insert(*parent);
         }

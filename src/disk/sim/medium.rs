@@ -2,18 +2,19 @@
 //! version. A read returns the cached version, and the durable version survives a power loss. A
 //! list tracks the pending changes, which are not durable yet.
 //!
-//! `loss` decides which changes survive a power loss. `growth` decides what replaces appended bytes
-//! that were lost.
+//! The module `loss` decides which changes survive a power loss. The module `growth` decides what a
+//! file contains after a lost append.
 //!
 //! Invariants:
 //!
 //! - After a power loss, a renamed file has either its old name or its new name.
-//! - Applying all pending changes in order turns the durable version into the cached version. Only
-//!   a failed sync, a lost write, or a misdirected write breaks this rule.
+//! - The cached version equals the durable version plus all pending changes, applied in order. This
+//!   rule does not hold after a failed sync, a lost write, or a misdirected write.
 //! - A pending write contains whole sectors.
 //! - After a power loss, no change is pending.
 //!
-//! There is one list of changes for all files, so that a test can keep "the first n changes".
+//! All files share one ordered list of pending changes. So a test can simulate a power loss that
+//! keeps exactly the first n changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -274,8 +275,8 @@ impl Medium {
         Ok(count)
     }
 
-    /// Makes a write visible to reads. Returns the number of written bytes, and the pending change.
-    /// For an empty write, there is no change.
+    /// Writes `bytes` to the cache. Returns the number of written bytes, and the pending change.
+    /// The change is `None` if `bytes` is empty.
     pub(super) fn write_to_cache(
         &mut self,
         file: u64,
@@ -349,8 +350,8 @@ impl Medium {
         Ok(())
     }
 
-    /// Simulates a failed sync. After a failed sync, a real kernel marks the pages as clean,
-    /// although they are not on the disk.
+    /// Simulates a failed sync: the file's pending changes will never reach the disk. A real kernel
+    /// behaves the same way, because it marks the unwritten pages as clean.
     pub(super) fn forget(&mut self, file: u64) {
         self.pending.retain(|change| change.writes_to() != Some(file));
     }
@@ -441,7 +442,8 @@ impl Medium {
         }
     }
 
-    /// Makes a durable name refer to `entry`. With `None`, removes the name.
+    /// Sets `name` to `entry` in the durable version of the directory. If `entry` is `None`,
+    /// removes the name.
     fn assign(&mut self, name: &Name, entry: Option<Entry>) {
         let Ok(directory) = self.directory_mut(name.0) else { return };
         let replaced = match entry {
@@ -487,8 +489,8 @@ impl Medium {
         }
         self.directories.retain(|id, _| directories.contains(id));
         for node in self.files.values_mut() {
-            // Skip unchanged files. Copies of the disk share them, and `Arc::make_mut` would clone
-            // them.
+            // Skip unchanged files. They are shared with other copies of the disk, so
+            // `Arc::make_mut` would clone them needlessly.
             let renamed = node.names != node.durable_names;
             if renamed || node.handles > 0 || !Arc::ptr_eq(&node.cache, &node.durable) {
                 let node = Arc::make_mut(node);
@@ -576,8 +578,8 @@ impl Medium {
     }
 
     fn digest_directory(&self, directory: u64, durable: bool, digest: &mut Digest) {
-        // Directories cannot be moved, so the tree is no deeper than the longest path used to
-        // create one. That depth limits the recursion.
+        // The longest path passed to `create_dir` limits the depth of this recursion. The tree
+        // cannot get deeper, because directories cannot be moved.
         let Some(directory) = self.directories.get(&directory) else { return };
         let entries = if durable { &directory.durable } else { &directory.cache };
         digest.word(entries.len() as u64);

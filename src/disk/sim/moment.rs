@@ -1,7 +1,7 @@
 //! Copies the disk before each change during a test.
 //!
-//! Invariant: each copy equals the disk after a crash at that point. A test can therefore check
-//! every crash point in a single run.
+//! Invariant: each copy shows what a crash at that moment would leave on the disk. So a test needs
+//! only one run to check all possible crashes.
 
 use std::sync::{Arc, Mutex};
 

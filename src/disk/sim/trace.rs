@@ -46,9 +46,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether this operation can change the disk. Tests need to simulate crashes only at
-    /// operations that can. An attempt to lock a file counts as a change, even if the file is
-    /// already locked.
+    /// Whether this operation can change the disk. Tests need to simulate crashes only at these
+    /// operations. `Lock` always counts as a change, even if another process holds the lock.
     #[must_use]
     pub const fn is_mutation(self) -> bool {
         !matches!(

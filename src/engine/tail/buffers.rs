@@ -5,8 +5,9 @@
 use crate::error::{Error, Result};
 use crate::segment::store::{FIRST_FRAME, Store};
 
-/// The tail and the write stage each keep up to this many empty buffers for reuse. Freeing the
-/// buffers would waste memory, because allocators cache freed memory separately for each thread.
+/// `Tail` and `WriteStage` each keep up to this many empty buffers for reuse. Reusing buffers needs
+/// less memory than freeing and reallocating them. The reason is that allocators keep freed memory
+/// in a separate cache for each thread.
 const MOST_RECYCLED: usize = 2;
 /// The maximum capacity of a reusable buffer.
 const MOST_RECYCLED_BYTES: usize = 2 << 20;
@@ -44,8 +45,9 @@ impl Buffers {
     }
 }
 
-/// Makes room for `more` bytes in `buffer`. Rounds a small capacity up to a power of two. Plain
-/// doubling could exceed `MOST_RECYCLED_BYTES`, which would prevent reuse of the buffer.
+/// Reserves `more` additional bytes in `buffer`. Up to `MOST_RECYCLED_BYTES`, rounds the capacity
+/// up to a power of two. The default growth of `Vec` could exceed that limit, and make the buffer
+/// too large for reuse.
 #[inline]
 pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
     let more = usize::try_from(more).unwrap_or(usize::MAX);
@@ -56,9 +58,10 @@ pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
     }
 }
 
-/// Prefetches the next part of the buffer by filling it with zeros. After the buffer was written to
-/// a file, it may still be in another CPU's cache. Fetching many cache lines at once is faster than
-/// fetching them one by one. The prefetch halves the time of a small append.
+/// Loads the next part of the buffer into this CPU's cache, by filling that part with zeros. A
+/// reused buffer may still be in the cache of the CPU that wrote it to the file. Loading many cache
+/// lines at once is faster than loading them one by one. This step makes appending a small record
+/// twice as fast.
 #[inline]
 pub(super) fn touch_ahead(buffer: &mut Vec<u8>, more: u64) {
     const STEP: usize = 16 << 10;

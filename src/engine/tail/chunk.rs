@@ -1,7 +1,7 @@
 //! A chunk contains the encoded records for a single write to a store.
 //!
-//! Just before the write, the log sets the timestamp and the durable end in the frames. Invariant:
-//! each change to a frame updates its checksum.
+//! Just before it writes a chunk, the log puts the current time and `durable_end` into the frames.
+//! Invariant: whenever the log changes a frame, it updates the frame's checksum.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ pub(crate) struct Chunk {
     pub(super) first_offset: u64,
     /// The frames that get a timestamp when the chunk is written.
     pub(super) timed: Vec<FrameAt>,
-    /// The last frame of the chunk. Just before the write, `restamp` puts the newest durable end
-    /// into this frame's header.
+    /// The last frame of the chunk. Just before the chunk is written, `restamp` updates this
+    /// frame's header with the current `durable_end`.
     pub(super) last: Option<FrameAt>,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct FrameAt {
 }
 
 impl Chunk {
-    /// The position in the store after the chunk.
+    /// The position in the store where this chunk ends.
     pub(crate) fn end_position(&self) -> u64 {
         self.position + self.bytes.len() as u64
     }
@@ -55,8 +55,8 @@ impl Chunk {
         }
     }
 
-    /// Writes the newest durable end into the last frame. Call this after `stamp`, which sets the
-    /// frame's timestamp.
+    /// Updates the header of the last frame with `durable_end`. Call `stamp` before this function,
+    /// because the header's checksum covers the timestamp.
     pub(crate) fn restamp(&mut self, durable_end: u64) {
         let Some(FrameAt { at, header, checksum }) = &self.last else { return };
         let offset = self.segment.base + u64::from(header.ordinal);

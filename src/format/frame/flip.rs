@@ -1,16 +1,17 @@
 //! Finds the flipped bit in a damaged frame. The search works only if exactly one bit was flipped.
 //!
-//! CRC-32 is linear: flipping one input bit flips a fixed pattern of checksum bits. The pattern
-//! depends only on the bit's distance from the end of the input. Each distance has its own pattern,
-//! so `stored_checksum ^ computed_checksum` identifies the bit. The search needs one table lookup
-//! per byte of the frame.
+//! Flipping one input bit changes a CRC-32 by a fixed XOR pattern. The pattern depends only on the
+//! bit's distance from the end of the input. Each distance has its own pattern, so `stored_checksum
+//! ^ computed_checksum` identifies the bit. The search needs one table lookup per byte of the
+//! frame.
 //!
-//! Other damage can look like one flipped bit. [`odds`] tells how rare a false match is.
+//! By chance, damage to several bits can look like one flipped bit. [`odds`] tells how often that
+//! happens.
 
 use super::{HEADER_BYTES, HEADER_LENGTH, PayloadChecksum, Seed, frame_bytes, word_at};
 
 const POLYNOMIAL: u32 = 0xEDB8_8320;
-/// The length of the seed in bytes. The checksum covers the header first, and then the seed.
+/// The length of the seed in bytes. The seed is the last input to a frame's checksum.
 const SEED_BYTES: u64 = 4;
 /// The length of the checksum in bytes. The checksum is the first field of a header.
 const CHECKSUM_BYTES: u64 = 4;
@@ -51,8 +52,7 @@ fn earlier(difference: u32) -> u32 {
     ((difference ^ entry) << 8) | byte
 }
 
-/// Converts `difference` to a single-bit `u8` mask. Returns `None` for any value other than 1, 2,
-/// 4, ..., 128.
+/// Returns `difference` as a `u8` if it is one of 1, 2, 4, ..., 128. Otherwise, returns `None`.
 fn bit(difference: u32) -> Option<u8> {
     u8::try_from(difference).ok().filter(|mask| mask.is_power_of_two())
 }
@@ -60,8 +60,8 @@ fn bit(difference: u32) -> Option<u8> {
 /// Finds the single flipped bit that caused a frame's checksum mismatch. `payload` is the checksum
 /// of the payload. The length of the payload is taken from the header.
 ///
-/// This function cannot find a flipped bit in the length field. A wrong length makes the caller
-/// compute the payload checksum over the wrong bytes.
+/// This function cannot find a flipped bit in the length field. With a wrong length, the caller
+/// hashes too many or too few payload bytes.
 pub(crate) fn flipped_bit(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum, seed: Seed) -> Option<Flip> {
     let fields = [word_at(bytes, 4), word_at(bytes, 8), word_at(bytes, 12)];
     let mut difference = payload.seal(fields, seed) ^ word_at(bytes, 0);
@@ -83,8 +83,8 @@ pub(crate) fn flipped_bit(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum,
     None
 }
 
-/// Returns the odds of mistaking other damage for one flipped bit. For example, 1000 means a chance
-/// of 1 in 1000. `length` is the payload length in bytes.
+/// Tells how often damage to several bits looks like one flipped bit. A result of 1000 means once
+/// in 1000 cases. `length` is the payload length in bytes.
 pub(crate) fn odds(length: u32) -> u64 {
     (1 << 32) / (8 * frame_bytes(length))
 }
@@ -108,7 +108,7 @@ mod tests {
         flipped_bit(header_bytes(bytes).unwrap(), PayloadChecksum::of(&bytes[HEADER_LENGTH..end]), seed)
     }
 
-    /// This test flips every bit, except the bits of the length.
+    /// This test flips each bit in turn, but skips the length field.
     #[test]
     fn every_flipped_bit_is_found() {
         let payload = b"three apples and a pear, paid by card";

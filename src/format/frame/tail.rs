@@ -3,9 +3,9 @@
 //!
 //! Invariant: this module computes the same checksum as [`crc32fast`]. A test compares the two.
 //!
-//! `crc32fast` is optimized for long inputs: it needs as much time for 16 bytes as for 100. With
-//! `crc32fast`, hashing the header and the seed took half the time of a scan over small records.
-//! This module is faster, because the CPU can do its table lookups in parallel.
+//! `crc32fast` is optimized for long inputs: 16 bytes take as long as 100 bytes. With `crc32fast`,
+//! a scan of small records spent half its time on headers and seeds. This module is faster for 16
+//! bytes, because the CPU can run the table lookups in parallel.
 
 const POLYNOMIAL: u32 = 0xEDB8_8320;
 
@@ -59,7 +59,7 @@ fn over(word: u32, tables: [&[u32; 256]; 4]) -> u32 {
 
 #[inline]
 fn entry(table: &[u32; 256], byte: u8) -> u32 {
-    // The table has an entry for every possible byte.
+    // The lookup cannot fail, because the table has an entry for every byte value.
     table.get(usize::from(byte)).copied().unwrap_or(0)
 }
 

@@ -1,9 +1,9 @@
 //! Computes prefix checksums. A prefix checksum covers the first `n` bytes of a file. The scanner
 //! combines the checksums of `..a` and `..b` to get the checksum of `a..b`.
 //!
-//! With prefix checksums, the time to check a payload does not depend on its length. They protect
-//! against malicious files with many long, overlapping frames. Without them, the scanner would hash
-//! the same bytes again for each frame. Invariant: a file has at most [`MOST_PREFIXES`] prefix
+//! Prefix checksums let the scanner check a payload without hashing all its bytes. A malicious file
+//! can contain many long frames that overlap. Without prefix checksums, the scanner would hash the
+//! same bytes again for each frame. Invariant: a file has at most [`MOST_PREFIXES`] prefix
 //! checksums.
 
 use std::ops::Range;
@@ -16,8 +16,8 @@ use crate::format::frame;
 /// Lookup tables for `shifted`, which helps to combine checksums. If `ab` is the bytes `a` followed
 /// by the bytes `b`, then `crc(ab) == shifted(crc(a), b.len()) ^ crc(b)`.
 ///
-/// Table `n` shifts by 2^n bytes. `combine` in crc32fast does the same job, but is ten times
-/// slower.
+/// Table `n` computes `shifted` for a length of 2^n bytes. `crc32fast` can also combine checksums,
+/// but its `combine` is ten times slower than these tables.
 struct Shifts {
     powers: Vec<[[u32; 256]; 4]>,
 }
@@ -42,7 +42,7 @@ impl Shifts {
         table
     }
 
-    /// Shifts a prefix's `checksum` by `length` bytes. See `Shifts`.
+    /// One step in combining two checksums. `Shifts` gives the formula.
     fn shifted(&self, checksum: u32, length: u32) -> u32 {
         let mut checksum = checksum;
         for (power, [a, b, c, d]) in self.powers.iter().enumerate() {
@@ -59,7 +59,7 @@ impl Shifts {
 /// The tables are the same for every file.
 static SHIFTS: LazyLock<Shifts> = LazyLock::new(Shifts::new);
 
-/// Shifts a prefix's `checksum` by `length` bytes. See `Shifts`.
+/// One step in combining two checksums. `Shifts` gives the formula.
 pub(crate) fn shifted(checksum: u32, length: u32) -> u32 {
     SHIFTS.shifted(checksum, length)
 }
@@ -72,8 +72,8 @@ pub(crate) struct Prefixes {
 }
 
 impl Prefixes {
-    /// The distance between two prefix checksums. It is 8 bytes, unless the file is larger than 32
-    /// MiB.
+    /// The distance in bytes between two prefix checksums. It is 8 for files up to 32 MiB, and more
+    /// for larger files.
     fn stride(length: u64) -> u64 {
         length.div_ceil(MOST_PREFIXES).next_power_of_two().max(frame::ALIGNMENT)
     }
@@ -93,7 +93,7 @@ impl Prefixes {
             if position + stride > range.end {
                 return Some(Prefixes { range, stride, checksums });
             }
-            // The read size is a multiple of the stride, so each byte is read only once.
+            // `PROBE_BYTES` is a multiple of `stride`, so these reads do not overlap.
             if !probe.holds_all(position, stride) {
                 let bytes = (PROBE_BYTES as u64).min(range.end - position);
                 probe.bytes(position, usize::try_from(bytes).ok()?)?;

@@ -1,7 +1,8 @@
 //! The part of a source that the scanner keeps in memory.
 //!
 //! Invariant: a window contains at most `size` bytes. The window replaces unreadable bytes with
-//! zeros, and lists their ranges in `unreadable`. The scanner never mistakes zeros for a frame.
+//! zeros, and lists their ranges in `unreadable`. The replacement is safe, because zeros never look
+//! like a frame.
 
 use std::ops::Range;
 
@@ -55,8 +56,8 @@ impl<'a, S: Source + ?Sized> Window<'a, S> {
         self.buffer.get(from..)
     }
 
-    /// Skips a sparse-file hole at `position`, if there is one. Returns the new position. A frame
-    /// never begins in a hole.
+    /// Skips the hole at `position` in a sparse file, because no frame begins in a hole. Returns
+    /// the position at which to continue.
     pub(crate) fn skip_hole(&self, position: u64) -> u64 {
         let data = self.source.next_data(position);
         (data - data % frame::ALIGNMENT).clamp(position, self.end.max(position))
@@ -188,7 +189,8 @@ fn note_unreadable(ranges: &mut Vec<Range<u64>>, range: Range<u64>) {
         ranges.insert(first, range);
         return;
     }
-    // If the list is full, extend a neighbouring range to limit memory use.
+    // The list has a maximum length, to limit memory use. If the list is full, merge the new range
+    // into a neighbour.
     let (first, touched) = if touched == 0 { (first.saturating_sub(1), 1) } else { (first, touched) };
     let merged = ranges
         .drain(first..first + touched)

@@ -3,14 +3,15 @@
 //!
 //! Invariant: a reader finds every record whose ordinal is below `count`.
 //!
-//! The index stores each frame's position divided by 8, called a *unit*. There are three encodings,
-//! called *forms*. When a record does not fit the current form, the index switches to the next one:
+//! For each frame, the index keeps a *unit*: the frame's position divided by 8. There are three
+//! encodings for the units. When the current encoding cannot represent a new record, the index
+//! switches to the next encoding in this list:
 //!
-//! - *Fixed*: for frames that all have the same size. The index stores only the first unit and the
+//! - *Fixed*: used while all frames have the same size. The index keeps only the first unit and the
 //!   stride, so it needs no memory per record.
-//! - *Narrow*: the index stores a `u32` for each block of 64 records, and a `u16` for each record.
-//! - *Wide*: the index stores a `u32` for each record. This form can represent damaged frames, and
-//!   blocks that span more than 512 KiB of the store.
+//! - *Narrow*: uses a `u32` for each block of 64 records, and a `u16` for each record.
+//! - *Wide*: uses a `u32` for each record. This encoding is needed if a frame is damaged, or if a
+//!   block of 64 records spans over 512 KiB.
 
 mod chunks;
 
@@ -20,14 +21,14 @@ use super::{NO_FRAME, UNIT_BYTES, unit_of};
 use crate::sync;
 use chunks::Chunks;
 
-/// In the fields `fixed` and `narrow`, this value means "the encoding has not ended yet". It is
-/// never a valid ordinal.
+/// The field `fixed` or `narrow` has this value until the index switches from that encoding to the
+/// next. The value is never a valid ordinal.
 const ENDLESS: u32 = u32::MAX;
 const BLOCK: usize = super::BLOCK_RECORDS as usize;
 
 /// The index of a segment that is being written.
 ///
-/// The entries are in chunks of memory that never move. So readers need no lock.
+/// Readers need no lock, because growing the index never moves existing entries in memory.
 ///
 /// A new entry becomes visible when the writer increases `count`. The entry is complete before it
 /// becomes visible, and never changes afterwards. So a reader finds the position of every record
@@ -38,12 +39,10 @@ pub(crate) struct MemoryIndex {
     first: AtomicU32,
     /// The distance from one unit to the next, modulo 2^32.
     stride: AtomicU32,
-    /// The number of records in the fixed encoding. The records after them are stored in `blocks`,
-    /// starting at index 0.
+    /// The number of records in the fixed encoding. The next record is the first entry in `blocks`.
     fixed: AtomicU32,
     blocks: Chunks<Block, BLOCK>,
-    /// The number of records in `blocks`. The records after them are stored in `wide`, starting at
-    /// index 0.
+    /// The number of records in `blocks`. The next record is the first entry in `wide`.
     narrow: AtomicU32,
     wide: Chunks<AtomicU32, 1>,
     /// The total record count. New records become visible when this number increases.
@@ -102,13 +101,14 @@ impl MemoryIndex {
             Kept::Narrow(record) => self.push_narrow(record, unit)?,
             Kept::Wide(record) => self.push_wide(record, unit)?,
         }
-        // `Release`: if a thread sees the new count, it must also see the entry.
+        // `Release` guarantees that a thread that sees the new count also sees the entry.
         self.count.store(next, Ordering::Release);
         Some(ordinal)
     }
 
-    /// Handles a record that does not match `first` and `stride`. Records 0 and 1 initialize these
-    /// two fields. Any later mismatch switches the index to the narrow encoding.
+    /// Handles a record whose unit cannot be computed from `first` and `stride`. Record 0
+    /// initializes `first`, and record 1 initializes `stride`. For any other record, the index
+    /// switches to the narrow encoding.
     #[cold]
     fn leave_fixed(&self, ordinal: u32, unit: u32) -> Option<()> {
         match ordinal {
@@ -191,8 +191,8 @@ impl MemoryIndex {
     }
 
     /// Removes the records whose ordinal is `count` or higher. The log calls this function after a
-    /// failed write. Only the thread that appends may call this function. The index keeps the
-    /// memory, and uses it for later records.
+    /// failed write. Only the writer thread may call it. The index reuses the memory of the removed
+    /// entries for new records.
     pub(crate) fn truncate(&self, count: u32) {
         if count >= self.count.load(Ordering::Relaxed) {
             return;

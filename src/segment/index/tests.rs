@@ -62,8 +62,8 @@ fn round_trip(positions: &[u64], store_length: u64) -> Form {
     header.form
 }
 
-/// Returns the positions of frames with these lengths. The lengths are in units. The first frame is
-/// at byte 1024.
+/// Returns the positions of frames with the given `lengths`, which are in units of 8 bytes. The
+/// first frame is at byte 1024.
 fn positions_of(lengths: &[u64]) -> (Vec<u64>, u64) {
     let mut end = 1024;
     let positions = lengths
@@ -83,7 +83,8 @@ fn the_smallest_form_is_chosen() {
     assert_eq!(round_trip(&[1024], 2048), Form::Fixed);
     assert_eq!(round_trip(&[1024, 1040], 2048), Form::Fixed);
     assert_eq!(round_trip(&[1024, 1040, 1056, 1072], 2048), Form::Fixed);
-    // These positions need 12 bytes in `Form::Wide`. `Form::Blocked` pads them to 16 bytes.
+    // The encoder chooses `Form::Wide`, which needs 12 bytes here. `Form::Blocked` would need 16
+    // bytes, because of its padding.
     assert_eq!(round_trip(&[1024, 1040, 1072], 2048), Form::Wide);
     assert_eq!(round_trip(&[1024, 1040, 1056, 1080], 2048), Form::Blocked);
     assert_eq!(round_trip(&[0, 0, 0, 0, 0], 2048), Form::Wide);
@@ -92,13 +93,14 @@ fn the_smallest_form_is_chosen() {
     assert_eq!(round_trip(&[2040, 1040, 1024, 1080], 2048), Form::Blocked);
     assert_eq!(round_trip(&[1024, 1024, 1024, 1024], 2048), Form::Blocked);
 
-    // The largest possible block: its first and its last record are 65535 units apart.
+    // This block has the largest span that `Form::Blocked` allows: its first and last records are
+    // 65535 units apart.
     let mut positions: Vec<u64> = (0..64).map(|n| 1024 + n * 8).collect();
     positions[63] = 1024 + 65535 * 8;
     assert_eq!(round_trip(&positions, 1 << 20), Form::Blocked);
     positions[63] += 8;
     assert_eq!(round_trip(&positions, 1 << 20), Form::Wide);
-    // Two blocks can be any distance apart.
+    // The distance limit applies only within a block, not between blocks.
     positions[63] = 1024 + 64 * 8;
     positions.push((1 << 35) - 8);
     assert_eq!(round_trip(&positions, 1 << 35), Form::Blocked);

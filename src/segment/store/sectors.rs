@@ -16,7 +16,7 @@ pub(crate) const SECTOR: usize = 512;
 pub enum Origin {
     /// The store was created in advance, as a spare for later records.
     Roll,
-    /// A recovery or a truncation created the store, to copy records into it.
+    /// The store was created to hold records that were copied during a recovery or a truncation.
     Copy,
 }
 
@@ -85,7 +85,7 @@ impl Head {
 pub struct Base {
     /// The offset of the first record.
     pub offset: u64,
-    /// The log's epoch when the first records were written.
+    /// The log's epoch at the time when the store got its first records.
     pub epoch: u64,
 }
 

@@ -75,8 +75,7 @@ async fn read_latest(log: ReplicatedLog, history: Arc<History>) {
     }
 }
 
-/// Reads the offsets of the log on this node. Checks that this node never returns to an older
-/// state.
+/// Repeatedly reads the log's offsets on this node, and checks that they never go backwards.
 async fn look(log: ReplicatedLog, history: Arc<History>, node: usize) {
     let mut last = 0;
     loop {
@@ -90,7 +89,8 @@ async fn look(log: ReplicatedLog, history: Arc<History>, node: usize) {
         if let Ok(position) = log.position().await {
             history.pass_on(position, last);
         }
-        // Catch up with the position token of another client. That client may run on another node.
+        // Call `catch_up` with a token from another client, which may run on another node.
+        // Afterwards, check that this node has everything that the other client has seen.
         if let Some((position, seen)) = history.passed_on()
             && log.catch_up(position).await.is_ok()
             && let Ok(offsets) = log.offsets().await
@@ -114,7 +114,7 @@ async fn follow(log: ReplicatedLog, history: Arc<History>, node: usize) {
     }
 }
 
-/// Moves a consumer forward. The clients on the other nodes move the same consumer.
+/// Advances a consumer's position. The clients on all nodes compete for the same consumer.
 async fn consume(log: ReplicatedLog, history: Arc<History>) {
     let consumer = log.consumer("billing");
     loop {

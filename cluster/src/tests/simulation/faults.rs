@@ -121,8 +121,8 @@ impl World {
                 disk.set_capacity(Some(disk.used_bytes() + random() % (64 << 10)));
                 sleep(between(500, 3000)).await;
             }
-            // Losing a disk now could leave the data on fewer than a majority of the nodes. Cut the
-            // power instead.
+            // Some node is not a voter yet. If the test destroyed a disk now, only a minority of
+            // the nodes might still have the data. Simulate a power cut instead.
             LostDisk | Leave if !self.all_vote() => self.crash(id, true),
             LostDisk => self.replace_disk(id),
             Leave => {

@@ -1,5 +1,4 @@
-//! Remembers the results of all client calls. Then checks whether a correct log could return the
-//! same results.
+//! Stores the results of all client calls, and checks that a correct log could have returned them.
 //!
 //! The start and the end of each call get a logical timestamp. So the checks need no real clock.
 
@@ -19,7 +18,7 @@ struct State {
     /// The committed records, by offset. A record is added when a client reads it for the first
     /// time.
     log: BTreeMap<u64, String>,
-    /// All records below this offset were read.
+    /// Clients have read all records below this offset.
     known: u64,
     appends: Vec<Append>,
     /// Linearizable reads of the log's end offset.
@@ -28,8 +27,7 @@ struct State {
     positions: Vec<Call>,
     /// The consumer's moves, as a map from old position to new position.
     moves: BTreeMap<Option<u64>, u64>,
-    /// The last position token that a client shared. The `u64` is the log's end offset as that
-    /// client saw it.
+    /// The last position token that a client shared, and the end offset that this client had seen.
     passed_on: Option<(Position, u64)>,
     /// The highest offset that was passed to `truncate_front`.
     truncated: u64,
@@ -56,7 +54,7 @@ struct Append {
     outcome: Outcome,
 }
 
-/// A call that reads or changes a value. The value never decreases.
+/// A call that reads or changes a monotonic value, such as the log's end offset.
 #[derive(Debug, Clone, Copy)]
 struct Call {
     start: u64,
@@ -103,7 +101,7 @@ impl History {
         state.ends.push(Call { start, end, before: offset, after: offset });
     }
 
-    /// Adds a linearizable read that returned the consumer's position.
+    /// Adds a linearizable read of the consumer's position to the history.
     pub(super) fn position(&self, start: u64, position: Option<u64>) {
         let mut state = self.state();
         let end = state.tick();
@@ -111,7 +109,7 @@ impl History {
         state.positions.push(Call { start, end, before: position, after: position });
     }
 
-    /// Adds a move of the consumer from one position to another position.
+    /// Notes in the history that the consumer moved from position `from` to position `to`.
     pub(super) fn moved(&self, start: u64, from: Option<u64>, to: u64) {
         let mut state = self.state();
         let end = state.tick();
@@ -120,7 +118,7 @@ impl History {
         state.check(next == to, || format!("the consumer moved from {from:?} to {next}, and also to {to}"));
     }
 
-    /// Adds a committed record that a node returned.
+    /// Notes in the history that `node` returned `record` at `offset`.
     pub(super) fn read(&self, node: usize, offset: u64, record: &str) {
         let mut state = self.state();
         let known = state.log.entry(offset).or_insert_with(|| record.to_string()).clone();
@@ -141,7 +139,7 @@ impl History {
         self.state().passed_on
     }
 
-    /// All records below this offset were read.
+    /// Clients have read all records below this offset.
     pub(super) fn known(&self) -> u64 {
         self.state().known
     }
@@ -161,7 +159,8 @@ impl History {
         state.truncated = state.truncated.max(offset);
     }
 
-    /// Checks the first offset that a node reports.
+    /// Checks that `node` has removed only records that a client truncated. `first` is the log's
+    /// first offset on that node.
     pub(super) fn first(&self, node: usize, first: u64) {
         let mut state = self.state();
         let truncated = state.truncated;
@@ -189,7 +188,7 @@ impl History {
         crc32fast::hash(format!("{:?}", self.state()).as_bytes())
     }
 
-    /// Checks the whole history. Call this after all records below `end` were read.
+    /// Checks the whole history. The test must read all records below `end` before this call.
     pub(super) fn verdict(&self, end: u64) -> Result<(), String> {
         let mut state = self.state();
         if let Some(violation) = &state.violation {
@@ -228,8 +227,8 @@ fn offsets(log: &BTreeMap<u64, String>, end: u64) -> Result<BTreeMap<&str, u64>,
     Ok(offsets)
 }
 
-/// Finds the records of `append` in the log, and returns their offsets, if any. Fails if the log
-/// contradicts the outcome that the client saw.
+/// Returns the offsets of the records of `append`, or `None` if they are not in the log. Fails if
+/// the log contradicts the outcome that the client saw.
 fn place(
     append: &Append,
     offsets: &BTreeMap<&str, u64>,
@@ -241,7 +240,7 @@ fn place(
     let range = first.map(|first| first..first + found.len() as u64);
     let whole = range.clone().is_none_or(|range| found.iter().copied().eq(range.map(Some)));
     let matches = match append.outcome {
-        // This append happened after the test's final read, so `offsets` must not contain its
+        // This append happened after the test's final read, so that read cannot have returned its
         // records.
         Outcome::Appended(first) if first >= end => range.is_none(),
         Outcome::Appended(offset) => first == Some(offset),

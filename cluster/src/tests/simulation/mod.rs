@@ -1,7 +1,8 @@
 //! Tests whole clusters in one thread, with simulated disks, networks, and clocks.
 //!
-//! One seed determines the behavior of all nodes, clients, and faults. Clients on all nodes append,
-//! read, and truncate while faults happen. Then all faults end, and the test checks the history.
+//! One seed determines the behavior of all nodes, clients, and faults. The test injects faults
+//! while clients on all nodes append, read, and truncate. At the end, the test stops the faults and
+//! checks the results of all client calls.
 //!
 //! | file | content |
 //! |---|---|
@@ -56,7 +57,7 @@ fn between(least: u64, most: u64) -> Duration {
 #[derive(Debug, PartialEq, Eq)]
 struct Report {
     acknowledged: usize,
-    /// The faults. The flag says whether the leader also lost power during the fault.
+    /// The injected faults. The `bool` is `true` if the leader lost power during that fault.
     faults: Vec<(Fault, bool)>,
     /// A hash of everything that the clients saw.
     digest: u32,
@@ -65,7 +66,8 @@ struct Report {
 async fn run(plan: Plan) -> Result<Report, String> {
     let mut world = World::new(plan);
     world.repair(true);
-    // In some runs, faults happen while the cluster is created.
+    // Usually, wait until the cluster is ready. Some runs skip the wait, to test faults during
+    // cluster creation.
     if !chance(8) && timeout(RECOVERY, world.logs()).await.is_err() {
         return Err(format!("the cluster was not created: {}", world.states()));
     }

@@ -29,12 +29,12 @@ pub(super) struct Network {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The blocked directions. Each direction is a pair of a sender and a receiver.
+    /// The blocked directions, as (sender, receiver) pairs.
     blocked: BTreeSet<(usize, usize)>,
     /// The maximum delay of a message while the network is slow. `None` means normal speed.
     latency: Option<Duration>,
-    /// The loss rate per 1,000 messages. TCP never skips data, so a lost message breaks its
-    /// connection.
+    /// How many of every 1,000 messages are lost. A lost message breaks its connection, because a
+    /// TCP stream cannot have gaps.
     loss: u64,
 }
 
@@ -130,7 +130,8 @@ impl Transport for Cable {
             let (theirs, far) = duplex(256 << 10);
             let (near_read, near_write) = tokio::io::split(near);
             let (far_read, far_write) = tokio::io::split(far);
-            // These tasks belong to the network. So they continue to run when a node is killed.
+            // These tasks belong to the network, not to a node, so killing a node does not stop
+            // them.
             tokio::spawn(self.network.clone().carry(from, to, near_read, far_write));
             tokio::spawn(self.network.clone().carry(to, from, far_read, near_write));
             listener.send(Box::new(theirs)).map_err(|_| refused())?;

@@ -27,8 +27,7 @@ pub(super) struct World {
     pub(super) network: Arc<Network>,
     pub(super) history: Arc<History>,
     pub(super) machines: Vec<Machine>,
-    /// All faults that have happened. The flag says whether the leader also lost power during the
-    /// fault.
+    /// The faults injected so far. The `bool` is `true` if the leader lost power during that fault.
     pub(super) faults: Vec<(Fault, bool)>,
 }
 
@@ -58,14 +57,14 @@ impl Machine {
         self.disk = SimDisk::new(random());
     }
 
-    /// The node's role in the clients' log, and its term.
+    /// The node's Raft role and term in the log that the clients use.
     fn role(&self) -> Option<(Role, u64)> {
         let status = self.node()?.status();
         let log = status.logs.iter().find(|log| log.name == LOG)?;
         Some((log.role, log.term))
     }
 
-    /// Opens the clients' log, in a task of the node.
+    /// Opens the log that the clients use. The call runs in one of the node's tasks.
     async fn log(&self) -> ReplicatedLog {
         loop {
             if let Some(node) = self.node()
@@ -144,7 +143,8 @@ impl World {
     /// Crashes a machine. `power` selects a power cut (`true`) or a process kill (`false`).
     pub(super) fn crash(&mut self, id: usize, power: bool) {
         let machine = self.machine(id);
-        // Crash the disk first, so that the node cannot clean up.
+        // Crash the disk before killing the node, so that the node's cleanup code cannot write
+        // anything.
         if power {
             let loss = if chance(2) { Loss::Nothing } else { Loss::Seeded(random()) };
             machine.disk.power_loss(loss);
@@ -158,8 +158,8 @@ impl World {
         machine.running = false;
     }
 
-    /// Ends the faults, and starts the nodes that are not running. If `all` is false, some faults
-    /// may stay active in the next round.
+    /// Ends the faults, and starts all stopped nodes. If `all` is `false`, the function may leave
+    /// some faults active.
     pub(super) fn repair(&mut self, all: bool) {
         let ends = || all || !chance(4);
         if ends() {
@@ -189,8 +189,8 @@ impl World {
         leaders.max().map(|(_, id)| id)
     }
 
-    /// Whether every node's current Raft id is a voter in every log. The test may destroy a disk
-    /// only when this function returns `true`.
+    /// Whether all nodes are voters in all logs, under their current Raft ids. The test may destroy
+    /// a disk only when this function returns `true`.
     pub(super) fn all_vote(&self) -> bool {
         let nodes: Vec<Arc<Node>> = self.machines.iter().filter_map(Machine::node).collect();
         let wanted: BTreeSet<u64> = nodes.iter().map(|node| node.host.shared.peers.raft()).collect();

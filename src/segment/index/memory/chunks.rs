@@ -4,8 +4,8 @@
 
 use std::sync::OnceLock;
 
-/// The chunk size doubles after every four chunks. Beyond the first four, each new chunk grows the
-/// array by at most a quarter.
+/// The chunk size doubles after every four chunks. From the fifth chunk on, a new chunk increases
+/// the array's capacity by at most 25%.
 const CHUNKS_OF_A_LENGTH_BITS: u32 = 2;
 /// Each of the first four chunks has room for `1 << FIRST_CHUNK_BITS` records.
 const FIRST_CHUNK_BITS: u32 = 8;
@@ -15,12 +15,12 @@ pub(super) const CHUNKS: usize = 89;
 /// Returns which chunk contains a record, and the record's index in that chunk.
 #[inline]
 pub(super) fn place_of(record: u32) -> (usize, usize) {
-    // Add the length of the first four chunks, so that the upper bits of the sum identify the
-    // chunk.
+    // Add the total capacity of the first four chunks. After this addition, the leading 1 bit and
+    // the next two bits identify the chunk.
     let number = u64::from(record) + (1 << (FIRST_CHUNK_BITS + CHUNKS_OF_A_LENGTH_BITS));
     let bits = number.ilog2() - CHUNKS_OF_A_LENGTH_BITS;
-    // Four chunks share each size. To choose among them, use the two bits after the leading 1 in
-    // `number`.
+    // There are four chunks of each size. The two bits after the leading 1 in `number` select one
+    // of the four.
     let doublings = u64::from(bits - FIRST_CHUNK_BITS);
     let chunk = (doublings << CHUNKS_OF_A_LENGTH_BITS) + (number >> bits) - (1 << CHUNKS_OF_A_LENGTH_BITS);
     let place = number & ((1 << bits) - 1);
@@ -33,8 +33,8 @@ pub(super) fn records_of(chunk: usize) -> usize {
     1 << FIRST_CHUNK_BITS << (chunk >> CHUNKS_OF_A_LENGTH_BITS)
 }
 
-/// An array of `T` that is divided into chunks. Each `T` has room for `RECORDS` records. The unused
-/// capacity is at most 256 records plus a quarter of the array.
+/// A chunked array of `T`. Each `T` has room for `RECORDS` records. An array with `n` records
+/// wastes space for at most `256 + n / 4` records.
 #[derive(Debug)]
 pub(super) struct Chunks<T, const RECORDS: usize>(Box<[OnceLock<Box<[T]>>]>);
 

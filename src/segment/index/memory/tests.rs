@@ -77,7 +77,7 @@ fn whatever_comes_first_can_make_a_law() {
         vec![NO_FRAME; 100],
         vec![at(128); 100],
         (0..100).map(|ordinal| at(5000 - ordinal * 50)).collect(),
-        // The distance may be negative, because it is stored modulo 2^32.
+        // Descending positions work too, because the stride is stored modulo 2^32.
         (0..8u32).map(|ordinal| at(3u32.wrapping_sub(ordinal))).collect(),
     ] {
         let index = filled(&positions);
@@ -104,8 +104,9 @@ fn what_is_no_position_is_not_taken() {
 
 #[test]
 fn blocks_end_at_the_first_record_that_does_not_fit() {
-    // Two records use the fixed encoding. The next 200 use the narrow encoding. The last record is
-    // at the maximum distance from its block's base.
+    // The first two records use the fixed encoding. The next 200 use the narrow encoding. The last
+    // record is 65,535 units from the start of its block, which is the limit of the narrow
+    // encoding.
     let mut positions = regular(128, 4, 2);
     positions.extend(regular(200, 3, 192));
     positions.extend(regular(2000, 3, 7));
@@ -140,7 +141,7 @@ fn a_cut_anywhere_leaves_what_is_below() {
                     append(&index, &then);
                     positions.extend(&then);
                     check(&index, &positions);
-                    // This truncation has no effect, because the index has fewer records.
+                    // This truncation has no effect, because the index has fewer than 1000 records.
                     index.truncate(1000);
                     check(&index, &positions);
                 }
@@ -161,7 +162,7 @@ fn after_a_cut_what_fits_is_kept_as_before() {
     check(&index, &positions);
     let narrow = memory_of(&index);
     assert!(narrow.0 >= 1000 && narrow.1 == 256);
-    // Truncate inside the fixed-stride part of the index, which needs no memory.
+    // Truncate so that only records in the fixed encoding remain. These records need no memory.
     index.truncate(60);
     positions = regular(128, 4, 5000);
     append(&index, &positions[60..]);
@@ -177,7 +178,7 @@ fn chunks_follow_one_another_without_a_gap() {
         let last = u32::try_from(start + length - 1).unwrap_or(u32::MAX);
         assert_eq!(place_of(u32::try_from(start).unwrap()), (chunk, 0));
         assert_eq!(place_of(last), (chunk, usize::try_from(u64::from(last) - start).unwrap()));
-        // The unused capacity is at most 256 records plus a quarter of the array.
+        // An array with `n` records wastes space for at most `256 + n / 4` records.
         assert!(length <= start / 4 + 256);
         start += length;
     }
@@ -200,7 +201,7 @@ fn memory_is_little_more_than_the_records_need() {
     }
 }
 
-/// Returns a record's position divided by 8. The record size grows after each third of the test, so
+/// Returns a record's position divided by 8. The record size increases every 70,000 records, so
 /// that the index uses all three encodings.
 fn unit_of_record(ordinal: u32) -> u32 {
     const THIRD: u32 = 70_000;
@@ -266,7 +267,7 @@ fn readers_below_a_cut_notice_nothing() {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Several records with the same length. The length is in units.
+    /// Several records with the same length. The length is in units of 8 bytes.
     Alike(u32, u32),
     Damaged,
     Anywhere(u32),
