@@ -127,10 +127,12 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
     let has_other_files = !report.findings.listing.strange.is_empty() || !places.is_empty();
     let may_go_on = has_other_files
         || report.has(Code::TailStray)
+        || report.has(Code::Unnamed)
         || (report.has(Code::Unclean) && report.list.len() > 1);
     if (is_damaged || may_go_on) && !report.is_advisory() {
         progress.search();
         report.outlook = Outlook::of(&disk, directory, &places, &report.findings.segments);
+        report.replace_notes(report.outlook.iter().flat_map(|it| it.other_logs.clone()).collect());
     }
     if !is_damaged && let Some(outlook) = report.outlook.take() {
         // Opening a closed log does not look for records after a gap.
@@ -143,7 +145,6 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
             (report.lost, report.outlook) = (findings::unreadable(&report.list), Some(outlook));
         }
     }
-    report.replace_notes(findings::other_logs(&disk, &report.findings));
     progress.end();
     Ok(Report { bytes_read, ..report })
 }

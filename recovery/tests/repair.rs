@@ -508,10 +508,14 @@ fn records_after_the_end_of_a_closed_log_and_after_a_gap_are_reported() {
     let old = fs::read(bench.path("MANIFEST")).unwrap();
     let log = bench.open();
     for _ in 0..5 {
-        log.append(b"a later record").unwrap();
+        log.append(b"later").unwrap();
     }
     log.close().unwrap();
-    bench.damage_record(5);
+    let store = bench.find(4).0;
+    let mut bytes = fs::read(&store).unwrap();
+    let first = bytes.windows(5).position(|bytes| bytes == b"later").unwrap();
+    bytes[first..first + 5].fill(0);
+    fs::write(store, bytes).unwrap();
     fs::write(bench.path("MANIFEST"), old).unwrap();
     assert_eq!(bench.check().code, 4);
 }

@@ -126,7 +126,7 @@ fn stat_tells_overhead_times_and_the_last_recovery() {
         (written["first_millis"].as_u64().unwrap(), written["last_sealed_millis"].as_u64().unwrap());
     assert!(told["created_millis"].as_u64().unwrap() <= first && first <= last, "{written:#}");
     assert!(told["last_recovery"].is_null(), "{told:#}");
-    assert!(bench.run("stat", &[]).stdout.contains("none known"));
+    assert!(bench.run("stat", &[]).stdout.contains("no sign of a past recovery"));
 
     let killed = Bench::killed(300);
     let before = stat(&killed);

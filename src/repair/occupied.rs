@@ -6,7 +6,8 @@
 
 use std::path::Path;
 
-use crate::disk::{self, Disk, SECTOR_BYTES};
+use super::text_mode::first_bytes;
+use crate::disk::{self, Disk, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest;
@@ -24,6 +25,7 @@ pub fn refuse_occupied(disk: &dyn Disk, directory: &Path) -> Result<()> {
         let what = match entry.name.as_str() {
             names::LOCK | manifest::FILE_NAME if entry.is_directory => "is a directory",
             names::LOCK if entry.length > SECTOR_BYTES => "is too large for a lock file",
+            names::LOCK if is_binary(disk, directory) => "contains binary data instead of a process id",
             _ => continue,
         };
         let mut free = format!("{}.found", entry.name);
@@ -38,4 +40,9 @@ pub fn refuse_occupied(disk: &dyn Disk, directory: &Path) -> Result<()> {
         return Err(Error::RepairRefused { why });
     }
     Ok(())
+}
+
+fn is_binary(disk: &dyn Disk, directory: &Path) -> bool {
+    let file = disk::retry_interrupted(|| disk.open(&directory.join(names::LOCK), OpenMode::Read));
+    file.is_ok_and(|file| !first_bytes(file.as_ref()).is_ascii())
 }

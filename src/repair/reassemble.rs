@@ -53,11 +53,16 @@ impl<'a> Reassembler<'a> {
         Reassembler { fragments, work: (bytes << 13).min(8 << 30), failed: 0, bytes: 0 }
     }
 
+    /// Whether so many trials have failed that each frame gets only `FEW_TRIALS`.
+    pub(super) fn is_limited(&self) -> bool {
+        self.failed >= MOST_FAILED
+    }
+
     /// Tries to reassemble the frame of record `ordinal`. `seed` is the store's checksum seed.
     pub(super) fn frame(&mut self, seed: Seed, ordinal: u32) -> Option<Reassembled> {
         let fragments = self.fragments;
         let starts = fragments.starts.get(&ordinal).filter(|_| self.bytes < MOST_BYTES)?;
-        let limit = if self.failed < MOST_FAILED { MOST_TRIALS } else { FEW_TRIALS };
+        let limit = if self.is_limited() { FEW_TRIALS } else { MOST_TRIALS };
         let share = self.work / 8;
         let mut attempt = Attempt { fragments, seed, ordinal, trials: 0, limit, work: share };
         // Start with the methods that try the fewest combinations.
@@ -67,8 +72,8 @@ impl<'a> Reassembler<'a> {
             Attempt::split_header,
             Attempt::split_at_sector,
             Attempt::merged_copies,
-            Attempt::misplaced_block,
             Attempt::regular_insertions,
+            Attempt::misplaced_block,
             Attempt::split_anywhere,
             Attempt::flipped_bit,
         ];
@@ -333,6 +338,11 @@ impl Attempt<'_> {
                 copies.push(copy);
             }
         }
+        if copies.len() > 2
+            && let Some(frame) = self.verify(majority(&copies))
+        {
+            return Some(frame);
+        }
         let choices = choices(&copies, fragments.to_boundary(start, SECTOR));
         let combinations = choices.iter().fold(1, |all: usize, (_, copies)| all.saturating_mul(copies.len()));
         (0..combinations.min(MOST_COMBINATIONS)).find_map(|mut number| {
@@ -350,20 +360,31 @@ impl Attempt<'_> {
     /// Handles a store in which extra bytes were inserted at regular intervals. For example,
     /// database pages, HTTP chunks, and 520-byte sectors all add their own headers to the data.
     fn regular_insertions(&mut self, start: Cursor) -> Option<Vec<u8>> {
+        self.remove_insertions(start, false).or_else(|| self.remove_insertions(start, true))
+    }
+
+    fn remove_insertions(&mut self, start: Cursor, is_thorough: bool) -> Option<Vec<u8>> {
         const MOST_INSERTED: usize = 256;
         let rest = self.fragments.rest(start);
         let size = self.size(rest)?;
         let others = self.endings(size).into_iter().filter(|other| other.fragment == start.fragment);
         let extra = others.filter_map(|other| usize::try_from(other.at - start.at).ok()).min()?;
-        for inserted in (1..=MOST_INSERTED.min(extra / 2)).filter(|inserted| extra.is_multiple_of(*inserted))
-        {
+        for inserted in (1..=MOST_INSERTED.min(extra)).filter(|inserted| extra.is_multiple_of(*inserted)) {
             let count = extra / inserted;
             for page in (9..=16).flat_map(|power| [1 << power, (1 << power) - inserted]) {
                 // `cut` is the position of the first insertion, and another insertion follows every
                 // `page` bytes. Try only the values of `cut` that put exactly `count` insertions
                 // inside the frame.
                 let last = size.next_multiple_of(8).saturating_sub((count - 1).saturating_mul(page));
-                for cut in last.saturating_sub(page).max(HEADER_LENGTH)..=last.min(page) {
+                let cuts = last.saturating_sub(page).max(HEADER_LENGTH)..=last.min(page);
+                // Usually, the first page begins at the start of the file.
+                let period = (page + inserted) as u64;
+                let boundary = usize::try_from(period - self.fragments.position(start) % period).ok()?;
+                let usual = [boundary.saturating_sub(inserted), boundary]
+                    .into_iter()
+                    .filter(|cut| cuts.contains(cut));
+                // `split_anywhere` finds a single insertion faster.
+                for cut in usual.chain(cuts.clone().take_while(|_| count > 1 && is_thorough)) {
                     self.spend(0, size / 4)?;
                     let (head, pages) = rest.get(..size + extra)?.split_at_checked(cut)?;
                     let pages = pages.chunks(inserted + page).filter_map(|page| page.get(inserted..));
@@ -388,6 +409,14 @@ impl Attempt<'_> {
         *bytes.get_mut(usize::try_from(flip.byte).ok()?)? ^= flip.mask;
         self.verify(bytes)
     }
+}
+
+/// Takes the most frequent value of each byte.
+fn majority(copies: &[Vec<u8>]) -> Vec<u8> {
+    let values = |at: usize| copies.iter().filter_map(move |copy| copy.get(at).copied());
+    (0..)
+        .map_while(|at| values(at).max_by_key(|value| values(at).filter(|other| other == value).count()))
+        .collect()
 }
 
 /// Splits a frame into byte ranges. For each range, lists which `copies` may have the correct

@@ -34,6 +34,7 @@ pub(super) struct Restored {
     pub(super) seen: Vec<(Range<u64>, FileAt)>,
     /// Whether a sealed store has more records than the MANIFEST says.
     pub(super) is_outdated: bool,
+    pub(super) other_logs: BTreeMap<[u8; 16], FileAt>,
 }
 
 impl Restored {
@@ -63,7 +64,7 @@ impl Restorer<'_> {
         let has_other_files = !self.findings.listing.strange.is_empty() || !self.reach.places.is_empty();
         let mut left = lacking(self.findings, self.state, has_other_files);
         left.retain(|store| !self.assemble(store, &Pieces::default(), &mut restored) || store.is_open);
-        if left.is_empty() && !self.is_rebuilt && !has_other_files {
+        if left.is_empty() && !self.is_rebuilt && !has_other_files && self.findings.unnamed.is_empty() {
             return restored;
         }
         let segments = self.findings.segments.iter();
@@ -96,7 +97,12 @@ impl Restorer<'_> {
         }
         restored.notes.extend(self.notes(&found, &unlisted.unplaced));
         restored.seen = self.seen(&found);
-        Restored { unplaced: unlisted.unplaced, skipped: found.skipped, ..restored }
+        Restored {
+            unplaced: unlisted.unplaced,
+            skipped: found.skipped,
+            other_logs: found.other_logs,
+            ..restored
+        }
     }
 
     /// Computes the offsets of the records in `found`. Omits records that `truncate_back` removed.
@@ -220,6 +226,11 @@ impl Restorer<'_> {
             {
                 restored.add(store.id, assembled);
             }
+        }
+        if reassembler.is_limited() {
+            let note = "parts of the lost records may still exist. The search stopped combining parts, because a \
+                        wrong combination could match a checksum by chance";
+            restored.notes.insert(note.to_string());
         }
     }
 

@@ -18,6 +18,7 @@ use super::skipped::{Obstacle, Skipped, packing};
 use super::text_mode::{Conversion, first_bytes};
 use crate::disk::Disk;
 use crate::format::frame::Seed;
+use crate::format::names;
 use crate::format::scan::Run;
 use crate::manifest::State;
 use crate::recovery::each;
@@ -29,6 +30,8 @@ use crate::segment::store::{FIRST_FRAME, FileSource};
 const MOST_PIECES: usize = 1 << 18;
 /// The search lists at most this many skipped files.
 const MOST_SKIPPED: usize = 10_000;
+/// The search lists at most this many logs.
+pub(super) const MOST_LOGS: usize = 16;
 /// The search ignores implausibly high segment ids. The limit is the log's last id plus this
 /// number.
 pub(super) const MOST_NEW_IDS: u64 = 1 << 20;
@@ -107,6 +110,8 @@ pub(super) struct Found {
     /// Whether the search dropped results because of `MOST_PIECES`.
     pub(super) is_cut: bool,
     pub(super) gaps: Vec<Gap>,
+    /// For each other log in this log's directory, a file that contains one of its stores.
+    pub(super) other_logs: BTreeMap<[u8; 16], FileAt>,
     /// Where the search found a MANIFEST of the log inside an archive or a disk image: `(file,
     /// position)`.
     pub(super) manifest: Option<(FileAt, u64)>,
@@ -124,6 +129,7 @@ impl Found {
             }
             self.pieces.entry(id).or_default().append(pieces);
         }
+        self.other_logs.extend(other.other_logs.into_iter().take(MOST_LOGS - self.other_logs.len()));
         self.gaps.extend(other.gaps);
         fragments::limit(&mut self.gaps);
         self.manifest = self.manifest.take().or(other.manifest);
@@ -237,6 +243,11 @@ impl Seeker<'_> {
             if self.id(Seed::of_segment(&found.head.uuid, found.head.id)) == Some(found.head.id) {
                 all.pieces.entry(found.head.id).or_default().heads.push((file.clone(), found.position));
             }
+        }
+        if file.within().is_some_and(|path| !path.starts_with(names::REPAIR)) {
+            let others =
+                carved.heads.iter().map(|found| found.head.uuid).filter(|uuid| *uuid != self.state.uuid);
+            all.other_logs = others.map(|uuid| (uuid, file.clone())).collect();
         }
         let manifest = carved.manifests.iter().rfind(|(at, uuid)| *at > 0 && *uuid == self.state.uuid);
         all.manifest = manifest.map(|(at, _)| (file, *at));

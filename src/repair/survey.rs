@@ -137,6 +137,8 @@ pub struct Survey {
     pub was_damaged: bool,
     /// The files that could not be searched for missing records.
     pub skipped: Vec<Skipped>,
+    /// The uuids of other logs in the directory, each with one file of that log.
+    pub other_logs: BTreeMap<[u8; 16], FileAt>,
     /// The misnamed, misplaced, and restored stores.
     pub(super) arranged: Arrangement,
     /// The segment ids in the names of the store files.
@@ -233,7 +235,7 @@ impl Survey {
             Some((lost.start.max(seen.start)..lost.end.min(seen.end), file)).filter(|(it, _)| !it.is_empty())
         })?;
         Some(format!(
-            "{} contains records {offsets:?}. The repair does not use them, because they may be older records \
+            "some lost records may still exist, such as {offsets:?} in {}. The repair does not use them, because they may be older records \
              with the same offsets. To copy them into a new log, run: log-repair salvage {} --carve --out DEST",
             names::shell(file.path()),
             names::shell(file.within().map_or(file.path(), |_| &self.findings.directory))
@@ -326,7 +328,7 @@ pub fn survey_seen(
         break;
     }
     survey.notes = restored.notes.into_iter().collect();
-    survey.seen = restored.seen;
+    (survey.seen, survey.other_logs) = (restored.seen, restored.other_logs);
     survey.skipped = restored.skipped.into_iter().collect();
     survey.open_end |= known.may_be_old || survey.ends_before(restored.unplaced.last());
     survey.unplaced.extend(restored.unplaced);
@@ -497,6 +499,7 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         open_end: false,
         was_damaged: false,
         skipped: Vec::new(),
+        other_logs: BTreeMap::new(),
         arranged: Arrangement::default(),
         files: BTreeSet::new(),
         scanned: findings.segments.clone(),

@@ -7,14 +7,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::places::{FileAt, Places, Reach};
-use super::search::MOST_NEW_IDS;
+use super::search::{MOST_LOGS, MOST_NEW_IDS};
 use crate::disk::Disk;
 use crate::format::frame::Seed;
 use crate::format::names;
 use crate::salvage::carve::{Wanted, carve_for};
 use crate::segment::store::FileSource;
-
-const MOST_LOGS: usize = 16;
 
 /// Evidence that a directory contains data from one or more logs.
 #[derive(Debug, Clone, Default)]

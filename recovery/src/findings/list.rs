@@ -484,7 +484,7 @@ impl<'a> Lister<'a> {
                 "this spare store was never used"
             };
             let next = match () {
-                () if self.found.iter().any(|it| it.code == Code::SegmentMissing) => {
+                () if self.found.iter().any(Finding::is_damage) => {
                     "keep a copy of this file, because it may contain missing records".to_string()
                 }
                 () if refuses && (store.id > state.last_id || others.is_some()) => self.see_the_plan(),

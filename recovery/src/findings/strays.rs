@@ -4,13 +4,11 @@
 //! example if a new log has replaced the original log. So `check` explains how to recover their
 //! records.
 
-use std::collections::BTreeMap;
-
 use stonelog::disk::Disk;
 use stonelog::internals::manifest::Reading;
 use stonelog::internals::names;
 use stonelog::internals::recovery::Findings;
-use stonelog::repair::{self as library, Stray};
+use stonelog::repair::{self as library, FileAt, Stray, Survey};
 
 use super::code::Code;
 use super::finding::Finding;
@@ -39,24 +37,22 @@ pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
 }
 
 /// Looks in the directory for stores that belong to other logs. Returns one finding per log.
-pub(crate) fn other_logs(disk: &dyn Disk, findings: &Findings) -> Vec<Finding> {
-    let Reading::Whole { state, .. } = &findings.manifest else { return Vec::new() };
-    let unlisted =
-        findings.unnamed.iter().filter_map(|store| Some((store.head?.uuid, names::store(store.id))));
-    let mut logs: BTreeMap<_, _> = unlisted.collect();
-    if !findings.listing.strange.is_empty() {
-        logs.extend(library::strays(disk, &findings.directory).into_iter().map(|it| (it.head.uuid, it.path)));
-    }
-    logs.remove(&state.uuid);
-    let finding = |(uuid, path): ([u8; 16], String)| {
+pub(crate) fn other_logs(survey: &Survey) -> Vec<Finding> {
+    let findings = &survey.findings;
+    let finding = |(uuid, file): (&[u8; 16], &FileAt)| {
         let next = format!(
             "make sure that this directory contains the right log. To recover the other log, run: log-repair \
              salvage {} --carve --uuid {} --out DEST",
             names::shell(&findings.directory),
-            output::uuid(&uuid)
+            output::uuid(uuid)
         );
-        Finding::new(Code::Unnamed, "this file is a store of another log", next)
-            .in_file(output::escaped(path.as_bytes()))
+        Finding::new(Code::Unnamed, "this file contains a store of another log", next)
+            .in_file(output::escaped(file.path().as_os_str().as_encoded_bytes()))
     };
-    logs.into_iter().map(finding).collect()
+    // `E-HEAD` already reports a file that has replaced one of this log's stores.
+    let is_listed = |file: &FileAt| {
+        let id = file.path().to_str().and_then(names::id_of_store);
+        findings.segments.iter().any(|segment| Some(segment.id) == id)
+    };
+    survey.other_logs.iter().filter(|(_, file)| !is_listed(file)).map(finding).collect()
 }

@@ -8,7 +8,7 @@ use stonelog::internals::recovery::SegmentFindings;
 use stonelog::repair::{self, Basis, Places, Plan};
 
 use super::{unsearched, words};
-use crate::findings::{Code, Finding, see_the_plan};
+use crate::findings::{Code, Finding, other_logs, see_the_plan};
 use crate::output;
 
 /// The result of searching all files for missing records.
@@ -16,6 +16,7 @@ pub(crate) struct Outlook {
     /// The cause of the damage, in one sentence.
     pub(crate) cause: String,
     pub(crate) plan: Plan,
+    pub(crate) other_logs: Vec<Finding>,
     /// The number of compressed or unreadable files that the search skipped.
     unsearched: u64,
     /// All files that the search skipped. Unlike `unsearched`, this field includes them even when
@@ -37,7 +38,13 @@ impl Outlook {
         let plan = repair::plan(&survey, None).ok()?;
         let unsearched = unsearched::list(directory, &plan, &survey).len() as u64;
         let skipped = unsearched::describe_all(directory, survey.skipped.iter());
-        Some(Outlook { unsearched, skipped, cause: words::happened(&plan, &survey, Basis::Manifest), plan })
+        Some(Outlook {
+            other_logs: other_logs(&survey),
+            unsearched,
+            skipped,
+            cause: words::happened(&plan, &survey, Basis::Manifest),
+            plan,
+        })
     }
 
     /// What a repair can do, in one sentence.

@@ -19,7 +19,9 @@ Examples:
   log-repair undo DIR            only show which files would change
   log-repair undo DIR --apply    undo the repair, and restore every file
 
-You cannot undo a repair after a program has opened the log for writing. This rule protects new records, which the undo could delete. To undo several repairs, run `undo` several times. The exit code is 1 if a repair was undone.";
+You cannot undo a repair after a program has opened the log for writing. This rule protects new records, which the undo could delete. To undo several repairs, run `undo` several times.
+
+The exit code is 1 if a repair was undone.";
 
 /// Undoes the last repair, and restores every file.
 ///
@@ -43,6 +45,10 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     let read_only = ReadOnlyDisk::of(directory);
     let pending = repair::pending(&read_only, directory)?;
     let (undone, exit) = if arguments.apply {
+        if !read_only.exists(&directory.join(names::REPAIR)).unwrap_or(true) {
+            // Report this error before the lock overwrites LOCK.
+            repair::undoable(&read_only, directory)?;
+        }
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
         (Session::lock(disk, directory)?.undo()?, Exit::Corrected)
     } else {
