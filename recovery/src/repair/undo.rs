@@ -45,10 +45,6 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     let read_only = ReadOnlyDisk::of(directory);
     let pending = repair::pending(&read_only, directory)?;
     let (undone, exit) = if arguments.apply {
-        if !read_only.exists(&directory.join(names::REPAIR)).unwrap_or(true) {
-            // Report this error before the lock overwrites LOCK.
-            repair::undoable(&read_only, directory)?;
-        }
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
         (Session::lock(disk, directory)?.undo()?, Exit::Corrected)
     } else {
