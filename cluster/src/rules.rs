@@ -39,7 +39,7 @@ pub(crate) fn broken(rule: Rule) -> bool {
     BROKEN.get() == Some(rule)
 }
 
-/// Breaks a rule for all code that runs in this thread.
+/// Disables one safety rule in the current thread.
 #[cfg(test)]
 pub(crate) fn break_rule(rule: Option<Rule>) {
     BROKEN.set(rule);

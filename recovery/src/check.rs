@@ -47,10 +47,10 @@ pub(crate) struct Arguments {
 }
 
 const CERTAINTY: &str = "
-Each finding says how certain it is:
-  certain   there is no other explanation
-  likely    a second explanation is possible, and the report describes it
-  possible  run the check again before you do anything
+Each finding has one of these confidence levels:
+  certain   the finding is definitely correct
+  likely    the finding is probably correct. The report also describes another possible cause
+  possible  the finding may be wrong. Run `check` again before you act
 
 ";
 
@@ -299,9 +299,12 @@ impl Report {
     /// Adds `notes` to the report. Each note replaces any generic `Code::Strange` finding for its
     /// file.
     fn replace_notes(&mut self, notes: Vec<Finding>) {
-        let files: BTreeSet<_> = notes.iter().map(|note| &note.file).collect();
-        self.list
-            .retain(|old| !matches!(old.code, Code::Strange | Code::Unnamed) || !files.contains(&old.file));
+        let files: BTreeSet<_> =
+            notes.iter().filter_map(|note| note.file.as_deref()).map(Path::new).collect();
+        let is_covered = |file: &str| Path::new(file).ancestors().any(|path| files.contains(path));
+        self.list.retain(|old| {
+            !matches!(old.code, Code::Strange | Code::Unnamed) || !old.file.as_deref().is_some_and(is_covered)
+        });
         self.list.extend(notes);
         self.list.sort_by_key(|finding| finding.code.severity());
     }

@@ -55,7 +55,7 @@ pub use crate::output::Streams;
 
 const EXIT_CODES: &str = "\
 Exit codes, as in fsck(8):
-   0  no acknowledged record is missing
+   0  all acknowledged records are present
    1  the log was repaired, or a repair was undone
    4  the log is damaged, or a repair is unfinished
    8  the command could not run. The message says why
@@ -75,7 +75,7 @@ struct Cli {
     /// When to use colours. `auto` uses colours on a terminal, unless NO_COLOR is set.
     #[arg(long, global = true, value_enum, default_value_t = Colour::Auto, value_name = "WHEN")]
     color: Colour,
-    /// Prints only damage and errors. Results of stat, dump and --json still appear.
+    /// Prints only damage and errors. Does not hide the output of `stat`, `dump` or --json.
     #[arg(long, short, global = true)]
     quiet: bool,
     #[command(subcommand)]

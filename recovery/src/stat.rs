@@ -331,10 +331,10 @@ fn show_sizes(json: &Json, output: &mut Output) -> io::Result<()> {
         (written.first_millis.map(output::time), written.last_sealed_millis.map(output::time));
     let complete = first.zip(last).map(|(first, last)| format!("{first} to {last}"));
     let active = written.unsealed_since_millis.map(output::time);
-    let active = active.map(|since| format!("the active segment was started at {since}"));
+    let active = active.map(|since| format!("the active segment was created at {since}"));
     let times: Vec<String> = complete.into_iter().chain(active).collect();
     if !times.is_empty() {
-        output.field(plain, "written", &times.join(", "))?;
+        output.field(plain, "written", &times.join("; "))?;
     }
     Ok(())
 }

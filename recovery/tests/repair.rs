@@ -519,3 +519,21 @@ fn records_after_the_end_of_a_closed_log_and_after_a_gap_are_reported() {
     fs::write(bench.path("MANIFEST"), old).unwrap();
     assert_eq!(bench.check().code, 4);
 }
+
+/// Somebody moved the log aside and restored a backup. The program then appended other records.
+#[test]
+fn a_copy_with_different_records_is_reported() {
+    let bench = support::Bench::closed(5);
+    let shell = |line| {
+        assert!(Command::new("sh").args(["-c", line]).current_dir(bench.path("")).status().unwrap().success())
+    };
+    shell("mkdir old && cp 0* MANIFEST old");
+    for (log, record) in [(bench.open(), "one"), (stonelog::Log::open(bench.path("old")).unwrap(), "other")] {
+        log.append(record).unwrap();
+        log.close().unwrap();
+    }
+    for verb in ["check", "plan"] {
+        let ran = bench.run(verb, &[]);
+        assert!(ran.stdout.contains("/old --carve") && !ran.stdout.contains("nothing."), "{ran:?}");
+    }
+}

@@ -242,7 +242,7 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     if i64::from(whole) < proven {
         let proof = outcome.watermark.map(|mark| {
             format!(
-                "the entry at byte {} says that {} entries were durable. The number of intact entries is {whole}",
+                "the entry at byte {} says that {} entries were durable, but only {whole} can be read",
                 mark.position, mark.relative
             )
         });

@@ -115,7 +115,7 @@ pub struct State {
     pub front: u64,
     /// The segments, sorted by id. Id order is also offset order.
     pub segments: BTreeMap<u64, SegmentState>,
-    /// The segments that are removed, but still waiting for their move to `quarantine/`.
+    /// Segments that are no longer in the log. Their files must still be moved to `quarantine/`.
     pub quarantined: BTreeSet<u64>,
     /// The offsets of damaged records.
     pub damaged: OffsetRanges,

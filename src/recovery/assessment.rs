@@ -71,7 +71,7 @@ impl Proof {
                 )
             }
             Proof::Watermark { id, position } => format!(
-                "a frame (byte {position}, segment {id:x}) proves that all records below offset {end} were durable"
+                "the frame at byte {position} of segment {id:x} proves that all records below offset {end} were durable"
             ),
             Proof::Declared => format!(
                 "the MANIFEST lists records up to offset {end} as damaged or lost, so these records had been \

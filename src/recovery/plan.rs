@@ -179,7 +179,7 @@ fn begin(findings: &Findings) -> Result<Planned> {
         position: None,
         offsets: None,
         what: "the MANIFEST is missing, but other Stonelog files exist".to_string(),
-        proof: Some(format!("{file} exists, so the log had a MANIFEST")),
+        proof: Some(format!("the file {file} proves that the log had a MANIFEST")),
     }
     .into())
 }

@@ -86,7 +86,7 @@ impl fmt::Display for LossRefused {
             true => write!(f, ", and you have not accepted this loss")?,
             false => write!(f, ", but you accepted the loss of records {}", words(&self.named, ""))?,
         }
-        write!(f, ". Nothing was changed. To accept the loss that this repair would cause, use: {add}")?;
+        write!(f, ". Nothing was changed. To repair the log and accept the loss, use: {add}")?;
         // Print the placeholder B instead of guessing the end offset. An operator would copy our
         // guess without checking it.
         self.open_from.map_or(Ok(()), |_| write!(f, ". Replace B with the last record's offset plus 1"))

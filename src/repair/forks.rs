@@ -12,7 +12,7 @@ use super::places::{FileAt, Reach};
 use super::search::{Block, Pieces};
 use crate::format::frame::HEADER_BYTES;
 use crate::format::scan::window::{Ahead, Window};
-use crate::format::scan::{self, PROBE_BYTES};
+use crate::format::scan::{self, PROBE_BYTES, Run};
 use crate::segment::store::{FIRST_FRAME, FileSource};
 
 /// Returns two checksums of the record `ordinal`: one with its timestamp, and one without.
@@ -42,14 +42,11 @@ fn differ(reach: Reach<'_>, one: &Block, other: &Block) -> bool {
     overlap && fingerprint(reach, one, last) != fingerprint(reach, other, last)
 }
 
-/// Returns the files whose records differ from the records in `own`. `own` is the log's current
-/// file for `store`.
-pub(super) fn find(reach: Reach<'_>, own: &FileAt, store: &Lacking, pieces: &Pieces) -> BTreeSet<FileAt> {
+/// Returns the files that contradict `runs`, the intact frames of the store file `own`.
+pub(super) fn find(reach: Reach<'_>, own: &FileAt, runs: &[Run], pieces: &Pieces) -> BTreeSet<FileAt> {
     let differs = |block: &&Block| {
-        let run = store
-            .runs
-            .iter()
-            .rfind(|run| !run.ordinals.is_empty() && run.ordinals.start < block.ordinals.end);
+        let run =
+            runs.iter().rfind(|run| !run.ordinals.is_empty() && run.ordinals.start < block.ordinals.end);
         run.is_some_and(|run| differ(reach, &Block::of(own, run, None), block))
     };
     let others = pieces.blocks.iter().filter(|block| block.file.path() != own.path());

@@ -13,6 +13,7 @@ use std::ops::Range;
 use super::action::{Action, Loss, LossRefused};
 use super::assemble::How;
 use super::cause::{Cause, Recovered, causes};
+use super::leftovers::{Fork, substitutes};
 use super::stated_end::{check_stated_end, room_for_records, with_end};
 use super::survey::{Mend, Survey};
 use super::view::Arrangement;
@@ -243,14 +244,18 @@ impl Planner<'_> {
             take_out,
             arranged: self.survey.arranged.clone(),
         };
-        plan.unknown.extend(self.survey.substitutes(&plan.loss));
+        plan.unknown.extend(substitutes(&self.findings.directory, &self.survey.seen, &plan.loss));
         plan.actions = self.actions(&plan, &dropped);
         Ok(plan)
     }
 
     fn unknown(&self) -> Vec<String> {
         let rebuilt = self.survey.rebuilt.iter().flat_map(|rebuilt| &rebuilt.unknown);
-        rebuilt.chain(&self.survey.notes).cloned().collect()
+        rebuilt
+            .chain(&self.survey.notes)
+            .cloned()
+            .chain(self.survey.forks.iter().map(Fork::describe))
+            .collect()
     }
 
     fn causes(&self, recovered: &[Recovered]) -> Vec<Cause> {

@@ -360,11 +360,11 @@ pub(super) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
     let mut unknown = Vec::new();
     if hints.is_empty() {
         unknown.push(
-            "the newest records may be missing. The repair cannot detect this loss from the stores alone"
+            "the newest records may be missing. Without the MANIFEST, the repair cannot check this"
                 .to_string(),
         );
         unknown.push("all named values (put_meta) are lost".to_string());
-        unknown.push("truncated records may reappear at either end of the log".to_string());
+        unknown.push("truncated records may reappear at the start or the end of the log".to_string());
         if let Some(first) = settled.places.first().filter(|place| place.base > 0) {
             unknown.push(format!(
                 "the repaired log begins at offset {}. The repair assumes that all records below this offset were truncated",
@@ -375,7 +375,8 @@ pub(super) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
             .push("if an earlier repair marked records as lost, this plan may list them again".to_string());
     } else {
         unknown.push("recent changes to named values (put_meta) may be lost".to_string());
-        unknown.push("recently truncated records may reappear at either end of the log".to_string());
+        unknown
+            .push("recently truncated records may reappear at the start or the end of the log".to_string());
     }
     for (id, end) in &settled.cut_back {
         unknown.push(format!(

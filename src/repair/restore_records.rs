@@ -28,7 +28,9 @@ pub(super) struct Restored {
     /// Messages for the operator about records that the search found but could not use.
     pub(super) notes: BTreeSet<String>,
     /// Segments whose records were found, but whose first offset is unknown.
-    pub(super) unplaced: BTreeSet<u64>,
+    pub(super) unplaced: BTreeMap<u64, FileAt>,
+    /// Files that contradict the log, or contradict another copy.
+    pub(super) forks: BTreeSet<FileAt>,
     pub(super) skipped: BTreeSet<Skipped>,
     /// The offsets of all found records, including records of removed segments.
     pub(super) seen: Vec<(Range<u64>, FileAt)>,
@@ -76,6 +78,7 @@ impl Restorer<'_> {
             found.forks.extend(self.remove_forks(store, pieces, &mut restored));
             found.forks.extend(forks::remove_rivals(self.reach, pieces));
         }
+        self.find_forks_of_intact_stores(&left, &mut found);
         self.remove_later_forks(&mut found);
         let unlisted =
             unlisted::choose(self.findings, self.state, self.is_rebuilt, self.knows_start, &mut found);
@@ -95,11 +98,12 @@ impl Restorer<'_> {
         if !left.is_empty() {
             self.reassemble(&left, &mut found, &mut restored);
         }
-        restored.notes.extend(self.notes(&found, &unlisted.unplaced));
+        restored.notes.extend(self.notes(&found));
         restored.seen = self.seen(&found);
         Restored {
             unplaced: unlisted.unplaced,
             skipped: found.skipped,
+            forks: found.forks,
             other_logs: found.other_logs,
             ..restored
         }
@@ -120,6 +124,20 @@ impl Restorer<'_> {
             );
         }
         seen
+    }
+
+    /// The repair needs nothing from these files. But the operator must learn that they contain
+    /// other records, before somebody deletes them.
+    fn find_forks_of_intact_stores(&self, lacking: &[Lacking], found: &mut Found) {
+        for segment in &self.findings.segments {
+            if lacking.binary_search_by_key(&segment.id, |store| store.id).is_err()
+                && let (Some(own), Some(scan), Some(pieces)) =
+                    (self.own(segment.id), &segment.scan, found.pieces.get(&segment.id))
+                && pieces.blocks.iter().any(|block| block.file.within().is_some())
+            {
+                found.forks.extend(forks::find(self.reach, &own, &scan.runs, pieces));
+            }
+        }
     }
 
     fn own(&self, id: u64) -> Option<FileAt> {
@@ -143,7 +161,7 @@ impl Restorer<'_> {
         let is_known = |epoch| self.is_rebuilt || self.state.history.holds_to(epoch).is_some();
         let mut files = pieces.keep_epochs(|epoch| store.epoch.map_or(is_known(epoch), |own| own == epoch));
         let Some(own) = self.own(store.id) else { return files };
-        let others = forks::find(self.reach, &own, store, pieces);
+        let others = forks::find(self.reach, &own, &store.runs, pieces);
         match forks::original(self.reach, store, pieces, &others).filter(|_| !self.is_rebuilt) {
             Some(original) => {
                 pieces.remove_files(|file| *file != original);
@@ -235,32 +253,12 @@ impl Restorer<'_> {
     }
 
     /// Describes the search results that need a decision by the operator.
-    fn notes(&self, found: &Found, unplaced: &BTreeSet<u64>) -> Vec<String> {
-        /// Each list has at most this many entries.
-        const MOST: usize = 5;
+    fn notes(&self, found: &Found) -> Vec<String> {
         let directory = self.reach.directory;
         let shown = |file: &FileAt| names::shell(file.path());
         let full =
             |file: &FileAt| file.within().map_or(shown(file), |path| names::shell(&directory.join(path)));
         let mut notes = Vec::new();
-        for file in found.forks.iter().take(MOST) {
-            notes.push(format!(
-                "{} contradicts this log or another copy, so the repair does not use it. To copy its records \
-                 into a new log, run: log-repair salvage {} --carve --out DEST",
-                shown(file),
-                full(file)
-            ));
-        }
-        for Block { file, .. } in
-            unplaced.iter().filter_map(|id| found.pieces.get(id)?.blocks.first()).take(MOST)
-        {
-            notes.push(format!(
-                "the repair leaves out records in {}, because their offsets are unknown. To guess the offsets \
-                 and copy all records into a new log, run: log-repair salvage {} --carve --guess-offsets --out DEST",
-                shown(file),
-                file.within().map_or(shown(file), |_| names::shell(directory))
-            ));
-        }
         if let Some((file, position)) = found.manifest.as_ref().filter(|_| !self.knows_start) {
             notes.push(format!(
                 "{} contains a MANIFEST of this log, which may help to recover more data. Extract it, and then \

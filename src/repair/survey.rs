@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
-use super::action::Loss;
 use super::assemble::Back;
 use super::identify::{self, Known};
-use super::places::{FileAt, Places, Reach};
+use super::leftovers::{self, Fork};
+use super::places::{FileAt, Places, Reach, store_at};
 use super::rebuild::{self, Hints};
 use super::restore_records::{Restored, Restorer};
 use super::skipped::Skipped;
@@ -137,6 +137,8 @@ pub struct Survey {
     pub was_damaged: bool,
     /// The files that could not be searched for missing records.
     pub skipped: Vec<Skipped>,
+    /// Copies of the log that contain different records.
+    pub forks: Vec<Fork>,
     /// The uuids of other logs in the directory, each with one file of that log.
     pub other_logs: BTreeMap<[u8; 16], FileAt>,
     /// The misnamed, misplaced, and restored stores.
@@ -157,7 +159,7 @@ pub struct Survey {
     /// Whether the log's first offset comes from a MANIFEST.
     knows_start: bool,
     /// The offsets of all found records, including records of removed segments.
-    seen: Vec<(Range<u64>, FileAt)>,
+    pub(super) seen: Vec<(Range<u64>, FileAt)>,
 }
 
 impl Survey {
@@ -225,21 +227,20 @@ impl Survey {
             && unplaced.max(indexed) > last
     }
 
-    /// Returns a message if the search found unused records at the lost offsets. For example, crash
-    /// recovery may have copied the records to another segment. The repair does not use them,
-    /// because they could also be outdated records with the same offsets.
-    pub(super) fn substitutes(&self, loss: &Loss) -> Option<String> {
-        let open = loss.open_from.map(|from| from..u64::MAX);
-        let (offsets, file) = self.seen.iter().find_map(|(seen, file)| {
-            let lost = loss.offsets.iter().chain(open.clone()).find(|lost| lost.end > seen.start)?;
-            Some((lost.start.max(seen.start)..lost.end.min(seen.end), file)).filter(|(it, _)| !it.is_empty())
-        })?;
-        Some(format!(
-            "some lost records may still exist, such as {offsets:?} in {}. The repair does not use them, because they may be older records \
-             with the same offsets. To copy them into a new log, run: log-repair salvage {} --carve --out DEST",
-            names::shell(file.path()),
-            names::shell(file.within().map_or(file.path(), |_| &self.findings.directory))
-        ))
+    /// Warns about every segment that has intact records but no known first offset.
+    fn note_unplaced(&mut self, mut files: BTreeMap<u64, FileAt>) {
+        let has_records = |id: &u64| {
+            let scan = self.segment(*id).and_then(|segment| segment.scan.as_ref());
+            scan.is_some_and(|scan| scan.runs.iter().any(|run| !run.ordinals.is_empty()))
+        };
+        // In an undamaged log, such a store is a normal result of a power cut.
+        let damaged = self.findings.assessment.iter().filter(|it| it.verdict == Verdict::Damage);
+        let listed = damaged.flat_map(|it| it.unplaced.iter().copied()).filter(has_records);
+        for id in listed.chain(self.unplaced.iter().copied()) {
+            files.entry(id).or_insert_with(|| store_at(id));
+        }
+        self.notes.extend(leftovers::unplaced(&self.findings.directory, files.values()));
+        self.unplaced = files.into_keys().collect();
     }
 
     /// Returns the state of the log, if it is known.
@@ -330,8 +331,9 @@ pub fn survey_seen(
     survey.notes = restored.notes.into_iter().collect();
     (survey.seen, survey.other_logs) = (restored.seen, restored.other_logs);
     survey.skipped = restored.skipped.into_iter().collect();
-    survey.open_end |= known.may_be_old || survey.ends_before(restored.unplaced.last());
-    survey.unplaced.extend(restored.unplaced);
+    survey.open_end |= known.may_be_old || survey.ends_before(restored.unplaced.keys().next_back());
+    survey.note_unplaced(restored.unplaced);
+    survey.forks = leftovers::forks(directory, &restored.forks);
     survey.arrange(arranged, restored.back, files);
     Ok(survey)
 }
@@ -499,6 +501,7 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         open_end: false,
         was_damaged: false,
         skipped: Vec::new(),
+        forks: Vec::new(),
         other_logs: BTreeMap::new(),
         arranged: Arrangement::default(),
         files: BTreeSet::new(),

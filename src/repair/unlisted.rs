@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::missing::Lacking;
+use super::places::FileAt;
 use super::search::{Found, Pieces};
 use crate::format::frame::Seed;
 use crate::manifest::State;
@@ -22,7 +23,7 @@ const NEAR: u64 = 16;
 pub(super) struct Unlisted {
     pub(super) accepted: Vec<Lacking>,
     /// Segments whose first offset is unknown.
-    pub(super) unplaced: BTreeSet<u64>,
+    pub(super) unplaced: BTreeMap<u64, FileAt>,
 }
 
 /// Chooses the segments to add to the log. `knows_start` says whether the log's first offset comes
@@ -58,7 +59,7 @@ pub(super) fn choose(
             continue;
         }
         let Some(offsets) = offsets_of(pieces) else {
-            unlisted.unplaced.extend(pieces.blocks.first().map(|_| id));
+            unlisted.unplaced.extend(pieces.blocks.first().map(|block| (id, block.file.clone())));
             continue;
         };
         // Reject a segment that lies far before the start of the log. It may have been truncated

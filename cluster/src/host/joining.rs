@@ -25,8 +25,8 @@ const GREETING: Duration = Duration::from_secs(1);
 /// The pause between two tracing messages about peers that do not answer.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// A placeholder for `replaces` in a join request. A new node does not know the raft id of the
-/// member that it replaces. `Host::complete` changes the placeholder to that id.
+/// A placeholder value for the `replaces` field of a join request. A new node does not know the
+/// raft id of the member that it replaces. `Host::complete` changes the placeholder to that id.
 const ANYBODY: u64 = 0;
 
 impl Host {

@@ -191,7 +191,8 @@ impl FrameLister<'_> {
             self.end = rest;
         }
         if self.arguments.format == Format::Text && self.end < length {
-            let line = format!("{:>12}  zeros up to the end of the file at byte {length}", self.end);
+            let line =
+                format!("{:>12}  only zeros from here to the end of the file (byte {length})", self.end);
             self.output.line(styled(FAINT, line))?;
         }
         Ok(())

@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = u64::MAX, hide_default_value = true, value_name = "OFFSET")]
     to: u64,
     /// Prints only records that were written at this time or later: `2026-01-31T12:00:00Z`,
-    /// `2026-01-31`, or `'2h ago'`. A time without a zone is in UTC.
+    /// `2026-01-31`, or `'2h ago'`. The default time zone is UTC.
     #[arg(long, value_name = "TIME", value_parser = time::parse, conflicts_with = "frames")]
     since: Option<SystemTime>,
     /// Prints only records that were written before this time.
@@ -217,7 +217,7 @@ impl Printer<'_> {
 
     fn note(&mut self, offset: u64, error: &Error) -> io::Result<()> {
         let (lost, file, what) = match error {
-            Error::Lost { .. } => (true, None, "a repair could not recover the data".to_string()),
+            Error::Lost { .. } => (true, None, "an earlier repair could not recover the data".to_string()),
             Error::Damaged(damage) => (false, Some(damage.file.clone()), damage.what.clone()),
             Error::Io { path, source, .. } => {
                 (false, Some(path.clone()), format!("the disk cannot read it: {source}"))

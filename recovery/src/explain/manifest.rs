@@ -221,7 +221,7 @@ fn header_fields(header: &[u8], start: u64, computed: Option<u32>) -> Vec<Field>
     fields.word("kind, length", |word| {
         let (kind, length) = (word >> 28, word & frame::MAX_PAYLOAD_BYTES);
         let note = match kind {
-            1 => "last in its batch",
+            1 => "last entry of the batch",
             2 => "the batch continues",
             _ => "invalid",
         };
@@ -233,10 +233,7 @@ fn header_fields(header: &[u8], start: u64, computed: Option<u32>) -> Vec<Field>
         u32::MAX => plain("none"),
         lag => (
             lag.to_string(),
-            format!(
-                "entries below ordinal {} were durable",
-                u64::from(ordinal).saturating_sub(u64::from(lag))
-            ),
+            format!("durable entries at write time: {}", u64::from(ordinal).saturating_sub(u64::from(lag))),
         ),
     });
     fields.list

@@ -39,7 +39,7 @@ Examples:
   log-repair explain DIR MANIFEST:512                  the first entry of the MANIFEST
   log-repair explain DIR 0000000000000003.index:64     an entry of an index
 
-The exit code is 4 if PLACE is damaged.";
+The exit code is 4 if the data at PLACE is damaged.";
 
 /// Explains the bytes of one record. Shows why the record is valid or damaged.
 ///

@@ -89,7 +89,7 @@ codes! {
     Manifest "E-MANIFEST" "the MANIFEST is damaged"
         "no record can be read until the MANIFEST is repaired"
         Certain "a crash cannot damage MANIFEST entries that were already on disk",
-    ManifestMissing "E-MANIFEST-MISSING" "the MANIFEST is missing, but there are stores"
+    ManifestMissing "E-MANIFEST-MISSING" "store files exist, but the MANIFEST is missing"
         "no record can be read until the MANIFEST is repaired"
         Certain "a crash cannot remove the MANIFEST",
     ManifestEdit "E-MANIFEST-EDIT" "the MANIFEST is outdated: its latest entries are missing"
@@ -102,7 +102,7 @@ codes! {
         "any unreadable records are listed separately"
         Certain "the MANIFEST says how long this store must be",
     Head "E-HEAD" "the first 512 bytes of a store are damaged, or belong to another store"
-        "this problem alone affects no record. Any unreadable records are listed separately"
+        "these bytes contain no records. If records cannot be read, this report lists them separately"
         Certain "these bytes have a wrong checksum, or belong to another store",
     Base "E-BASE" "bytes 512..1024 of a store are damaged"
         "no record is lost"

@@ -166,7 +166,7 @@ impl<'a> Lister<'a> {
                         next,
                     )
                     .in_file(manifest::FILE_NAME)
-                    .proven(format!("{file} exists, so the log had a MANIFEST")),
+                    .proven(format!("the file {file} proves that the log had a MANIFEST")),
                 );
             }
             None => self.found.push(Finding::new(
@@ -195,7 +195,7 @@ impl<'a> Lister<'a> {
         let new = |code, next: String| {
             Finding::new(code, &damage.what, next).in_store(id).about(damage.offsets.clone())
         };
-        let named = format!("the MANIFEST lists segment {id:x}, so the store must have existed");
+        let named = format!("the MANIFEST lists segment {id:x}, so its store existed earlier");
         let finding = match damage.kind {
             DamageKind::StoreMissing => new(Code::SegmentMissing, self.find_the_store(id)).proven(named),
             DamageKind::StoreUnreadable => {
@@ -206,9 +206,17 @@ impl<'a> Lister<'a> {
                 Finding { what: why, ..new(Code::Unreadable, self.see_the_system_log()).proven(named) }
             }
             DamageKind::StoreShort => new(Code::SegmentShort, self.see_the_plan()).proven(proven_end),
+            DamageKind::Head
+                if segment.and_then(|it| it.store.length()).is_some_and(|it| it < BASE_POSITION) =>
+            {
+                let what = "the store is empty, or is too short to contain a header".to_string();
+                Finding {
+                    what,
+                    ..new(Code::Head, self.see_the_plan()).at(0, Some(BASE_POSITION)).proven(named)
+                }
+            }
             DamageKind::Head => {
-                let proof =
-                    "the MANIFEST lists this store. Stonelog lists a store only after writing a valid header";
+                let proof = "the MANIFEST lists this store. Stonelog always writes a valid header before it adds a store to the MANIFEST";
                 new(Code::Head, self.see_the_plan()).at(0, Some(BASE_POSITION)).proven(proof)
             }
             DamageKind::Base => new(Code::Base, self.see_the_plan()).proven(proven_end),
@@ -323,11 +331,8 @@ impl<'a> Lister<'a> {
                 }
                 _ => continue,
             };
-            let next = format!(
-                "test the disk, because the disk has damaged these bytes. Then {}",
-                self.see_the_plan()
-            );
-            let proof = "the store contains durable records. Stonelog wrote these bytes together with the first record";
+            let next = format!("test the disk, because it caused this damage. Then {}", self.see_the_plan());
+            let proof = "Stonelog wrote these bytes with the first record of the store. That record was durable, so these bytes were durable too";
             self.found.push(
                 Finding::new(Code::Base, what, next)
                     .in_store(segment.id)
@@ -402,7 +407,7 @@ impl<'a> Lister<'a> {
                  contains later records",
                 close.next_offset
             );
-            let next = "if you restored an old MANIFEST, look for the newest MANIFEST before you open the log. Even with the old MANIFEST, Stonelog keeps these records";
+            let next = "if you restored an old MANIFEST, look for the newest MANIFEST before you open the log. Stonelog keeps the later records even if you use the old MANIFEST";
             let finding = Finding::new(Code::TailStray, what, next).in_store(place.id);
             self.found.push(finding.at(close.length, None).about(Some(beyond)));
         }
@@ -429,7 +434,7 @@ impl<'a> Lister<'a> {
             next,
         )
         .proven(format!(
-            "{}. The intact records end at offset {}. The check found no sign that later records were acknowledged",
+            "{}. The intact records end at offset {}. There is no evidence that later records were acknowledged",
             assessment.proof.describe(assessment.proven_end),
             assessment.valid_end
         ))
@@ -475,7 +480,7 @@ impl<'a> Lister<'a> {
             let what = if state.quarantined.contains(&store.id) {
                 "the store was removed from the log, but a crash interrupted the move to quarantine/"
             } else if store.id <= state.last_id {
-                "the segment was removed from the log, but a crash left this file behind"
+                "the segment was removed from the log, but its file still exists"
             } else if others.is_some() {
                 "the store has a wrong name: it belongs to another segment or another log"
             } else if store.has_frames {
@@ -484,8 +489,11 @@ impl<'a> Lister<'a> {
                 "this spare store was never used"
             };
             let next = match () {
-                () if self.found.iter().any(Finding::is_damage) => {
-                    "keep a copy of this file, because it may contain missing records".to_string()
+                () if (store.has_frames || store.id <= state.last_id)
+                    && self.found.iter().any(Finding::is_damage) =>
+                {
+                    "keep a copy of this file, because it may contain records that are missing from the log"
+                        .to_string()
                 }
                 () if refuses && (store.id > state.last_id || others.is_some()) => self.see_the_plan(),
                 () if others.is_some() => {
@@ -528,7 +536,7 @@ impl<'a> Lister<'a> {
             let mut what = "the log was not closed, for example because of a crash".to_string();
             if beyond > 0 {
                 let last = if beyond == 1 { "record".to_string() } else { format!("{beyond} records") };
-                what += &format!(". Stonelog may not have acknowledged the last {last}");
+                what += &format!(". It is unknown whether Stonelog acknowledged the last {last}");
             }
             let next = match self.seen.opening {
                 NextOpening::Opens(_) => {
@@ -556,7 +564,7 @@ impl<'a> Lister<'a> {
         }
         if !listing.repairs.is_empty() {
             let count = output::count(listing.repairs.len() as u64, "repair");
-            let what = format!("this directory contains the original files, saved by {count}");
+            let what = format!("{count} saved the original files in this directory");
             let next = format!(
                 "nothing. Delete repair/ when you no longer need the saved files. To undo the last repair, \
                  run: log-repair undo {}",

@@ -8,7 +8,7 @@ use stonelog::disk::Disk;
 use stonelog::internals::manifest::Reading;
 use stonelog::internals::names;
 use stonelog::internals::recovery::Findings;
-use stonelog::repair::{self as library, FileAt, Stray, Survey};
+use stonelog::repair::{self as library, FileAt, Fork, Stray, Survey};
 
 use super::code::Code;
 use super::finding::Finding;
@@ -54,5 +54,17 @@ pub(crate) fn other_logs(survey: &Survey) -> Vec<Finding> {
         let id = file.path().to_str().and_then(names::id_of_store);
         findings.segments.iter().any(|segment| Some(segment.id) == id)
     };
-    survey.other_logs.iter().filter(|(_, file)| !is_listed(file)).map(finding).collect()
+    survey
+        .other_logs
+        .iter()
+        .filter(|(_, file)| !is_listed(file))
+        .map(finding)
+        .chain(survey.forks.iter().map(fork))
+        .collect()
+}
+
+fn fork(fork: &Fork) -> Finding {
+    let what = "this copy of the log has different records at the same offsets";
+    let next = format!("do not delete the copy yet. To save its records in a new log, run: {}", fork.command);
+    Finding::new(Code::Unnamed, what, next).in_file(output::escaped(fork.path.as_os_str().as_encoded_bytes()))
 }

@@ -1,4 +1,4 @@
-//! `plan`, `repair` and `undo`: show, apply and undo a repair.
+//! `plan` shows a repair, `repair` applies it, and `undo` reverts it.
 //!
 //! The library module `stonelog::repair` plans the repair and moves the files. The commands here
 //! read the log and print the plan. With `--apply`, they lock the log, read it, apply the plan, and
@@ -53,7 +53,7 @@ Examples:
   log-repair repair DIR --apply --accept-loss 120..125
                                             accept the loss of exactly these records
   log-repair repair DIR --apply plan.json --accept-loss-from plan.json
-                                            apply a reviewed plan, and accept its losses
+                                            apply plan.json, and accept the listed losses
   log-repair undo DIR --apply               undo the repair
 
 The repair saves the original files in DIR/repair/. If a repair was interrupted, run the same command again. \
@@ -64,8 +64,8 @@ The exit code is 0 if the log needs no repair. It is 1 after a complete repair, 
 pub(crate) struct Choices {
     #[command(flatten)]
     directory: crate::Directory,
-    /// Allows the repair to lose records A..B (B is not included). Use the exact ranges that the
-    /// plan shows. You can repeat this option.
+    /// Accepts the loss of records A..B (B is not included). Use the exact ranges that the plan
+    /// shows. You can repeat this option.
     #[arg(long, value_name = "A..B")]
     accept_loss: Vec<OffsetRange>,
     /// Accepts the loss of the records listed in FILE. FILE contains either a JSON plan or one
@@ -102,8 +102,8 @@ pub(crate) struct PlanArguments {
 pub(crate) struct RepairArguments {
     #[command(flatten)]
     choices: Choices,
-    /// Repairs the log. The optional file PLAN contains the output of `plan --json`. The command
-    /// rejects PLAN if the log changed after PLAN was created.
+    /// Repairs the log. The optional file PLAN contains the output of `plan --json`. If the log has
+    /// changed since you created this file, the command rejects the file.
     #[arg(long, value_name = "PLAN", num_args = 0..=1)]
     apply: Option<Option<PathBuf>>,
 }

@@ -70,9 +70,11 @@ impl Outlook {
             (_, 0) => {
                 format!("A repair can recover {}. No record will be lost.", output::count(back, "record"))
             }
-            (0, _) => format!("{} cannot be recovered.", output::count(lost, "record")),
+            (0, _) => {
+                format!("{} cannot be recovered from the searched files.", output::count(lost, "record"))
+            }
             _ => format!(
-                "A repair can recover {}. {} cannot be recovered.",
+                "A repair can recover {}, but {} cannot be recovered from the searched files.",
                 output::count(back, "record"),
                 output::count(lost, "record")
             ),

@@ -54,7 +54,8 @@ pub(super) fn plan(
 pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) -> io::Result<()> {
     let (plan, most) = (&planned.plan, extent.most);
     if plan.is_nothing() {
-        return output.line(styled(GOOD, planned.headline()));
+        output.line(styled(GOOD, planned.headline()))?;
+        return fields(output, ODD, "warning", plan.unknown.iter().cloned(), most);
     }
     output.paragraph(Style::new(), &planned.cause)?;
     let style = match planned.has_damage {
@@ -81,7 +82,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     output.field(GOOD, "kept", &kept)?;
     let left_out = plan.beyond.iter().map(|range| {
         format!(
-            "{}. This data is intact, but it comes after a gap in the log. It was probably never acknowledged. The repair saves the original store file",
+            "{}. This data is intact, but it comes after a gap in the log. It was probably never acknowledged. The repair saves the original store file, which still contains this data",
             output::records(range)
         )
     });
@@ -111,7 +112,7 @@ fn open_loss(planned: &Planned, from: u64) -> String {
         );
     }
     format!(
-        "an unknown number of records, starting at offset {from}. Find the offset of the last record that was appended. A replica or your program's output may show this offset. In the command below, replace B with this offset plus 1. If you are not sure, add a safety margin to B. If B is too high, the log only skips some offsets, which is harmless. If B is too low, new records get the same offsets as lost records"
+        "an unknown number of records, starting at offset {from}. Find the offset of the last record that was appended. You may find this offset in a replica, or in the output of your program. In the command below, replace B with this offset plus 1. If you are not sure, choose a higher number. If B is too high, the log only skips some offsets, which is harmless. If B is too low, new records get the same offsets as lost records"
     )
 }
 
@@ -163,7 +164,7 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
     match planned.plan.beyond.first().filter(|_| planned.plan.loss.open_from.is_none()) {
         Some(kept) => {
             output.line(format!(
-                "To keep {} and mark the records in the gap as lost, run:",
+                "To keep {} and mark the missing records as lost, run:",
                 output::records(kept)
             ))?;
             output.command(&format!("{repair} --accept-loss {}..{}", planned.plan.offsets.end, kept.start))
@@ -209,7 +210,7 @@ pub(super) fn result(
     output.command(&format!("log-repair check {directory}"))?;
     output.line(styled(
         FAINT,
-        "An undo is possible until a program opens the log for writing. To undo the repair, run:",
+        "You can undo the repair until a program opens the log for writing. To undo it, run:",
     ))?;
     output.command(&format!("log-repair undo {directory} --apply"))
 }

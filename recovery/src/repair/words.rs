@@ -131,9 +131,9 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
 pub(crate) fn comes_back(recovered: &Recovered) -> String {
     let records = output::records(&recovered.offsets);
     match &recovered.how {
-        How::Moved(path) => format!("{records}: found in {}", output::escaped(path.as_bytes())),
+        How::Moved(path) => format!("{records} can be restored from {}", output::escaped(path.as_bytes())),
         How::Found(file, position) => {
-            format!("{records}: found in {}, from byte {position} on", shown(file.path()))
+            format!("{records} can be restored from {} (byte {position})", shown(file.path()))
         }
         How::Hidden => format!("{records}: found at the correct position, after damaged data"),
         How::Joined(file, position) => {
@@ -144,7 +144,7 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
             shown(file.path())
         ),
         How::Corrected { position, odds } => format!(
-            "{records} has one wrong bit, at byte {position} of the store. The repair corrects this bit. The risk of a mistake is 1 in {odds}"
+            "{records} has one wrong bit, at byte {position} of the store. The repair corrects this bit. The risk of a wrong correction is 1 in {odds}"
         ),
     }
 }

@@ -27,11 +27,11 @@ use crate::{Exit, Failure, lock};
 // Keep each paragraph on one line, because `clap` wraps the text to the terminal width.
 const HELP: &str = "\
 SRC is the directory of a log. A salvage works even without the MANIFEST, indexes and file headers. The command copies every intact record into a new log in DEST. The records keep their offsets. Reading a missing record returns Error::Lost. Records that \
-were removed from the log are not copied. If the MANIFEST is missing, however, the new log may include truncated records. Named values are also lost in that case.
+were removed from the log are not copied. But if the MANIFEST is missing, the command may copy records that a truncation removed. Without the MANIFEST, the log's named values (key-value pairs) are lost.
 
-With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the output of an undelete tool. The search recognises records by their content. It cannot find a record that is split into pieces, or that is far from other records. The `repair` command can find both kinds.
+With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the output of an undelete tool. The search recognises records by their content. It misses records that are split into pieces. It also misses records that are stored far from all other records. The `repair` command can find records in both cases.
 
-Records with unknown offsets go into a second log, DEST-unplaced (the unplaced log). The file DEST-unplaced.jsonl lists where each \
+If the offset of a record is unknown, the record is copied to DEST-unplaced. This second log is called the unplaced log. The file DEST-unplaced.jsonl lists where each \
 record was found.
 
 If a salvage is interrupted, the new log is unusable because it has no MANIFEST. Delete DEST and run the command again.
@@ -56,16 +56,16 @@ pub(crate) struct Arguments {
     /// Scans every byte of SRC to find records. Ignores file names and the MANIFEST.
     #[arg(long)]
     carve: bool,
-    /// Also copies records that were truncated, replaced, or marked as lost. If two records have
-    /// the same offset, only the newer record is copied.
+    /// Also copies records that were replaced, marked as lost, or removed by a truncation. If two
+    /// records have the same offset, only the newer record is copied.
     #[arg(long)]
     include_removed: bool,
     /// Also copies records from batches that were only partly written.
     #[arg(long)]
     include_unfinished: bool,
-    /// Uses a neighbouring segment to guess the first offset of a segment. A guess is needed when
-    /// both the segment's header and the MANIFEST are lost. The guess is wrong if records are
-    /// missing between the two segments.
+    /// Guesses the first offset of a segment. The guess is based on a neighbouring segment. A guess
+    /// is needed when both the segment's header and the MANIFEST are lost. The guess is wrong if
+    /// records are missing between the two segments.
     #[arg(long)]
     guess_offsets: bool,
     /// The uuid of the log to copy, if SRC contains several logs. The default is the log with the

@@ -225,7 +225,11 @@ impl Report {
             output.field(plain, "offsets", &format!("{}..{}: {size}", log.offsets.start, log.offsets.end))?;
             if log.records_not_proven > 0 {
                 let records = output::count(log.records_not_proven, "record");
-                output.field(plain, "", &format!("Stonelog may not have acknowledged {records}"))?;
+                output.field(
+                    plain,
+                    "",
+                    &format!("this includes {records} that Stonelog possibly never acknowledged"),
+                )?;
             }
         }
         self.show_losses(output)?;
@@ -357,6 +361,6 @@ fn unknown_without_manifest(manifest: &Manifest, carved: bool) -> Option<String>
         format!("the {manifest} cannot be used: {why}")
     };
     Some(format!(
-        "{begin}. The new log has no named values. Truncated records may appear again. If an earlier repair marked records as lost, this report may list them again"
+        "{begin}. The named values (key-value pairs in the MANIFEST) were not copied. Truncated records may appear again. If an earlier repair marked records as lost, this report may list them again"
     ))
 }
