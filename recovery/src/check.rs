@@ -128,6 +128,7 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
     let may_go_on = has_other_files
         || report.has(Code::TailStray)
         || report.has(Code::Unnamed)
+        || report.has(Code::Quarantine)
         || (report.has(Code::Unclean) && report.list.len() > 1);
     if (is_damaged || may_go_on) && !report.is_advisory() {
         progress.search();
@@ -545,7 +546,7 @@ fn show_finding(
         Certainty::Certain => format!("certain, because {}", finding.because),
         other => format!("{}. {}", other.word(), output::capital(finding.because)),
     };
-    output.field(plain, "  certainty", &certainty)?;
+    output.field(plain, "  confidence", &certainty)?;
     next.map_or(Ok(()), |next| output.field(plain, "  to do", next))
 }
 

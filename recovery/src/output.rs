@@ -1,8 +1,7 @@
 //! Prints all output of this tool. Handles streams, colours, line wrapping, and value formatting.
 //!
-//! Only this module writes to stdout and stderr. If a write to stdout fails, the caller gets the
-//! error. This lets a command stop when its pipe closes. The contents of a log are untrusted, so
-//! this module escapes them before printing them as text.
+//! Only this module writes to stdout and stderr. For safety, the module escapes bytes from a log
+//! before it prints them as text.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
@@ -40,6 +39,11 @@ pub struct Streams {
 }
 
 impl Streams {
+    /// Lets a command finish even if a reader such as `head` closes the pipe.
+    pub(crate) fn ignoring_closed_pipe(self) -> Streams {
+        Streams { stdout: Box::new(IgnoreClosed(self.stdout)), ..self }
+    }
+
     /// The streams of this process.
     pub fn of_process() -> Streams {
         Streams {
@@ -72,6 +76,23 @@ impl Streams {
         }
         stream.flush()
     }
+}
+
+/// A stream that discards its output after the reader has closed the pipe.
+struct IgnoreClosed(Box<dyn Write + Send>);
+
+impl Write for IgnoreClosed {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).or_else(|error| unless_closed(error).map(|()| bytes.len()))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush().or_else(unless_closed)
+    }
+}
+
+fn unless_closed(error: io::Error) -> io::Result<()> {
+    if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) }
 }
 
 impl fmt::Debug for Streams {
@@ -244,7 +265,7 @@ const NAME: &str = "log-repair";
 /// The maximum width of a line of text, in columns.
 const TEXT_COLUMNS: usize = 100;
 /// The width of a label in characters.
-const LABEL_COLUMNS: usize = 13;
+const LABEL_COLUMNS: usize = 14;
 /// In a message, this text introduces a suggested command. The command is the rest of the message.
 const RUN: &str = "run: ";
 
@@ -414,7 +435,11 @@ pub(crate) fn records(offsets: &Range<u64>) -> String {
 /// those records, returns only `proof`.
 pub(crate) fn durable(end: u64, proof: &str) -> String {
     let records = format!("all records below offset {end}");
-    if proof.contains(&records) { proof.to_string() } else { format!("{records}, because {proof}") }
+    if proof.contains(&records) {
+        proof.to_string()
+    } else {
+        format!("{records} are durable, because {proof}")
+    }
 }
 
 /// Formats a size, for example "512 B" or "1.5 MiB".

@@ -203,8 +203,8 @@ impl Written {
 /// files in quarantine/.
 fn last_recovery(disk: &ReadOnlyDisk, findings: &Findings, state: &State) -> Option<LastRecovery> {
     let copies = findings.segments.iter().filter_map(|segment| {
-        // A store's head shows whether a recovery created the store. `inspect` skipped sealed
-        // stores, so read the head here if necessary.
+        // A store's head shows whether a recovery created the store. The function `inspect` does
+        // not read sealed stores, so the head may not be loaded yet.
         let head = match segment.store.head() {
             Some(head) => Some(*head),
             None if segment.state.born.is_some() => {

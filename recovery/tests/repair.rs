@@ -537,3 +537,16 @@ fn a_copy_with_different_records_is_reported() {
         assert!(ran.stdout.contains("/old --carve") && !ran.stdout.contains("nothing."), "{ran:?}");
     }
 }
+
+#[test]
+fn a_closed_pipe_neither_cancels_a_repair_nor_hides_damage() {
+    let bench = support::Bench::closed(200);
+    fs::remove_file(bench.path("MANIFEST")).unwrap();
+    for (arguments, code) in [(&["check"][..], 4), (&["repair", "--apply", "--"], 1), (&["check"], 0)] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_log-repair"));
+        let status = command.args(arguments).arg(bench.path("")).stdout(writer).status().unwrap();
+        assert_eq!(status.code(), Some(code), "{arguments:?}");
+    }
+}

@@ -66,7 +66,9 @@ impl Restorer<'_> {
         let has_other_files = !self.findings.listing.strange.is_empty() || !self.reach.places.is_empty();
         let mut left = lacking(self.findings, self.state, has_other_files);
         left.retain(|store| !self.assemble(store, &Pieces::default(), &mut restored) || store.is_open);
-        if left.is_empty() && !self.is_rebuilt && !has_other_files && self.findings.unnamed.is_empty() {
+        let has_other_stores =
+            !self.findings.unnamed.is_empty() || !self.findings.listing.quarantined.is_empty();
+        if left.is_empty() && !self.is_rebuilt && !has_other_files && !has_other_stores {
             return restored;
         }
         let segments = self.findings.segments.iter();

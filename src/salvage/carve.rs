@@ -102,8 +102,8 @@ pub struct Carved {
     pub hashed_bytes: u64,
 }
 
-/// The records to search for, keyed by their segment's seed. The search accepts a wanted record
-/// even if no other frame is nearby.
+/// The records to search for, keyed by their segment's seed. The search finds these records even if
+/// no other frame is nearby.
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
     ordinals: BTreeMap<u32, Vec<Range<u32>>>,

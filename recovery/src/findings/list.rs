@@ -595,7 +595,7 @@ impl<'a> Lister<'a> {
             self.seen.strays.iter().any(first)
         };
         for name in listing.strange.iter().filter(|name| !is_stray(name)) {
-            let what = "this file does not belong to Stonelog";
+            let what = "the log does not use this name";
             self.found.push(
                 Finding::new(Code::Strange, what, NOTHING_TO_DO).in_file(output::escaped(name.as_bytes())),
             );

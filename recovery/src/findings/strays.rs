@@ -64,7 +64,7 @@ pub(crate) fn other_logs(survey: &Survey) -> Vec<Finding> {
 }
 
 fn fork(fork: &Fork) -> Finding {
-    let what = "this copy of the log has different records at the same offsets";
+    let what = "this copy of the log has records that differ from the records of this log";
     let next = format!("do not delete the copy yet. To save its records in a new log, run: {}", fork.command);
     Finding::new(Code::Unnamed, what, next).in_file(output::escaped(fork.path.as_os_str().as_encoded_bytes()))
 }

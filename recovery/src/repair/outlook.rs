@@ -71,10 +71,10 @@ impl Outlook {
                 format!("A repair can recover {}. No record will be lost.", output::count(back, "record"))
             }
             (0, _) => {
-                format!("{} cannot be recovered from the searched files.", output::count(lost, "record"))
+                format!("The search found no usable copy of {}.", output::count(lost, "record"))
             }
             _ => format!(
-                "A repair can recover {}, but {} cannot be recovered from the searched files.",
+                "A repair can recover {}. The search found no usable copy of {}.",
                 output::count(back, "record"),
                 output::count(lost, "record")
             ),

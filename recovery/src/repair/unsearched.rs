@@ -143,7 +143,10 @@ fn unpack(format: &str, path: &Path, to: &str) -> Option<String> {
         // `unzip` needs the table of contents at the end of the zip file. `zip -FF` can rebuild
         // this table.
         "zip" => {
-            format!("mkdir -p {to} && unzip -qB {from} -d {to} || echo y | zip -FF {from} -O {to}/fixed.zip")
+            format!(
+                "mkdir -p {to} && unzip -qB {from} -d {to} || bsdtar -xf - -C {to} < {from} \
+             || echo y | zip -FF {from} -O {to}/fixed.zip"
+            )
         }
         "tar" => format!("mkdir -p {to} && tar -xf - -C {to} < {from}"),
         "7z" | "rar" => format!("7z x -o{to} {from}"),

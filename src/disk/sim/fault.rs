@@ -33,7 +33,7 @@ pub enum Fault {
     /// time. After this fault, every [`Operation::ConfirmSync`] fails until the next boot or
     /// [`SimDisk::clear_faults`](super::SimDisk::clear_faults).
     FalseSync {
-        /// Which sync is affected. 1 is the next sync.
+        /// The number of the affected sync. The value 1 means the next sync.
         nth: u64,
     },
     /// The n-th write accepts only a part of its bytes.
