@@ -107,7 +107,8 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
         let damage = report.list.iter().filter(|finding| finding.is_damage());
         let moved: Vec<&Finding> =
             damage.clone().filter(|new| !before.iter().any(|old| old.is(new))).collect();
-        if !report.changed || moved.is_empty() {
+        // A writer can change a store during the first pass, even if both passes end in the same state.
+        if !report.is_advisory() || moved.is_empty() {
             break report;
         }
         if looks == MOST_LOOKS {

@@ -84,7 +84,7 @@ impl Task {
         if self.state.load(Ordering::Acquire) & TIMED == 0
             && self.state.fetch_or(TIMED, Ordering::AcqRel) & TIMED == 0
             && let Some(pool) = &self.pool
-            // Set no deadline if `delay` overflows `Instant`.
+            // If `now + delay` overflows, do not set a deadline.
             && let Some(deadline) = Instant::now().checked_add(delay)
         {
             pool.shared.add_deadline(deadline, self);

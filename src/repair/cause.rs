@@ -127,10 +127,12 @@ pub(super) fn causes(
     hit: &BTreeSet<u64>,
     arranged: &Arrangement,
     recovered: &[Recovered],
+    is_rebuilt: bool,
 ) -> Vec<Cause> {
     let mut causes: BTreeSet<Cause> = moved_blocks(arranged);
     for segment in scanned {
-        causes.extend(other_log(state, segment).or_else(|| older_copy(state, segment)));
+        causes
+            .extend(other_log(state, segment).or_else(|| older_copy(state, segment).filter(|_| !is_rebuilt)));
         let is_missing = matches!(segment.store, StoreFindings::Missing);
         causes.extend(is_missing.then_some(Cause::Missing { id: segment.id }));
     }

@@ -110,3 +110,25 @@ pub(super) fn original(
     };
     pieces.blocks.iter().find(is_original).filter(|_| has_no_gap).map(|block| block.file.clone())
 }
+
+/// Returns the files that have another record at the offset of the log's last record. Crash recovery
+/// moves records to new segments, so this function ignores segment ids.
+pub(super) fn with_other_last_record(
+    reach: Reach<'_>,
+    (base, last): &(u64, Block),
+    pieces: &Pieces,
+) -> Vec<FileAt> {
+    let ordinal = last.ordinals.end.saturating_sub(1);
+    let differs = |block: &Block| {
+        let (_, theirs) = pieces.bases.iter().find(|(file, _)| *file == block.file)?;
+        let there = u32::try_from(base.saturating_add(ordinal.into()).checked_sub(theirs.base)?).ok()?;
+        block.ordinals.contains(&there).then_some(())?;
+        Some(fingerprint(reach, block, there)?.1 != fingerprint(reach, last, ordinal)?.1)
+    };
+    pieces
+        .blocks
+        .iter()
+        .filter(|block| differs(block) == Some(true))
+        .map(|block| block.file.clone())
+        .collect()
+}

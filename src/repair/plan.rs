@@ -260,7 +260,7 @@ impl Planner<'_> {
 
     fn causes(&self, recovered: &[Recovered]) -> Vec<Cause> {
         let Survey { scanned, hit, arranged, .. } = self.survey;
-        causes(self.old, scanned, hit, arranged, recovered)
+        causes(self.old, scanned, hit, arranged, recovered, self.survey.rebuilt.is_some())
     }
 
     fn segment(&self, id: u64) -> Option<&SegmentFindings> {

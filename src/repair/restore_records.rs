@@ -192,6 +192,12 @@ impl Restorer<'_> {
             Some((segment.id, (segment.base?, block)))
         });
         let Some((id, last)) = last else { return };
+        // The log's own stores can contain truncated records. They are not forks.
+        let is_own =
+            |file: &FileAt| file.within().and_then(|path| names::id_of_store(path.to_str()?)).is_some();
+        let suspects =
+            found.pieces.values().flat_map(|it| forks::with_other_last_record(self.reach, &last, it));
+        let suspects: Vec<FileAt> = suspects.filter(|file| !is_own(file)).collect();
         // Skip sealed segments and removed segments, because the MANIFEST is authoritative for
         // them.
         let is_new = |id: &u64| {
@@ -201,7 +207,8 @@ impl Restorer<'_> {
                 .map_or(self.is_rebuilt || *id > self.state.last_id, |it| it.seal.is_none())
         };
         for (_, pieces) in found.pieces.range_mut(id + 1..).filter(|(id, _)| is_new(id)) {
-            let folders: BTreeSet<_> = found.forks.iter().map(|file| file.path().parent()).collect();
+            let folders: BTreeSet<_> =
+                found.forks.iter().chain(&suspects).map(|file| file.path().parent()).collect();
             let mut files = pieces.remove_files(|file| folders.contains(&file.path().parent()));
             files.extend(forks::remove_rivals(self.reach, pieces));
             if forks::replaces(self.reach, &last, pieces) {

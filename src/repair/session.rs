@@ -48,7 +48,7 @@ pub struct Undone {
     pub number: u64,
     /// The files that were restored.
     pub back: Vec<String>,
-    /// The repair's new files, which the undo removed.
+    /// The files that the repair created and the undo then removed.
     pub gone: Vec<String>,
 }
 

@@ -31,7 +31,7 @@ const PIECE_BYTES: usize = 1 << 20;
 pub(super) enum Room {
     /// The usual amount of space.
     Usual,
-    /// As little space as possible, because the disk is full.
+    /// Use as little disk space as possible, because the disk is full.
     Least,
 }
 

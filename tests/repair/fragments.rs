@@ -219,7 +219,8 @@ fn add_copy(disk: &SimDisk, folder: &str, copy: &SimDisk, is_copied: impl Fn(&st
         disk.write_file(path(&format!("{folder}/{name}")), take(copy, name)).unwrap();
     }
     // Give the repair something to do.
-    disk.zero(path(&names::store(1)), 0..512).unwrap();
+    let first = disk.file_names("/log").into_iter().find(|name| names::id_of_store(name).is_some()).unwrap();
+    disk.zero(path(&first), 0..512).unwrap();
 }
 
 /// The fork has larger records, so its later segments begin before the end of the log.
@@ -245,4 +246,20 @@ fn two_copies_that_disagree_are_not_mixed() {
         add_copy(&disk, folder, &copy, |_| true);
     }
     assert!(recovered(&disk, "two forks").into_keys().eq(0..20));
+}
+
+/// Crash recovery has moved the log's last records to a segment that the fork does not have.
+#[test]
+fn a_fork_is_recognised_after_a_recovery() {
+    let disk = log(0..3);
+    let fork = disk.fork();
+    append(&fork, (0..400).map(|_| vec![7; 1000]));
+    let open = crate::common::open(&disk);
+    open.append(large(3)).unwrap();
+    let disk = crate::common::after(&disk, stonelog::disk::sim::Loss::Nothing);
+    drop(open);
+    append(&disk, std::iter::empty());
+    let last = take_apart(&disk).stores.iter().map(|store| store.id).max().unwrap();
+    add_copy(&disk, "fork", &fork, |name| names::id_of_store(name).is_some_and(|id| id == 1 || id > last));
+    assert!(recovered(&disk, "a fork").into_keys().eq(0..4));
 }

@@ -103,7 +103,7 @@ codes! {
         Certain "the MANIFEST says how long this store must be",
     Head "E-HEAD" "the first 512 bytes of a store are damaged, or belong to another store"
         "these bytes contain no records. If records cannot be read, this report lists them separately"
-        Certain "these bytes have a wrong checksum, or belong to another store",
+        Certain "these bytes are not a valid header for this store",
     Base "E-BASE" "bytes 512..1024 of a store are damaged"
         "no record is lost"
         Certain "these bytes have a wrong checksum, or contradict the MANIFEST",

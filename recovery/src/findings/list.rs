@@ -332,7 +332,7 @@ impl<'a> Lister<'a> {
                 _ => continue,
             };
             let next = format!("test the disk, because it caused this damage. Then {}", self.see_the_plan());
-            let proof = "Stonelog wrote these bytes with the first record of the store. That record was durable, so these bytes were durable too";
+            let proof = "Stonelog wrote these bytes and the first record at the same time. That record was durable, so these bytes were durable too";
             self.found.push(
                 Finding::new(Code::Base, what, next)
                     .in_store(segment.id)
@@ -595,7 +595,7 @@ impl<'a> Lister<'a> {
             self.seen.strays.iter().any(first)
         };
         for name in listing.strange.iter().filter(|name| !is_stray(name)) {
-            let what = "the log does not use this name";
+            let what = "this file is not part of the log";
             self.found.push(
                 Finding::new(Code::Strange, what, NOTHING_TO_DO).in_file(output::escaped(name.as_bytes())),
             );
