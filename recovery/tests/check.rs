@@ -393,7 +393,9 @@ fn a_log_in_use_is_checked_all_the_same() {
     if cfg!(target_os = "linux") {
         assert_eq!(check["advisory"], true, "{check:#}");
         assert_eq!(check["in_use_by"]["pid"], std::process::id(), "{check:#}");
-        assert_eq!(codes(&check), ["N-IN-USE"], "{check:#}");
+        // The log may write a mark or a spare store in the background during the check.
+        let codes = codes(&check);
+        assert!(codes == ["N-IN-USE"] || codes == ["N-IN-USE", "N-CHANGED"], "{check:#}");
     }
     // The program can still append after the check.
     log.append(b"on and on").unwrap();

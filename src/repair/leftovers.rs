@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use super::action::Loss;
 use super::places::FileAt;
 use crate::format::names;
 
@@ -68,10 +67,13 @@ pub(super) fn unplaced<'a>(directory: &Path, files: impl Iterator<Item = &'a Fil
 /// Returns a message if the search found unused records at the lost offsets. For example, crash
 /// recovery may have copied the records to another segment. The repair does not use them,
 /// because they could also be outdated records with the same offsets.
-pub(super) fn substitutes(directory: &Path, seen: &[(Range<u64>, FileAt)], loss: &Loss) -> Option<String> {
-    let open = loss.open_from.map(|from| from..u64::MAX);
+pub(super) fn substitutes(
+    directory: &Path,
+    seen: &[(Range<u64>, FileAt)],
+    lost: &[Range<u64>],
+) -> Option<String> {
     let (offsets, file) = seen.iter().find_map(|(seen, file)| {
-        let lost = loss.offsets.iter().chain(open.clone()).find(|lost| lost.end > seen.start)?;
+        let lost = lost.iter().find(|lost| lost.end > seen.start)?;
         Some((lost.start.max(seen.start)..lost.end.min(seen.end), file)).filter(|(it, _)| !it.is_empty())
     })?;
     Some(format!(

@@ -244,7 +244,11 @@ impl Planner<'_> {
             take_out,
             arranged: self.survey.arranged.clone(),
         };
-        plan.unknown.extend(substitutes(&self.findings.directory, &self.survey.seen, &plan.loss));
+        plan.unknown.extend(substitutes(
+            &self.findings.directory,
+            &self.survey.seen,
+            &plan.loss.ranges(u64::MAX),
+        ));
         plan.actions = self.actions(&plan, &dropped);
         Ok(plan)
     }
