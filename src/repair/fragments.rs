@@ -20,7 +20,7 @@ pub(super) const EDGE_BYTES: u64 = 2 << 20;
 /// Limits on the number of header candidates: `MOST_HEADERS` in total, and `MOST_PER_ORDINAL` for
 /// each ordinal.
 const MOST_HEADERS: usize = 1 << 17;
-const MOST_PER_ORDINAL: usize = 256;
+const MOST_PER_ORDINAL: usize = 4096;
 
 /// A byte range without intact frames.
 #[derive(Debug, Clone)]

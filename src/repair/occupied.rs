@@ -2,7 +2,7 @@
 //! before a repair.
 //!
 //! A large file named `LOCK` may be a misnamed store, and taking the lock would overwrite it.
-//! Invariant: a repair never takes the lock if `LOCK` is large enough to be a store.
+//! Invariant: a repair never takes the lock if `LOCK` is large or contains binary data.
 
 use std::path::Path;
 
@@ -15,8 +15,8 @@ use crate::manifest;
 /// Checks that a repair can use the names `LOCK` and `MANIFEST` in `directory`.
 ///
 /// # Errors
-/// [`Error::RepairRefused`] if `LOCK` or `MANIFEST` is a directory, or if `LOCK` is large enough to
-/// be a store. The error message shows an `mv` command that fixes the problem.
+/// [`Error::RepairRefused`] if `LOCK` or `MANIFEST` is a directory, or if `LOCK` is large or
+/// contains binary data. The error message shows an `mv` command that fixes the problem.
 pub fn refuse_occupied(disk: &dyn Disk, directory: &Path) -> Result<()> {
     // Ignore a failure to list the directory. The caller's next step gets the same error, and
     // reports it.

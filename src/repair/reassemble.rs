@@ -24,6 +24,10 @@ const MOST_TRIALS: u64 = (1 << 32) / LEAST_ODDS;
 /// `MOST_FAILED`, each remaining frame gets only `FEW_TRIALS` trials.
 const MOST_FAILED: u64 = 4 * MOST_TRIALS;
 const FEW_TRIALS: u64 = 2048;
+/// The maximum number of start positions to try for one frame.
+const MOST_STARTS: usize = 256;
+/// The number of start positions that may use `quick_work`.
+const QUICK_STARTS: usize = 8;
 /// The maximum total size of the reassembled frames, in bytes.
 const MOST_BYTES: usize = 64 << 20;
 
@@ -43,6 +47,8 @@ pub(super) struct Reassembler<'a> {
     fragments: &'a Fragments,
     /// How many more bytes the reassembler may hash or copy. This budget limits the running time.
     work: u64,
+    /// A separate work budget for split files, so that slower methods cannot use it up.
+    quick_work: u64,
     failed: u64,
     bytes: usize,
 }
@@ -50,7 +56,13 @@ pub(super) struct Reassembler<'a> {
 impl<'a> Reassembler<'a> {
     pub(super) fn new(fragments: &'a Fragments) -> Self {
         let bytes: u64 = fragments.all.iter().map(|it| it.bytes.len() as u64).sum();
-        Reassembler { fragments, work: (bytes << 13).min(8 << 30), failed: 0, bytes: 0 }
+        Reassembler {
+            fragments,
+            work: (bytes << 13).min(8 << 30),
+            quick_work: bytes << 10,
+            failed: 0,
+            bytes: 0,
+        }
     }
 
     /// Whether so many trials have failed that each frame gets only `FEW_TRIALS`.
@@ -59,12 +71,23 @@ impl<'a> Reassembler<'a> {
     }
 
     /// Tries to reassemble the frame of record `ordinal`. `seed` is the store's checksum seed.
-    pub(super) fn frame(&mut self, seed: Seed, ordinal: u32) -> Option<Reassembled> {
+    /// `near` is a file that contains another part of the store.
+    pub(super) fn frame(&mut self, seed: Seed, ordinal: u32, near: Option<&FileAt>) -> Option<Reassembled> {
         let fragments = self.fragments;
         let starts = fragments.starts.get(&ordinal).filter(|_| self.bytes < MOST_BYTES)?;
+        // All stores use the same ordinals, so try the fragments from neighbouring files first.
+        let home = fragments.all.partition_point(|it| Some(&it.gap.file) < near);
+        let mut starts = starts.clone();
+        starts.sort_by_key(|start| start.fragment.abs_diff(home));
+        starts.truncate(MOST_STARTS);
         let limit = if self.is_limited() { FEW_TRIALS } else { MOST_TRIALS };
         let share = self.work / 8;
-        let mut attempt = Attempt { fragments, seed, ordinal, trials: 0, limit, work: share };
+        let mut attempt = Attempt { fragments, seed, ordinal, trials: 0, limit, work: self.quick_work };
+        let quick = starts
+            .iter()
+            .take(QUICK_STARTS)
+            .find_map(|it| Some((attempt.consecutive_files(*it)?, it.fragment)));
+        self.quick_work = std::mem::replace(&mut attempt.work, share);
         // Start with the methods that try the fewest combinations.
         let methods = [
             Attempt::consecutive_files,
@@ -77,8 +100,10 @@ impl<'a> Reassembler<'a> {
             Attempt::split_anywhere,
             Attempt::flipped_bit,
         ];
-        let found = methods.iter().find_map(|method| {
-            starts.iter().find_map(|start| Some((method(&mut attempt, *start)?, start.fragment)))
+        let found = quick.or_else(|| {
+            methods.iter().find_map(|method| {
+                starts.iter().find_map(|start| Some((method(&mut attempt, *start)?, start.fragment)))
+            })
         });
         self.work -= share - attempt.work;
         let Some((bytes, fragment)) = found else {

@@ -236,6 +236,7 @@ impl Restorer<'_> {
             let last = last.chain(store.runs.last().map(|run| run.ordinals.end)).max().unwrap_or(0);
             let missing = store.missing.iter().filter(|range| !range.is_empty());
             let missing = missing.flat_map(|range| fragments.starts.range(range.clone()));
+            let near = self.own(store.id).or_else(|| pieces.bases.first().map(|(file, _)| file.clone()));
             let mut frames = BTreeMap::new();
             for (&ordinal, _) in missing {
                 // If the record count is unknown, try at most three ordinals beyond `last`.
@@ -244,7 +245,9 @@ impl Restorer<'_> {
                     break;
                 }
                 if !present.covers(&(ordinal.into()..u64::from(ordinal) + 1)) {
-                    frames.extend(reassembler.frame(store.seed, ordinal).map(|frame| (ordinal, frame)));
+                    frames.extend(
+                        reassembler.frame(store.seed, ordinal, near.as_ref()).map(|frame| (ordinal, frame)),
+                    );
                 }
             }
             if !frames.is_empty()
