@@ -28,6 +28,9 @@ use crate::segment::store::{BASE_POSITION, FIRST_FRAME, FileSource};
 /// The maximum number of source files for restoring one store. The repair keeps all of them open at
 /// the same time.
 const MOST_FILES: usize = 128;
+/// The number of used bytes in the head sector and in the base sector. See docs/FORMAT.md.
+const HEAD_FIELD_BYTES: u64 = 52;
+const BASE_FIELD_BYTES: u64 = 28;
 
 /// The way in which records were restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -492,9 +495,12 @@ impl<'a> Assembler<'a> {
         let sectors = sectors.into_iter().filter(|(is_there, ..)| !is_there);
         let sectors = sectors.filter_map(|(_, copy, at)| {
             let (file, position) = copy?;
-            Some(Patch { at, from: From::File(file, position), flip: 0 })
+            // The file may end inside the sector, so copy only the sector's fields.
+            let end = at.start + if at.start == 0 { HEAD_FIELD_BYTES } else { BASE_FIELD_BYTES };
+            let fields = Patch { at: at.start..end, from: From::File(file, position), flip: 0 };
+            Some([fields, Patch { at: end..at.end, from: From::Zeros, flip: 0 }])
         });
-        let patches = sectors.chain(self.patches).filter(|patch| !patch.at.is_empty()).collect();
+        let patches = sectors.flatten().chain(self.patches).filter(|patch| !patch.at.is_empty()).collect();
         let length = own_length.max(self.position).max(self.lacking.length.unwrap_or(0));
         let is_whole = !self.has_gap && self.lacking.count.is_some_and(|count| self.ordinal >= count);
         Some(Assembled {

@@ -50,6 +50,14 @@ pub struct FileAt {
 }
 
 impl FileAt {
+    /// Whether this is `repair/N/new`. The next repair deletes the files in that directory, so it
+    /// must not take records from them.
+    fn is_staging(&self) -> bool {
+        self.within().is_some_and(|path| {
+            path.ends_with("new") && path.ancestors().nth(2) == Some(Path::new(names::REPAIR))
+        })
+    }
+
     /// Creates a `FileAt` for a file in the log's directory or in a subdirectory.
     pub(super) fn inside(path: impl Into<PathBuf>) -> FileAt {
         FileAt { place: None, path: path.into(), conversion: None }
@@ -116,7 +124,7 @@ impl<'a> Reach<'a> {
                 for entry in entries {
                     let file = FileAt { place: at.place, ..FileAt::inside(at.path.join(&entry.name)) };
                     match entry.is_directory {
-                        true if depth < MOST_DEPTH => left.push((file, depth + 1)),
+                        true if depth < MOST_DEPTH && !file.is_staging() => left.push((file, depth + 1)),
                         true => {}
                         false => files.push(file),
                     }

@@ -263,3 +263,25 @@ fn a_fork_is_recognised_after_a_recovery() {
     add_copy(&disk, "fork", &fork, |name| names::id_of_store(name).is_some_and(|id| id == 1 || id > last));
     assert!(recovered(&disk, "a fork").into_keys().eq(0..4));
 }
+
+#[test]
+fn a_file_may_end_inside_the_first_sectors_of_a_store() {
+    for cut in [100, 600] {
+        let disk = log(0..RECORDS);
+        take(&disk, "MANIFEST");
+        let bytes = take(&disk, &names::store(2));
+        disk.write_file(path("a"), [b"other data", &bytes[..cut]].concat()).unwrap();
+        disk.write_file(path("b"), &bytes[cut..]).unwrap();
+        assert_complete(&disk, &format!("byte {cut}"));
+    }
+}
+
+#[test]
+fn the_unfinished_files_of_a_killed_repair_are_not_used() {
+    let disk = log(0..RECORDS);
+    let bytes = take(&disk, &names::store(2));
+    disk.write_file(path("image"), [b"other data", &bytes[..]].concat()).unwrap();
+    disk.write_file(path(&format!("repair/1/new/{}", names::store(2))), bytes).unwrap();
+    let plan = repair(&disk, Basis::Manifest, None).unwrap();
+    assert!(check(&disk, &plan, "a killed repair").into_keys().eq(0..RECORDS));
+}
