@@ -293,6 +293,15 @@ pub enum Error {
         /// The log directory.
         path: PathBuf,
     },
+
+    /// Stonelog reached a state that should be impossible. This error always means a bug.
+    #[error("internal error in {}: {what}. Open the log again, and please report this bug", shell(path))]
+    Internal {
+        /// The affected file, or the log directory.
+        path: PathBuf,
+        /// A description of the state.
+        what: &'static str,
+    },
 }
 
 /// Describes damaged or missing data.
@@ -411,6 +420,15 @@ fn advice(error: &io::Error) -> &'static str {
 }
 
 impl Error {
+    /// Returns the error for an impossible state. Debug builds panic instead, so that no test can
+    /// ignore the bug.
+    #[cold]
+    #[track_caller]
+    pub(crate) fn internal(path: &Path, what: &'static str) -> Error {
+        debug_assert!(false, "internal error: {what}");
+        Error::Internal { path: path.to_path_buf(), what }
+    }
+
     /// Wraps an `io::Error`. For an operation that needs space on the disk, use
     /// [`Error::io_or_no_space`].
     pub(crate) fn io(action: &'static str, path: &Path, position: Option<u64>, source: io::Error) -> Error {

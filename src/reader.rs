@@ -142,7 +142,7 @@ impl Reader {
     #[inline]
     pub fn next(&mut self) -> Result<Option<RecordRef<'_>>> {
         match self.advance(u64::MAX)? {
-            Some((offset, range)) => Ok(Some(RecordRef { offset, bytes: self.bytes(range) })),
+            Some((offset, range)) => Ok(Some(RecordRef { offset, bytes: self.bytes(range)? })),
             None => Ok(None),
         }
     }
@@ -152,12 +152,9 @@ impl Reader {
         let Some((offset, range)) = self.advance(end)? else { return Ok(None) };
         let payload = match (range, &self.walk) {
             (Some(range), Some(walk)) => walk.payload(range),
-            _ => match self.current.take() {
-                Some(payload) => payload,
-                None => return Ok(None),
-            },
+            _ => self.current.take(),
         };
-        Ok(Some(Record::new(offset, payload)))
+        Ok(Some(Record::new(offset, payload.ok_or_else(|| self.missing_bytes())?)))
     }
 
     /// Moves to the next record if its offset is below `end`. Returns the record's offset and the
@@ -184,12 +181,16 @@ impl Reader {
     }
 
     #[inline]
-    fn bytes(&self, range: Option<Range<u64>>) -> &[u8] {
-        match (range, &self.walk, &self.current) {
-            (Some(range), Some(walk), _) => walk.bytes(range),
-            (_, _, Some(payload)) => payload.bytes(),
-            _ => &[],
-        }
+    fn bytes(&self, range: Option<Range<u64>>) -> Result<&[u8]> {
+        let bytes = match (range, &self.walk) {
+            (Some(range), Some(walk)) => walk.bytes(range),
+            _ => self.current.as_ref().map(Payload::bytes),
+        };
+        bytes.ok_or_else(|| self.missing_bytes())
+    }
+
+    fn missing_bytes(&self) -> Error {
+        Error::internal(&self.core.place.directory, "a reader found a record, but cannot access its bytes")
     }
 
     /// Finds the next record through the segment's index. An index lookup is slower than the

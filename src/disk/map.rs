@@ -12,6 +12,7 @@
 //! `SIGBUS`. A failing disk can cause `SIGBUS` too.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use memmap2::MmapRaw;
@@ -107,6 +108,23 @@ impl Map {
     }
 }
 
+/// Published bytes of a map. The slice keeps the map alive, so reading the slice cannot fail.
+#[derive(Clone)]
+pub(crate) struct MapSlice(raw::Slice<Map>);
+
+impl MapSlice {
+    /// Returns `None` in the same cases as [`Map::bytes`].
+    #[inline]
+    pub(crate) fn new(map: Arc<Map>, range: Range<u64>) -> Option<MapSlice> {
+        raw::Slice::new(map, |map| map.bytes(range)).map(MapSlice)
+    }
+
+    #[inline]
+    pub(crate) fn bytes(&self) -> &[u8] {
+        self.0.bytes()
+    }
+}
+
 #[cfg(all(test, unix))]
 mod tests {
     use std::ops::Range;
@@ -152,5 +170,13 @@ mod tests {
         drop(file);
         OsDisk.remove(&dir.path().join("file")).unwrap();
         assert_eq!(map.bytes(0..7), Some(&b"written"[..]));
+
+        // An invalid range never becomes an empty slice. A valid slice keeps the map alive.
+        let map = std::sync::Arc::new(map);
+        assert!(super::MapSlice::new(map.clone(), 0..2 << 20).is_none());
+        let slice = super::MapSlice::new(map, 2..4).unwrap();
+        let copy = slice.clone();
+        drop(slice);
+        assert_eq!(copy.bytes(), b"it");
     }
 }

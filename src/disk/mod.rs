@@ -20,6 +20,7 @@ use std::sync::Arc;
 pub(crate) use fork::Origin;
 pub use handles::{Closing, Pool};
 pub use map::Map;
+pub(crate) use map::MapSlice;
 pub use os::OsDisk;
 #[cfg(feature = "sim")]
 pub use sim::SimDisk;

@@ -5,6 +5,7 @@
 #![expect(unsafe_code, reason = "the only module with unsafe code")]
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use memmap2::MmapRaw;
 
@@ -23,6 +24,42 @@ pub(super) fn map_bytes(map: &MmapRaw, range: Range<usize>) -> Option<&[u8]> {
     // mapped read-only. The caller of `publish` guarantees that nothing else changes these bytes.
     Some(unsafe { std::slice::from_raw_parts(map.as_ptr().add(range.start), range.len()) })
 }
+
+/// A byte slice, stored together with the value that owns the bytes.
+pub(super) struct Slice<Owner> {
+    owner: Arc<Owner>,
+    bytes: *const [u8],
+}
+
+impl<Owner> Slice<Owner> {
+    /// Stores the bytes that `select` returns.
+    #[inline]
+    pub(super) fn new(owner: Arc<Owner>, select: impl FnOnce(&Owner) -> Option<&[u8]>) -> Option<Self>
+    where
+        Owner: 'static,
+    {
+        let bytes = std::ptr::from_ref(select(&owner)?);
+        Some(Slice { owner, bytes })
+    }
+
+    #[inline]
+    pub(super) fn bytes(&self) -> &[u8] {
+        // SAFETY: `select` borrowed the bytes from the owner. While this `Arc` exists, nobody can
+        // move, drop, or mutably borrow the owner. So the bytes are still valid.
+        unsafe { &*self.bytes }
+    }
+}
+
+impl<Owner> Clone for Slice<Owner> {
+    fn clone(&self) -> Self {
+        Slice { owner: self.owner.clone(), bytes: self.bytes }
+    }
+}
+
+// SAFETY: a `Slice` is equivalent to an `Arc<Owner>` and a `&[u8]`. Both are `Send`.
+unsafe impl<Owner: Send + Sync> Send for Slice<Owner> {}
+// SAFETY: a `Slice` is equivalent to an `Arc<Owner>` and a `&[u8]`. Both are `Sync`.
+unsafe impl<Owner: Send + Sync> Sync for Slice<Owner> {}
 
 /// Registers three functions, which the C library calls for every `fork` of this process. `before`
 /// runs just before the fork. After the fork, the C library calls `in_parent` in the parent

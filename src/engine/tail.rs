@@ -397,11 +397,18 @@ impl Tail {
     }
 
     /// Encodes a batch. `bytes` is the total size of its frames. The caller must have checked that
-    /// the batch fits.
+    /// the batch fits. After an error, the caller must poison the log, because the buffer may
+    /// contain an incomplete batch.
     #[inline]
-    pub(crate) fn encode(&mut self, batch: &[Hashed<'_>], bytes: u64, durable_end: u64) -> Range<u64> {
+    pub(crate) fn encode(
+        &mut self,
+        batch: &[Hashed<'_>],
+        bytes: u64,
+        durable_end: u64,
+    ) -> Result<Range<u64>> {
+        let internal = |what| Error::internal(&self.place.directory, what);
         let first = self.next_offset;
-        let Some(active) = &mut self.active else { return first..first };
+        let active = self.active.as_mut().ok_or_else(|| internal("there is no active segment"))?;
         let continues = self.chunks.last().is_some_and(|chunk| Arc::ptr_eq(&chunk.store, &active.store));
         if !continues {
             self.chunks.push(Chunk {
@@ -414,7 +421,7 @@ impl Tail {
                 last: None,
             });
         }
-        let Some(chunk) = self.chunks.last_mut() else { return first..first };
+        let chunk = self.chunks.last_mut().ok_or_else(|| internal("there is no write buffer"))?;
         let seed = active.store.seed();
         let before = chunk.bytes.len();
         make_capacity(&mut chunk.bytes, bytes + most_time_bytes(batch.len()));
@@ -439,7 +446,7 @@ impl Tail {
                 lag: Lag::between(offset, durable_end),
             };
             if let Some(memory) = active.segment.memory_index() {
-                let _ = memory.push(active.position); // Positions in a store always fit.
+                memory.push(active.position).ok_or_else(|| self.place.index_overflow())?;
             }
             let (at, checksum) = (chunk.bytes.len(), *checksum);
             if timed {
@@ -458,7 +465,7 @@ impl Tail {
         self.exposed_bytes += added;
         self.accepted_records += self.next_offset - first;
         self.appended = true;
-        first..self.next_offset
+        Ok(first..self.next_offset)
     }
 
     /// Removes and returns all encoded records. Takes the buffers in `emptied` for reuse. For a
@@ -605,3 +612,6 @@ pub(crate) fn batch_bytes<'a>(
     }
     Ok(total)
 }
+
+#[cfg(test)]
+mod tests;

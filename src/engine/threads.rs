@@ -202,8 +202,7 @@ pub(crate) fn of_process() -> io::Result<Arc<Pool>> {
 
 #[derive(Default)]
 struct Shared {
-    /// This is a `std` mutex, even in `shuttle` tests. `shuttle` can still switch threads before
-    /// each use of the mutex.
+    /// This is a `std` mutex, even in `shuttle` tests.
     state: Mutex<State>,
 }
 

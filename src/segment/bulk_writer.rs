@@ -70,7 +70,7 @@ impl SegmentWriter {
             ordinal: u32::try_from(self.next - self.base).map_err(too_many)?,
             lag: Lag::between(self.next, self.base),
         };
-        let _ = self.index.push(self.length()); // Positions in a store always fit.
+        self.add_to_index(self.length())?;
         let seed = self.store.seed();
         match nanos {
             None => frame::push_frame(&mut self.buffer, &header, record, checksum, seed),
@@ -86,11 +86,17 @@ impl SegmentWriter {
         if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
+    fn add_to_index(&self, position: u64) -> Result<u32> {
+        self.index
+            .push(position)
+            .ok_or_else(|| Error::internal(self.store.path(), "a position does not fit into the index"))
+    }
+
     /// Skips the ordinals of `count` missing records, and writes 16 zero bytes for each. Scans need
     /// this padding, because they assume at least 16 bytes per record.
     pub(crate) fn skip(&mut self, count: u32) -> Result<()> {
         for _ in 0..count {
-            let _ = self.index.push(index::NO_FRAME);
+            self.add_to_index(index::NO_FRAME)?;
             self.buffer.extend_from_slice(&[0; HEADER_LENGTH]);
         }
         self.next += u64::from(count);

@@ -163,7 +163,7 @@ pub(crate) fn reopen_active_index(
         let memory = MemoryIndex::new();
         for ordinal in 0..count {
             let position = file.lookup(ordinal)?;
-            let _ = memory.push(position.unwrap_or(index::NO_FRAME)); // always fits
+            let _ = memory.push(position.unwrap_or(index::NO_FRAME)); // It came from an index, so it fits.
         }
         Ok(memory)
     });
@@ -203,7 +203,8 @@ pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> S
         // cannot appear later, because the scan returns ordinals in ascending order.
         if frame.header.kind.is_record() && (index.len()..count).contains(&ordinal) {
             leave_out_up_to(ordinal);
-            let _ = index.push(frame.position); // Positions in a store always fit.
+            // Only a damaged store has positions that are too large. Those records get `NO_FRAME`.
+            let _ = index.push(frame.position);
         }
     });
     leave_out_up_to(count);

@@ -53,6 +53,12 @@ impl Place {
         self.directory.join(name)
     }
 
+    /// The error for a failed `MemoryIndex::push`. Every valid position fits into an index, so a
+    /// failure means a bug.
+    pub(crate) fn index_overflow(&self) -> Error {
+        Error::internal(&self.directory, "a position does not fit into the index")
+    }
+
     /// Deletes the files of dropped segments. If a deletion fails, the log deletes that file the
     /// next time it opens.
     pub(crate) fn remove_files(&self, ids: &[u64]) {
@@ -399,7 +405,8 @@ impl Segment {
         }
         let index = MemoryIndex::new();
         for ordinal in 0..count {
-            let _ = index.push(self.position(ordinal)?.unwrap_or(index::NO_FRAME)); // always fits
+            let position = self.position(ordinal)?.unwrap_or(index::NO_FRAME);
+            index.push(position).ok_or_else(|| self.place.index_overflow())?;
         }
         write_index(&self.place, self.id, length, &index, count, durable)
     }

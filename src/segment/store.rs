@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use crate::disk::{self, Disk, DiskFile, Hold, Map, OpenMode, SECTOR_BYTES, maps};
+use crate::disk::{self, Disk, DiskFile, Hold, Map, MapSlice, OpenMode, SECTOR_BYTES, maps};
 use crate::error::{Error, Result};
 pub(crate) use crate::format::frame::Header;
 use crate::format::frame::{self, HEADER_BYTES, HEADER_LENGTH, PayloadChecksum, Seed};
@@ -43,7 +43,7 @@ static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 /// The bytes of a record: either a slice of a memory map, or an owned copy.
 #[derive(Clone)]
 pub(crate) enum Payload {
-    Mapped { map: Arc<Map>, start: u64, end: u64 },
+    Mapped(MapSlice),
     Owned(Arc<[u8]>),
 }
 
@@ -51,13 +51,7 @@ impl Payload {
     #[inline]
     pub(crate) fn bytes(&self) -> &[u8] {
         match self {
-            // The range is always below the published end. It was checked before this `Payload` was
-            // created.
-            Payload::Mapped { map, start, end } => {
-                let bytes = map.bytes(*start..*end);
-                debug_assert!(bytes.is_some(), "the published end of a map has decreased");
-                bytes.unwrap_or_default()
-            }
+            Payload::Mapped(slice) => slice.bytes(),
             Payload::Owned(bytes) => bytes,
         }
     }
@@ -420,7 +414,10 @@ impl Store {
                 verify.then_some(self.seed),
             )?;
             let end = start + u64::from(header.record_length());
-            return Ok((Payload::Mapped { map, start, end }, header));
+            let slice = MapSlice::new(map, start..end);
+            debug_assert!(slice.is_some(), "`check_frame` accepted a frame that is not published");
+            let slice = slice.ok_or(ReadFailure::Defect(Defect::LengthBeyondEnd))?;
+            return Ok((Payload::Mapped(slice), header));
         }
         self.read_buffered(position, ordinal, verify, published)
     }

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Segment;
-use crate::disk::Map;
+use crate::disk::{Map, MapSlice};
 use crate::error::Result;
 use crate::format::frame::{HEADER_BYTES, Seed};
 use crate::segment::store::{self, Payload, Store};
@@ -128,25 +128,22 @@ impl Walk {
 
     /// Returns the bytes in `range`, which must come from the last `step`.
     #[inline]
-    pub(crate) fn bytes(&self, range: Range<u64>) -> &[u8] {
-        let bytes = match &self.source {
+    pub(crate) fn bytes(&self, range: Range<u64>) -> Option<&[u8]> {
+        match &self.source {
             Source::Map(ahead) => ahead.map.bytes(range),
             Source::Window(window) => window.bytes(range),
-        };
-        bytes.unwrap_or(&[])
+        }
     }
 
     /// Like [`Walk::bytes`], but the result stays valid after the next `step`. Without a memory
     /// map, this function copies the bytes out of the window. If the result shared the window
     /// instead, one small record would keep the whole window in memory.
     #[inline]
-    pub(crate) fn payload(&self, range: Range<u64>) -> Payload {
-        match &self.source {
-            Source::Map(Ahead { map, .. }) => {
-                Payload::Mapped { map: map.clone(), start: range.start, end: range.end }
-            }
-            Source::Window(window) => Payload::Owned(window.bytes(range).unwrap_or(&[]).into()),
-        }
+    pub(crate) fn payload(&self, range: Range<u64>) -> Option<Payload> {
+        Some(match &self.source {
+            Source::Map(ahead) => Payload::Mapped(MapSlice::new(ahead.map.clone(), range)?),
+            Source::Window(window) => Payload::Owned(window.bytes(range)?.into()),
+        })
     }
 
     #[cold]
