@@ -131,7 +131,8 @@ pub use options::{
 };
 pub use position::{InvalidPosition, Misfit, Position};
 pub use reader::{Reader, Record, RecordRef, Records};
-pub use recovery::Recovery;
+pub use recovery::verdict::Verdict;
+pub use recovery::{CutTail, Recovery};
 pub use retention::{Held, Retention};
 pub use scrub::Scrub;
 pub use stats::{SegmentInfo, Stats};

@@ -37,7 +37,7 @@ pub(crate) struct Metrics {
     followers: Gauge,
     expired_records: Counter,
     scrubbed_bytes: Counter,
-    damages: Counter,
+    errors: Counter,
     poisoned: Gauge,
     /// The total number of appended records and bytes when the metrics were last reported.
     reported: (AtomicU64, AtomicU64),
@@ -60,7 +60,7 @@ impl Metrics {
             followers: recorder::gauge("stonelog_followers", &log, None),
             expired_records: recorder::counter("stonelog_expired_records_total", &log),
             scrubbed_bytes: recorder::counter("stonelog_scrubbed_bytes_total", &log),
-            damages: recorder::counter("stonelog_scrub_damages_total", &log),
+            errors: recorder::counter("stonelog_scrub_errors_total", &log),
             poisoned: recorder::gauge("stonelog_poisoned", &log, None),
             reported: Default::default(),
             log,
@@ -124,9 +124,9 @@ impl Metrics {
     }
 
     /// Reports the result of scrubbing one segment.
-    pub(crate) fn scrubbed(&self, bytes: u64, damages: usize) {
+    pub(crate) fn scrubbed(&self, bytes: u64, errors: usize) {
         self.scrubbed_bytes.increment(bytes);
-        self.damages.increment(damages as u64);
+        self.errors.increment(errors as u64);
     }
 
     pub(crate) fn poisoned(&self) {

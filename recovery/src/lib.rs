@@ -167,6 +167,12 @@ impl From<stonelog::Error> for Failure {
             stonelog::Error::RepairUnfinished { .. } | stonelog::Error::BackupUnfinished { .. } => {
                 Failure::Left(error.to_string())
             }
+            // The library's message suggests `truncate_front`, which an operator cannot call.
+            stonelog::Error::NoSpace { path, needed } => Failure::Said(format!(
+                "no space left: {} needs {needed} more bytes. Free some space, or enlarge the disk. Then run the \
+                 command again",
+                stonelog::internals::names::shell(&path)
+            )),
             _ => Failure::Said(error.to_string()),
         }
     }

@@ -302,3 +302,16 @@ fn beside_a_writer_it_is_as_of_one_moment() {
     assert!(fact(&told, "in use").contains("outdated"), "{told:#}");
     log.close().unwrap();
 }
+
+#[test]
+fn the_manifest_of_a_backup_has_no_unexpected_bytes() {
+    let home = tempfile::tempdir().unwrap();
+    let (log, backup) = (demo(home.path(), "clean"), home.path().join("backup"));
+    assert_eq!(run(&["backup", log.to_str().unwrap(), backup.to_str().unwrap()]).code, 0);
+    let entry = (512..2048)
+        .step_by(16)
+        .map(|position| explain(&backup, &format!("MANIFEST:{position}")).1.to_string())
+        .find(|entry| entry.contains("log copied"))
+        .unwrap();
+    assert!(!entry.contains("unexpected"), "{entry}");
+}

@@ -72,61 +72,7 @@ fn every_cell_agrees_with_the_findings() {
                 states.insert(span["state"].as_str().unwrap().to_string());
             }
             assert_eq!(end, number(&bar["length"]), "{told}");
-            let about: Vec<&Value> = findings
-                .iter()
-                .filter(|finding| finding["file"].as_str().is_some_and(|file| name(file) == bar["file"]))
-                .collect();
-            let within = |finding: &Value, span: &Value| match (
-                finding["position"].as_u64(),
-                finding["position_end"].as_u64(),
-            ) {
-                (Some(start), Some(end)) => start < number(&span["end"]) && number(&span["start"]) < end,
-                (Some(start), None) => start < number(&span["end"]),
-                (None, _) => true,
-            };
-            let damaged_store = about.iter().any(|f| f["code"].as_str().unwrap().starts_with("E-"));
-            for span in spans {
-                let claimed = |letter: &str| {
-                    about.iter().any(|f| f["code"].as_str().unwrap().starts_with(letter) && within(f, span))
-                };
-                if span["state"] == "damaged" {
-                    assert!(claimed("E-"), "{told}: {span} is called damaged, and no finding says so");
-                }
-                // When Stonelog opens a log with a gap, it also removes the intact records after
-                // the gap. In this case, `check` reports the file of these records together with
-                // the end of the log. If the store is damaged, `check` does not report the bytes
-                // after the end separately.
-                let cut = findings
-                    .iter()
-                    .any(|f| f["next"].as_str().unwrap().contains(bar["file"].as_str().unwrap()));
-                if span["state"] == "torn" && !cut {
-                    assert!(
-                        claimed("W-TAIL") || damaged_store,
-                        "{told}: {span} is called torn, but no finding says so"
-                    );
-                }
-            }
-            for finding in &about {
-                let (code, start) = (finding["code"].as_str().unwrap(), finding["position"].as_u64());
-                let at = |position: u64| {
-                    spans
-                        .iter()
-                        .find(|span| (number(&span["start"])..number(&span["end"])).contains(&position))
-                };
-                match (code, start) {
-                    (code, Some(start)) if code.starts_with("E-") => {
-                        assert_eq!(at(start).expect(&told)["state"], "damaged", "{told}: {finding:#}");
-                    }
-                    (code, Some(start)) if code.starts_with("W-TAIL") => {
-                        let state = at(start).expect(&told)["state"].as_str().unwrap();
-                        assert!(matches!(state, "torn" | "damaged"), "{told}: {finding:#}");
-                    }
-                    (code, None) if code.starts_with("E-") => {
-                        assert!(spans.iter().any(|span| span["state"] == "damaged"), "{told}: {finding:#}");
-                    }
-                    _ => {}
-                }
-            }
+            compare_with_findings(bar, findings, &told);
         }
         // In the map, an X always means damage.
         let text = run(&["map", path, "--ascii", "--all"]);
@@ -137,6 +83,63 @@ fn every_cell_agrees_with_the_findings() {
     }
     let all = ["outside", "clean", "damaged", "lost", "preallocated", "torn", "truncated"];
     assert_eq!(states, all.map(String::from).into(), "every state occurs in some log");
+}
+
+/// Each damaged or torn span of `bar` must have a finding, and each finding must have a span.
+fn compare_with_findings(bar: &Value, findings: &[Value], told: &str) {
+    let spans = bar["spans"].as_array().unwrap();
+    let about: Vec<&Value> = findings
+        .iter()
+        .filter(|finding| finding["file"].as_str().is_some_and(|file| name(file) == bar["file"]))
+        .collect();
+    let within = |finding: &Value, span: &Value| match (
+        finding["position"].as_u64(),
+        finding["position_end"].as_u64(),
+    ) {
+        (Some(start), Some(end)) => start < number(&span["end"]) && number(&span["start"]) < end,
+        (Some(start), None) => start < number(&span["end"]),
+        (None, _) => true,
+    };
+    let damaged_store = about.iter().any(|f| f["code"].as_str().unwrap().starts_with("E-"));
+    for span in spans {
+        let claimed = |letter: &str| {
+            about.iter().any(|f| f["code"].as_str().unwrap().starts_with(letter) && within(f, span))
+        };
+        if span["state"] == "damaged" {
+            assert!(claimed("E-"), "{told}: {span} is called damaged, and no finding says so");
+        }
+        // When Stonelog opens a log with a gap, it also removes the intact records after
+        // the gap. In this case, `check` reports the file of these records together with
+        // the end of the log. If the store is damaged, `check` does not report the bytes
+        // after the end separately.
+        let cut =
+            findings.iter().any(|f| f["next"].as_str().unwrap().contains(bar["file"].as_str().unwrap()));
+        if span["state"] == "torn" && !cut {
+            assert!(
+                claimed("W-TAIL") || damaged_store,
+                "{told}: {span} is called torn, but no finding says so"
+            );
+        }
+    }
+    for finding in &about {
+        let (code, start) = (finding["code"].as_str().unwrap(), finding["position"].as_u64());
+        let at = |position: u64| {
+            spans.iter().find(|span| (number(&span["start"])..number(&span["end"])).contains(&position))
+        };
+        match (code, start) {
+            (code, Some(start)) if code.starts_with("E-") => {
+                assert_eq!(at(start).expect(told)["state"], "damaged", "{told}: {finding:#}");
+            }
+            (code, Some(start)) if code.starts_with("W-TAIL") => {
+                let state = at(start).expect(told)["state"].as_str().unwrap();
+                assert!(matches!(state, "torn" | "damaged"), "{told}: {finding:#}");
+            }
+            (code, None) if code.starts_with("E-") => {
+                assert!(spans.iter().any(|span| span["state"] == "damaged"), "{told}: {finding:#}");
+            }
+            _ => {}
+        }
+    }
 }
 
 #[test]

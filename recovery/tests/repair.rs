@@ -40,7 +40,7 @@ const COSTS: &[Cost] = &[
     ("index-missing", 0..72, &[]),
     ("manifest-missing", 0..72, &[]),
     ("manifest-damaged", 0..72, &[]),
-    ("manifest-edit-lost", 0..144, &[]),
+    ("manifest-outdated", 0..144, &[]),
     ("stray-file", 0..72, &[]),
     ("moved-store", 0..72, &[]),
     ("moved-away", 0..72, &[]),

@@ -7,6 +7,7 @@ use super::assessment::Verdict;
 
 /// A byte range that recovery dropped from the log. The bytes were not erased from the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct CutTail {
     /// The name of the file that contained the bytes.
     pub file: String,
@@ -19,6 +20,7 @@ pub struct CutTail {
 
 /// What Stonelog found and did when it opened the log. See [`Log::recovery`](crate::Log::recovery).
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Recovery {
     /// Whether Stonelog created a new log, because the directory had none.
     pub begun: bool,

@@ -12,6 +12,7 @@ use crate::manifest::OffsetRanges;
 
 /// The acknowledged records that a repair cannot restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Loss {
     /// The offsets of the lost records.
     pub offsets: OffsetRanges,
@@ -44,6 +45,7 @@ impl Loss {
 /// The repair did not run, because it would lose records. To allow the repair, the caller must pass
 /// the exact offset ranges of these records.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LossRefused {
     /// The offset ranges that the caller must accept as lost.
     pub wanted: Vec<Range<u64>>,

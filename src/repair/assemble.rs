@@ -64,6 +64,7 @@ pub enum How {
 
 /// A range of restored records.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Back {
     /// The ordinals of the records.
     pub ordinals: Range<u32>,

@@ -98,6 +98,7 @@ impl Cause {
 
 /// Damaged or missing records that the repair restores.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Recovered {
     /// The segment of the records.
     pub id: u64,

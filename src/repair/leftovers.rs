@@ -14,6 +14,7 @@ const MOST: usize = 5;
 
 /// A copy of the log that has different records at the same offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Fork {
     /// The copy's file or directory. Inside the log's directory, the path is relative.
     pub path: PathBuf,

@@ -21,6 +21,7 @@ const MOST_FILES: usize = 100_000;
 
 /// A store that was renamed, or moved to a subdirectory.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Stray {
     /// The path of the file, relative to the log's directory.
     pub path: String,

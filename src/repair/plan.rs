@@ -29,6 +29,7 @@ use crate::segment::store::FIRST_FRAME;
 
 /// A plan for a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Plan {
     /// The steps, in order. The list is empty if no repair is needed.
     pub actions: Vec<Action>,

@@ -30,6 +30,7 @@ use crate::recovery;
 
 /// The result of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Done {
     /// The repair's id: the N in `repair/N`.
     pub number: u64,
@@ -43,6 +44,7 @@ pub struct Done {
 
 /// The result of an undo.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Undone {
     /// The id of the undone repair.
     pub number: u64,

@@ -9,6 +9,7 @@ use crate::disk::{self, DiskFile};
 
 /// A file or a directory that was not searched.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub struct Skipped {
     /// The file or the directory.
     pub file: FileAt,

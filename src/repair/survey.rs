@@ -41,6 +41,7 @@ pub enum Basis {
 
 /// A store that must be written again.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Mend {
     /// The id of the segment.
     pub id: u64,
@@ -95,6 +96,7 @@ impl Mend {
 /// Describes why the log's own MANIFEST was not used. The state of the log comes from its stores
 /// instead, or from a misnamed or misplaced MANIFEST.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Rebuilt {
     /// The defect of the log's own MANIFEST.
     pub why: String,
@@ -120,6 +122,7 @@ impl Rebuilt {
 
 /// Everything that is known about a log.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct Survey {
     /// The results of the inspection. They show the stores in `mends` as already repaired. If the
     /// survey rebuilt the log's state, `findings.manifest` contains the rebuilt state.

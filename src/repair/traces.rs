@@ -16,6 +16,7 @@ use crate::segment::store::FileSource;
 
 /// Evidence that a directory contains data from one or more logs.
 #[derive(Debug, Clone, Default)]
+#[non_exhaustive]
 pub struct Traces {
     /// A file that contains parts of a log.
     pub file: Option<PathBuf>,

@@ -238,6 +238,7 @@ fn possible_id(id: u64) -> Result<u64, String> {
     if id <= 1 << 62 { Ok(id) } else { Err(format!("{id} is above every id")) }
 }
 
+#[allow(clippy::too_many_lines, reason = "one arm for each kind of edit")]
 fn fold(manifest: &mut Manifest, number: usize, payload: &[u8]) -> Result<(), String> {
     let mut fields = Fields(payload);
     let (tag, flags) = (fields.take(1)?[0], fields.take(1)?[0]);
@@ -346,31 +347,14 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
     let first = manifest.segments.values().next().and_then(|segment| segment.base);
     let (mut valid, mut proven) = (first.unwrap_or(manifest.front), 0);
     let ids: Vec<u64> = manifest.segments.keys().copied().collect();
-    let bases: Vec<Option<u64>> = ids
-        .iter()
-        .map(|id| {
-            let known = manifest.segments[id].base;
-            let seed = segment_seed(&manifest, *id).to_le_bytes();
-            let store = files.get(&format!("{id:016x}.store"));
-            let sector = store.and_then(|store| sector(store.get(512..)?, b"STONBASE", 24, &seed));
-            known.or_else(|| sector?.u64().ok())
-        })
-        .collect();
+    let bases: Vec<Option<u64>> = ids.iter().map(|id| base_of(files, &manifest, *id)).collect();
     // If the base of a segment is unknown, the reader can use the end of the previous store
     // instead. This is safe only if the previous store looks complete.
     let (mut whole_so_far, mut looked_whole) = (true, true);
     for (index, id) in ids.iter().enumerate() {
         let segment = &manifest.segments[id];
         let name = format!("{id:016x}.store");
-        let Some(store) = files.get(&name) else { return Err(format!("{name} is missing")) };
-        if store.len() < 1024 {
-            return Err(format!("{name} is cut short"));
-        }
-        let mut head = sector(store, b"STONELOG", 48, b"").ok_or(format!("the head of {name}"))?;
-        let (version, _origin) = (head.u32()?, head.u32()?);
-        if version != 1 || head.take(16)? != manifest.uuid || head.u64()? != *id {
-            return Err(format!("{name} is another's"));
-        }
+        let store = checked_store(files, &manifest, *id)?;
         let end = segment.seal.or_else(|| closed.take().map(|(length, next)| (next, length)));
         let seed = segment_seed(&manifest, *id);
         let limit = end.map(|(next, _)| next).or(bases.get(index + 1).copied().flatten());
@@ -419,10 +403,46 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
             }
         }
     }
+    proven = proven.max(proven_by_unnamed_stores(files, &manifest)?);
+    found.end = valid.max(manifest.front);
+    if found.end < proven {
+        return Err(format!("damage: {proven} is proven, {} is there", found.end));
+    }
+    remove_unreadable(&mut found, &manifest);
+    Ok(found)
+}
+
+/// Returns the first offset of a segment, from the manifest or from the base sector.
+fn base_of(files: &Directory, manifest: &Manifest, id: u64) -> Option<u64> {
+    let known = manifest.segments[&id].base;
+    let seed = segment_seed(manifest, id).to_le_bytes();
+    let store = files.get(&format!("{id:016x}.store"));
+    let sector = store.and_then(|store| sector(store.get(512..)?, b"STONBASE", 24, &seed));
+    known.or_else(|| sector?.u64().ok())
+}
+
+/// Returns the bytes of a store, after checking its head.
+fn checked_store<'a>(files: &'a Directory, manifest: &Manifest, id: u64) -> Result<&'a [u8], String> {
+    let name = format!("{id:016x}.store");
+    let Some(store) = files.get(&name) else { return Err(format!("{name} is missing")) };
+    if store.len() < 1024 {
+        return Err(format!("{name} is cut short"));
+    }
+    let mut head = sector(store, b"STONELOG", 48, b"").ok_or(format!("the head of {name}"))?;
+    let (version, _origin) = (head.u32()?, head.u32()?);
+    if version != 1 || head.take(16)? != manifest.uuid || head.u64()? != id {
+        return Err(format!("{name} is another's"));
+    }
+    Ok(store)
+}
+
+/// Checks the stores that the manifest does not list. Returns the proven end that they imply.
+fn proven_by_unnamed_stores(files: &Directory, manifest: &Manifest) -> Result<u64, String> {
+    let mut proven = 0;
     for (name, store) in files {
         let id = name.strip_suffix(".store").and_then(|digits| u64::from_str_radix(digits, 16).ok());
         let Some(id) = id.filter(|id| *id > manifest.last_id && *id <= 1 << 62) else { continue };
-        let seed = segment_seed(&manifest, id);
+        let seed = segment_seed(manifest, id);
         let origin = sector(store, b"STONELOG", 48, b"").and_then(|mut head| {
             let (_version, origin) = (head.u32().ok()?, head.u32().ok()?);
             (head.take(16).ok()? == manifest.uuid).then_some(origin)
@@ -438,16 +458,16 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
             proven = proven.max(base.u64()?);
         }
     }
-    found.end = valid.max(manifest.front);
-    if found.end < proven {
-        return Err(format!("damage: {proven} is proven, {} is there", found.end));
-    }
+    Ok(proven)
+}
+
+/// Removes the records that are truncated, lost or damaged.
+fn remove_unreadable(found: &mut Found, manifest: &Manifest) {
     found.records.retain(|offset, _| *offset >= manifest.front);
     let given_up =
         |offset: &u64| manifest.lost.iter().chain(&manifest.damaged).any(|range| range.contains(offset));
     found.records.retain(|offset, _| !given_up(offset));
     found.missing = (found.front..found.end).filter(|offset| !found.records.contains_key(offset)).collect();
-    Ok(found)
 }
 
 fn segment_seed(manifest: &Manifest, id: u64) -> u32 {

@@ -99,9 +99,8 @@ fn the_disk_stops_and_nothing_acknowledged_is_lost() {
 #[ignore = "runs in the mount namespace that the_disk_stops makes; does nothing by itself"]
 fn inside() {
     let Some(place) = place() else { return };
-    match Switch::ready(&place.directory).and_then(|mut switch| switch.stop(2)) {
-        Ok(()) => {}
-        Err(why) => return tell(&format!("SKIPPED power::inside: {why}")),
+    if let Err(why) = Switch::ready(&place.directory).and_then(|mut switch| switch.stop(2)) {
+        return tell(&format!("SKIPPED power::inside: {why}"));
     }
     let seed = seed();
     let mut dice = Dice(seed);

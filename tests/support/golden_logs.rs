@@ -23,6 +23,7 @@ use crate::golden_damage::*;
 type Maker = (&'static str, fn() -> SimDisk);
 
 /// All golden logs, by name.
+#[allow(clippy::too_many_lines, reason = "a table with one row for each log")]
 pub fn all() -> Vec<(&'static str, SimDisk)> {
     let makers: &[Maker] = &[
         // Healthy logs.

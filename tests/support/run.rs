@@ -201,6 +201,7 @@ impl Running<'_> {
     /// Runs one operation. Before the call, the model is updated with everything that may happen.
     /// Then the observer gets all possible crash points of the call. After that, the model is
     /// updated with the result of the call.
+    #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn step(&mut self, op: Op, model: &mut Model, observer: &mut Observer<'_>) -> Result<(), Trouble> {
         let always = self.setup.durability == Durability::Always;
         match op {

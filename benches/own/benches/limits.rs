@@ -25,8 +25,12 @@ fn main() {
     let scale = if rounds == 1 { 16 } else { 1 };
     let directory = std::env::var_os("STONELOG_BENCH_DIR")
         .map_or_else(|| tempfile::tempdir().unwrap(), |base| tempfile::tempdir_in(base).unwrap());
-    let at = directory.path();
+    for section in [unsynced_appends, reads, durable_appends, changes] {
+        section(directory.path(), rounds, scale);
+    }
+}
 
+fn unsynced_appends(at: &Path, rounds: u32, scale: u64) {
     // The log can keep this much data unsynced. With more data, the appends would wait for the
     // disk.
     let total = 48 * MIB / scale;
@@ -57,7 +61,9 @@ fn main() {
     }
     println!("write(2) with fdatasync every 16 MiB  {:>8.2} GB/s", synced.rate / 1e9);
     row("append 16 KiB, 1 GiB in a row", sustained.rate / 1e9, "GB/s", sustained.rate / synced.rate);
+}
 
+fn reads(at: &Path, rounds: u32, scale: u64) {
     let log = filled(at, 1024, 256 * MIB / scale);
     let (mut crc, mut scan, mut random) = (Best::default(), Best::default(), Best::default());
     for _ in 0..rounds {
@@ -68,8 +74,9 @@ fn main() {
     println!("crc32fast over 1 KiB pieces           {:>8.2} GB/s", crc.rate / 1e9);
     row("scan of 1 KiB records, verified", scan.rate / 1e9, "GB/s", scan.rate / crc.rate);
     println!("random verified read of 1 KiB         {:>8.2} M/s", random.rate / 1e6);
-    drop(log);
+}
 
+fn durable_appends(at: &Path, rounds: u32, scale: u64) {
     let (mut floor, mut alone) = (Best::default(), Best::default());
     for _ in 0..rounds {
         floor.keep(bare_fdatasync(at, 2000 / scale));
@@ -89,7 +96,9 @@ fn main() {
         best.0 / 1e3,
         best.1
     );
+}
 
+fn changes(at: &Path, rounds: u32, scale: u64) {
     let (mut lone, mut together, mut conflicts) = (Best::default(), Best::default(), Best::default());
     for _ in 0..rounds {
         lone.keep(values(at, 1, 1000 / scale));

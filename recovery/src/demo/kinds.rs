@@ -78,7 +78,7 @@ kinds! {
     IndexMissing "index-missing" "an index is missing; no record is lost" ["W-INDEX-MISSING"],
     ManifestMissing "manifest-missing" "the MANIFEST is missing" ["E-MANIFEST-MISSING"],
     ManifestDamaged "manifest-damaged" "one bit of the MANIFEST is wrong" ["E-MANIFEST"],
-    ManifestEditLost "manifest-edit-lost" "the MANIFEST was replaced by an old copy that lacks the latest entries"
+    ManifestOutdated "manifest-outdated" "the MANIFEST was replaced by an old copy that lacks the latest entries"
         ["E-MANIFEST-EDIT", "W-TAIL-STRAY", "W-UNNAMED"],
     StrayFile "stray-file" "no damage, but one file does not belong to the log" ["N-STRANGE"],
     MovedStore "moved-store" "a store was moved into a subdirectory" ["E-SEG-MISSING", "W-UNNAMED"],
@@ -136,7 +136,7 @@ impl Kind {
             Kind::ManifestDamaged => builder
                 .closed(RECORDS)
                 .and_then(|()| builder.flip(manifest::FILE_NAME, 512 + 20, None, "in the first entry")),
-            Kind::ManifestEditLost => manifest_edit_lost(builder),
+            Kind::ManifestOutdated => manifest_outdated(builder),
             Kind::StrayFile => stray_file(builder),
             Kind::MovedStore => moved_store(builder),
             Kind::MovedAway => moved_away(builder),
@@ -309,7 +309,7 @@ fn index_missing(builder: &mut Builder) -> Result<(), Failure> {
     builder.remove(&name, "the file was removed")
 }
 
-fn manifest_edit_lost(builder: &mut Builder) -> Result<(), Failure> {
+fn manifest_outdated(builder: &mut Builder) -> Result<(), Failure> {
     builder.closed(RECORDS)?;
     let old = builder.read(manifest::FILE_NAME)?;
     let log = builder.open(DamagePolicy::Refuse)?;

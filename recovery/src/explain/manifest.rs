@@ -271,22 +271,24 @@ fn words(edit: &Edit) -> String {
     }
 }
 
+/// The name of each kind of MANIFEST entry. The array index is the tag.
+const NAMES: [&str; 12] = [
+    "invalid",
+    "log created",
+    "segment created",
+    "segment complete",
+    "segment removed",
+    "records truncated",
+    "log closed",
+    "records damaged",
+    "records lost",
+    "value changed",
+    "records truncated at the end",
+    "log copied",
+];
+
 /// Splits the payload of a MANIFEST entry into named fields.
 fn payload_fields(payload: &[u8], start: u64) -> Vec<Field> {
-    const NAMES: [&str; 12] = [
-        "invalid",
-        "log created",
-        "segment created",
-        "segment complete",
-        "segment removed",
-        "records truncated",
-        "log closed",
-        "records damaged",
-        "records lost",
-        "value changed",
-        "records truncated at the end",
-        "log copied",
-    ];
     let (tag, flags) = (payload.first().copied().unwrap_or(0), payload.get(1).copied().unwrap_or(0));
     let mut fields = Fields::of(payload, start);
     fields.take(1, "tag", |_| {
@@ -342,6 +344,7 @@ fn payload_fields(payload: &[u8], start: u64) -> Vec<Field> {
             fields.long("epoch", |epoch| (format!("{epoch:016x}"), String::new()));
             fields.long("start", plain);
         }
+        11 => fields.long("durable end", plain),
         _ => {}
     }
     let rest = fields.rest().len();

@@ -65,7 +65,7 @@ fn show(
     done: bool,
     output: &mut Output,
 ) -> io::Result<()> {
-    let Undone { number, back, gone } = undone;
+    let Undone { number, back, gone, .. } = undone;
     let interrupted = match pending {
         None => "",
         Some(Pending::Undo { .. }) => " (whose undo was interrupted)",

@@ -64,7 +64,7 @@ pub(super) fn advise(files: &[Unsearched], plan: &str, output: &mut Output) -> i
     Ok(true)
 }
 
-fn describe(directory: &Path, Skipped { file, obstacle }: &Skipped) -> Option<Unsearched> {
+fn describe(directory: &Path, Skipped { file, obstacle, .. }: &Skipped) -> Option<Unsearched> {
     let full = |path: &Path| if file.within().is_some() { directory.join(path) } else { path.to_path_buf() };
     let is_repository =
         |path: &&Path| file.path().starts_with(path.join("objects")) && full(path).join("HEAD").exists();
