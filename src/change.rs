@@ -1,4 +1,4 @@
-//! A change to a log: new values, a truncation, or both.
+//! A change to a log: updates to named values, a truncation, or both.
 
 /// A `Change` sets named values, truncates the log, or does both. A change is atomic, even if a
 /// crash happens.
@@ -39,7 +39,7 @@ pub(crate) enum Truncation {
 }
 
 impl Change {
-    /// Creates a change of named values, without a truncation.
+    /// Creates a `Change` that only updates named values, and does not truncate the log.
     pub fn values() -> Change {
         Change::default()
     }

@@ -62,7 +62,8 @@ impl Consumer {
         &self.name
     }
 
-    /// The position after the last committed record, or `None` before the first commit.
+    /// The position after the last record that this consumer committed. `None` if the consumer has
+    /// never committed.
     ///
     /// # Errors
     /// [`Error::Forked`].

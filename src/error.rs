@@ -98,7 +98,7 @@ pub enum Error {
         why: Misfit,
     },
 
-    /// The text or the bytes do not contain a valid position.
+    /// A string or byte slice could not be parsed as a `Position`.
     #[error(transparent)]
     InvalidPosition(#[from] InvalidPosition),
 
@@ -111,8 +111,8 @@ pub enum Error {
     Truncated {
         /// The reader's position.
         offset: u64,
-        /// Start a new reader at this offset. It is normally the offset that was passed to
-        /// `truncate_back`, but at least the log's first offset.
+        /// Start a new reader at this offset. It is the offset passed to `truncate_back` or the
+        /// log's first offset, whichever is higher.
         end: u64,
     },
 
@@ -178,7 +178,8 @@ pub enum Error {
         position: u64,
     },
 
-    /// The call appended nothing, because it would have to wait for the disk.
+    /// The call appended nothing, because the log cannot accept the records without waiting for the
+    /// disk.
     #[error(
         "too much data is waiting for the disk, so nothing was appended. Try again later, or use submit, which waits"
     )]
@@ -211,8 +212,8 @@ pub enum Error {
         directory: PathBuf,
     },
 
-    /// The log accepts no changes. Usually, it was opened read-only. A log is also read-only if
-    /// records are lost and their number is unknown.
+    /// The log accepts no changes. The usual reason is that the log was opened read-only. A log is
+    /// also read-only if it has lost an unknown number of records.
     #[error("the log is read-only: {why}")]
     ReadOnly {
         /// The reason, and what to do next.
@@ -380,7 +381,7 @@ fn is_full(error: &io::Error) -> bool {
 /// Returns advice that tells the user how to fix an OS error.
 fn advice(error: &io::Error) -> &'static str {
     use io::ErrorKind as Kind;
-    // `std::io::ErrorKind` has no variants for the errno values below. The values are the same on
+    // `std::io::ErrorKind` has no variants for these three errno values. The values are the same on
     // all unix systems.
     const EIO: i32 = 5;
     const ENFILE: i32 = 23;
@@ -485,8 +486,8 @@ impl From<Damage> for Error {
     }
 }
 
-/// `Error::Io` keeps the `ErrorKind` of its source. Other variants get a matching kind, or `Other`.
-/// `io::Error::get_ref` returns the original [`Error`].
+/// For `Error::Io`, the conversion keeps the `ErrorKind` of the underlying I/O error. Other
+/// variants get a matching kind, or `Other`. `io::Error::get_ref` returns the original [`Error`].
 impl From<Error> for io::Error {
     fn from(error: Error) -> io::Error {
         io::Error::new(error.kind(), error)

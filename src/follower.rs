@@ -1,8 +1,7 @@
 //! Followers: readers that wait for the next durable record.
 //!
-//! Invariants: a follower returns only durable records, in order. It never skips a record silently:
-//! it returns an error with the offset and the reason. A follower can wait without blocking a
-//! thread.
+//! Invariants: a follower returns only durable records, in order. Whenever it skips a record, it
+//! returns an error with the offset and the reason. A follower can wait without blocking a thread.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -242,8 +242,8 @@ impl Log {
 
     fn resume_known(&self, position: Position) -> Result<Reader> {
         let core = self.core()?;
-        // Create the reader before checking `position`. If a truncation happens right after the
-        // check, the reader then notices it.
+        // Create the reader before checking `position`. This order lets the reader detect a
+        // truncation that happens right after the check.
         let reader = self.reader(position.offset);
         let view = core.view.load();
         let fits = view.history.check(&core.place.uuid, position, view.front);
@@ -276,8 +276,8 @@ impl Log {
     /// Returns the first readable offset at or after `offset`. Skips only records that are already
     /// known to be damaged or lost. If no readable record follows, returns the end of the log.
     pub fn readable_from(&self, offset: u64) -> u64 {
-        // Load `visible_end` before the view. In the opposite order, `end` could point into a new
-        // segment that is missing from the view.
+        // Load `visible_end` before the view. Otherwise, `end` could point into a new segment that
+        // is missing from the view.
         let end = self.handle.core.visible_end();
         self.handle.core.view.load().readable_from(offset, end)
     }
@@ -295,9 +295,9 @@ impl Log {
         self.change(Change::truncate_front(offset))
     }
 
-    /// Deletes old records according to [`Options::retention`], and returns their offsets. If no
-    /// records remain, the call deletes the active segment too. Retention also runs automatically
-    /// whenever the log seals a segment. See [`Retention`](crate::Retention).
+    /// Deletes old records according to [`Options::retention`], and returns their offsets. If the
+    /// call deletes all records, it also deletes the active segment. Retention also runs
+    /// automatically whenever the log seals a segment. See [`Retention`](crate::Retention).
     ///
     /// # Errors
     /// See [`Log::truncate_front`].
@@ -325,8 +325,8 @@ impl Log {
     }
 
     /// Removes the record at `end` and all records after it. The change is durable when this call
-    /// returns. The next record gets the offset `end`. Readers whose offset is above `end` get
-    /// [`Error::Truncated`].
+    /// returns. The next appended record gets the offset `end`. Readers whose offset is above `end`
+    /// get [`Error::Truncated`].
     ///
     /// # Errors
     /// [`Error::OutOfRange`] if `end` is before the first record. For other errors, see
@@ -424,8 +424,8 @@ impl Log {
     /// records that the log no longer has. If the call is interrupted, the old backup stays usable.
     /// To finish the update, repeat the call.
     ///
-    /// If both directories are on the same filesystem, the backup uses hard links for complete
-    /// segments. Hard links need no extra space. They keep the data if you delete or truncate the
+    /// If both directories are on the same filesystem, the backup uses hard links for sealed
+    /// segments. Hard links need no extra space. The backup survives if you delete or truncate the
     /// log, but not if the disk fails. If the directories are on different filesystems, the call
     /// copies the segments, and checks every record.
     ///
@@ -449,9 +449,9 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::BackupRefused`] if the directory contains anything other than a backup of this log.
-    /// [`Error::NoSpace`] if a disk is full. The path in that error shows which disk. Other errors
-    /// are [`Error::Damaged`], [`Error::Locked`], [`Error::Poisoned`], [`Error::Closed`], and
-    /// [`Error::Io`].
+    /// [`Error::NoSpace`] if a disk is full. The path in that error shows which disk is full. Other
+    /// errors are [`Error::Damaged`], [`Error::Locked`], [`Error::Poisoned`], [`Error::Closed`],
+    /// and [`Error::Io`].
     pub fn backup_to(&self, directory: impl AsRef<Path>) -> Result<Backup> {
         self.backup_with(directory, None, |_, _| {})
     }
@@ -460,8 +460,8 @@ impl Log {
     ///
     /// If `end` is set, the backup contains only the records before this offset. The backup always
     /// gets the current named values, regardless of `end`. For a point-in-time restore, open an
-    /// existing backup with [`Log::open_read_only`]. Then call `backup_with` on it, with `end` and
-    /// a new directory.
+    /// existing backup with [`Log::open_read_only`]. Then call `backup_with` on that backup, and
+    /// pass a new directory and `end`.
     ///
     /// `on_progress(done, total)` reports the progress in bytes. If the log is truncated during the
     /// backup, `done` can restart at 0.
@@ -532,8 +532,8 @@ impl Log {
     /// when it is opened again. After `close`, appends fail, but reads still work. This method is
     /// idempotent.
     ///
-    /// The log's files stay open until you drop the last clone of the `Log`. The OS cannot free the
-    /// space of a deleted file while the file is open.
+    /// The log's files stay open until you drop the last clone of the `Log`. Until then, deleting
+    /// these files does not free their disk space.
     ///
     /// # Errors
     /// [`Error::Poisoned`] and [`Error::Io`]. If closing fails, the next `open` recovers the log.

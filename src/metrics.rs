@@ -103,7 +103,7 @@ impl Metrics {
         self.bytes.set(bytes as f64);
     }
 
-    /// Reports how many records retention deleted.
+    /// Reports how many expired records were deleted.
     pub(crate) fn expired(&self, records: u64) {
         self.expired_records.increment(records);
     }

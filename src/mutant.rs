@@ -1,15 +1,16 @@
 //! A mutant is a deliberate bug: it disables one rule of the engine. We expect each mutant to make
 //! at least one test fail. If all tests still pass, that rule needs a test.
 //!
-//! The environment variable `STONELOG_MUTANT` enables at most one mutant when the process starts.
-//! Mutants need the feature `_mutants`, which only Stonelog's own tests use. Invariant: without
-//! that feature, [`on`] always returns `false`, and the compiler removes every mutant.
+//! To enable a mutant, start the process with the environment variable `STONELOG_MUTANT=<name>`.
+//! You can enable only one mutant at a time. Mutants need the feature `_mutants`, which only
+//! Stonelog's own tests use. Invariant: without that feature, [`on`] always returns `false`, and
+//! the compiler removes every mutant.
 //!
 //! One binary contains all mutants, so you can switch mutants without recompiling.
 
 macro_rules! mutants {
     ($($variant:ident $name:literal $what:literal,)*) => {
-        /// A rule of the engine that can be switched off.
+        /// A safety rule that a test can disable.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Mutant {
             $(#[doc = $what] $variant,)*
@@ -100,7 +101,7 @@ mutants! {
     RepairStageUnsynced "repair-stage-unsynced" "the repair writes its journal before the new files are fsynced",
     RepairJournalUnsynced "repair-journal-unsynced" "the repair moves files before the name of the journal is fsynced",
     RepairMovesUnsynced "repair-moves-unsynced" "the repair moves new files into the log before the removal of the old files is durable",
-    RepairSealUnsynced "repair-seal-unsynced" "the repair does not write a store again although some of its records may not be durable",
+    RepairSealUnsynced "repair-seal-unsynced" "the repair does not rewrite a store that may contain unsynced records",
     RepairMovedOver "repair-moved-over" "the repair overwrites an old file that has the same name as a new file",
     RepairBaseGuessed "repair-base-guessed" "if the first offset of a store is unknown, the repair calculates it from the previous store",
     RepairLossUnnamed "repair-loss-unnamed" "the repair declares records lost although the user has not named their offsets",

@@ -23,8 +23,8 @@ pub const MAX_BATCH_BYTES: u64 = 512 << 20;
 pub enum Durability {
     /// `append` returns when its record is on the disk. The record survives any crash.
     Always,
-    /// `append` returns immediately. A background thread syncs the record after approximately this
-    /// `Duration`. A crash can lose the records that were appended after the last sync.
+    /// `append` returns immediately. A background thread syncs the record later. The `Duration` is
+    /// the approximate delay. A crash can lose the records that were appended after the last sync.
     Interval(Duration),
     /// `append` returns immediately. To make records durable, call `sync`, or wait for a ticket. If
     /// the process is killed, you lose the records that are still in its write buffer. If the power
@@ -181,8 +181,8 @@ impl Options {
         self
     }
 
-    /// Sets the disk that contains the log. The default is the disk of the operating system. Tests
-    /// can use a simulated disk.
+    /// Sets the disk that contains the log. The default is `OsDisk`, which uses the real
+    /// filesystem. Tests can use a simulated disk.
     pub fn disk(mut self, disk: Arc<dyn Disk>) -> Options {
         self.disk = disk;
         self

@@ -1,8 +1,8 @@
 //! Types that read records in order.
 //!
 //! [`Reader`] returns borrowed records, without copying them. [`Records`] returns owned records.
-//! Invariants: a reader returns only visible records (by default, the durable ones). It never skips
-//! an unreadable record silently, but returns an error for it.
+//! Invariants: a reader returns only visible records (by default, the durable ones). If a record is
+//! unreadable, the reader always returns an error instead of silently skipping the record.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
@@ -91,7 +91,7 @@ pub struct Reader {
     limit: u64,
     /// The sequence number of the last truncation that this reader noticed.
     truncations: u64,
-    /// The log's epoch when this reader last checked for truncations.
+    /// The epoch that this reader saw during its last check for truncations.
     epoch: u64,
     walk: Option<Walk>,
     current: Option<Payload>,
@@ -147,7 +147,8 @@ impl Reader {
         }
     }
 
-    /// Returns the next record if its offset is below `end`. The caller can keep the record.
+    /// Returns the next record if its offset is below `end`. The record does not borrow from the
+    /// reader.
     pub(crate) fn next_record(&mut self, end: u64) -> Result<Option<Record>> {
         let Some((offset, range)) = self.advance(end)? else { return Ok(None) };
         let payload = match (range, &self.walk) {
@@ -270,8 +271,8 @@ impl Reader {
             if offset < front {
                 return Err(Error::OutOfRange { offset, offsets: front..self.core.visible_end().max(front) });
             }
-            // Report at least `front`, because `truncate_front` may have removed the record at
-            // `end` in the meantime.
+            // Use `end.max(front)`, because `truncate_front` may have removed the record at `end`
+            // in the meantime.
             return Err(Error::Truncated { offset, end: end.max(front) });
         }
         (self.truncations, self.epoch) = (truncations, epoch);

@@ -11,8 +11,8 @@ use crate::error::{Error, Result};
 /// its oldest records. Without a limit, the log keeps all records.
 ///
 /// The log applies the limits when it opens, when it seals a segment, and when the disk is full. To
-/// apply them at another time, call [`Log::retain`](crate::Log::retain). For example, a log with
-/// few appends seldom seals a segment, so call `retain` once an hour.
+/// apply them at another time, call [`Log::retain`](crate::Log::retain). A mostly idle log rarely
+/// seals a segment, so call `retain` regularly, for example once an hour.
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -120,8 +120,8 @@ impl Retention {
     }
 }
 
-/// The records that a consumer holds. The consumer has not committed these records yet, so the log
-/// keeps them.
+/// The records that a consumer holds. The log keeps these records because the consumer has not yet
+/// committed a position after them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Held {

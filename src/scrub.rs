@@ -49,8 +49,8 @@ impl Scrub {
         self
     }
 
-    /// Sets the maximum number of bytes that are read per second. The default is 32 MiB. 0 means no
-    /// limit.
+    /// Sets the maximum number of bytes that are read per second. The default is 32 MiB. Pass 0 to
+    /// remove the limit.
     #[must_use]
     pub fn max_rate(mut self, bytes_per_second: u64) -> Scrub {
         self.rate = bytes_per_second;

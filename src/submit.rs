@@ -157,8 +157,8 @@ fn accepted(core: &CoreRef, offsets: Range<u64>, group: Arc<Group>) -> Ticket {
     Ticket::new(core.clone(), group, Work::Commit, offsets)
 }
 
-/// Asks a background thread to make room. All waiting tasks share one background job. When the job
-/// ends, each task tries again.
+/// Asks a background thread to make room. If several async tasks need room, they all wait for the
+/// same background job. When the job ends, each task tries again.
 fn make_room(core: &CoreRef, obstacle: Obstacle) -> Arc<Group> {
     let mut under_way = core.room.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(room) = under_way.as_ref().filter(|room| room.outcome().is_none()) {

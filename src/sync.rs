@@ -16,8 +16,8 @@
 //! - Counters and index entries use `std` atomics, which have no scheduling points. But each index
 //!   lookup starts by reading one `shuttle` atomic. So shuttle can still switch threads before a
 //!   lookup.
-//! - Shuttle does not simulate time. Code that checks a deadline always finds it expired. But a
-//!   blocking call such as `park_timeout` ignores its timeout.
+//! - Shuttle does not simulate time. Every deadline check reports that the deadline has passed. But
+//!   a blocking call such as `park_timeout` ignores its timeout.
 //! - Shuttle treats every atomic operation as `SeqCst`. So it cannot find bugs that depend on a
 //!   weaker memory ordering, such as `Relaxed`.
 //!
@@ -46,8 +46,8 @@ pub(crate) mod thread {
     pub(crate) use std::thread::{Builder, Thread, ThreadId, current, park, park_timeout, sleep, yield_now};
 }
 
-/// Scoped threads from `std`. Shuttle tests need no replacement for them: these tests use a
-/// simulated disk, where the log starts no scoped threads.
+/// Scoped threads from `std`. They need no `shuttle` version, because shuttle tests use a simulated
+/// disk. On a simulated disk, the log starts no scoped threads.
 pub(crate) mod scoped {
     pub(crate) use std::thread::{Builder, available_parallelism, scope};
 }
@@ -132,7 +132,7 @@ pub(crate) mod time {
     }
 }
 
-/// Under shuttle, lets other threads run.
+/// Yields to other threads in a `shuttle` test.
 #[cfg(shuttle)]
 pub(crate) fn scheduling_point() {
     // Do nothing if the shuttle test has ended, because no other threads remain. A destructor can

@@ -1,8 +1,8 @@
 //! A ticket tells the caller when a disk operation has finished.
 //!
 //! To wait for a ticket, a caller can block, use `.await`, or set a callback. In every durability
-//! mode, waiting makes the log start the pending operation, for example a commit. Polling a ticket
-//! never waits for the disk. Dropping a ticket does not cancel the operation.
+//! mode, waiting for a ticket triggers the pending operation, for example a commit. Polling a
+//! ticket never waits for the disk. Dropping a ticket does not cancel the operation.
 
 use std::ops::Range;
 use std::pin::Pin;

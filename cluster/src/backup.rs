@@ -70,8 +70,8 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
     Err(io::Error::other(format!("log {log} kept removing entries while it was copied. Try again")))
 }
 
-/// Creates a directory and its missing parents, but does not sync them. The backup of the first log
-/// makes them durable.
+/// Creates a directory and its missing parents, but does not sync them. They are synced later, when
+/// `backup` copies the first log.
 fn create(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<()> {
     let mut above: Vec<&Path> = directory.ancestors().filter(|path| !path.as_os_str().is_empty()).collect();
     above.reverse();

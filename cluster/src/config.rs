@@ -112,7 +112,7 @@ impl Config {
         Ok(self)
     }
 
-    /// Allows connections to other machines without TLS. Without TLS, anyone who can reach the port
+    /// Allows unencrypted connections to other machines. Without TLS, anyone who can reach the port
     /// can read and write everything.
     pub fn insecure(mut self) -> Config {
         self.insecure = true;
@@ -120,7 +120,7 @@ impl Config {
     }
 
     /// The election timeout (250 ms by default). A follower can start an election if the leader is
-    /// silent for this long. A failover can take about three times this timeout.
+    /// silent for this long. A failover can take about three times as long as this timeout.
     pub fn election_timeout(mut self, timeout: Duration) -> Config {
         self.election = timeout;
         self

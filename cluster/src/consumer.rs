@@ -9,7 +9,8 @@ use crate::log::ReplicatedLog;
 /// A named position in a log. See [`ReplicatedLog::consumer`].
 ///
 /// [`Config::retention`](crate::Config::retention) normally keeps the records at or after this
-/// position. It can delete them only if the log exceeds `max_held_bytes` or `max_held_age`.
+/// position. Retention can delete these records only if the log exceeds `max_held_bytes` or
+/// `max_held_age`.
 #[derive(Debug, Clone)]
 pub struct Consumer {
     log: ReplicatedLog,
@@ -36,8 +37,9 @@ impl Consumer {
         Ok(position)
     }
 
-    /// Moves the position from `expected` to `position`. `expected` is the value that
-    /// [`Consumer::position`] returned. `position` is the offset of the next record to process.
+    /// Moves the consumer to `position`, but only if its current position equals `expected`.
+    /// `expected` is the value that [`Consumer::position`] returned. `position` is the offset of
+    /// the next record to process.
     ///
     /// If another worker has already moved the position, the call fails. This check prevents a slow
     /// worker from undoing the progress of another worker.

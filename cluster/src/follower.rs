@@ -57,8 +57,8 @@ impl ReplicatedLog {
 }
 
 impl Follower {
-    /// Waits for the next record, and returns it. This method is cancel-safe: dropping the future
-    /// skips no record.
+    /// Waits for the next record, and returns it. This method is cancel-safe: if you drop the
+    /// future, you do not miss a record.
     ///
     /// # Errors
     /// Returns [`Error::OutOfRange`] if the record was deleted. To continue after this error, call
@@ -73,7 +73,7 @@ impl Follower {
         self.position.next(&self.log).await
     }
 
-    /// Continues with the record at `offset`.
+    /// Moves the follower, so that its next read starts at `offset`.
     pub fn seek(&mut self, offset: u64) {
         self.pending = None;
         self.position = Position { next: offset, ..Position::default() };

@@ -101,8 +101,8 @@ struct Shared {
     window: Arc<Semaphore>,
     session: Mutex<Session>,
     registering: tokio::sync::Mutex<()>,
-    /// The newest offset range that this handle has seen. If the local node lags behind this range,
-    /// a read waits.
+    /// The newest offset range that this handle has seen. A read waits until the local node has
+    /// reached these offsets.
     seen: Mutex<Range<u64>>,
 }
 
@@ -153,8 +153,8 @@ impl ReplicatedLog {
     /// have the record on disk.
     ///
     /// # Errors
-    /// Returns [`Error::OutcomeUnknown`] if the record may have been appended. Any other error
-    /// means that the record was not appended.
+    /// Returns [`Error::OutcomeUnknown`] if it is unknown whether the record was appended. Any
+    /// other error means that the record was not appended.
     pub async fn append(&self, record: impl AsRef<[u8]>) -> Result<u64> {
         Ok(self.append_with([record], AppendOptions::default()).await?.start)
     }
@@ -259,8 +259,8 @@ impl ReplicatedLog {
         }
     }
 
-    /// Creates a write with the next sequence number of `producer`. Returns `None` if the handle no
-    /// longer uses `producer`.
+    /// Creates a `Write` with the next sequence number of `producer`. Returns `None` if the handle
+    /// no longer uses `producer`.
     fn number(&self, producer: u64, records: &[Bytes], options: &AppendOptions) -> Option<Write> {
         let mut session = lock(&self.shared.session);
         if session.producer != Some(producer) {
@@ -440,8 +440,8 @@ impl ReplicatedLog {
         Ok(self.up_to_date().await?.1.offsets())
     }
 
-    /// Removes the records below `offset` on all nodes. The nodes free disk space only in whole
-    /// segments.
+    /// Removes the records below `offset` on all nodes. Disk space is freed only when a whole
+    /// segment is removed.
     ///
     /// # Errors
     /// Returns [`Error::Refused`] if `offset` is greater than the log's next offset. For other

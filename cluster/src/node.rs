@@ -114,8 +114,8 @@ impl Node {
     /// Permanently removes a member from the cluster and from all logs. The removed member cannot
     /// rejoin with its old data directory.
     ///
-    /// If the member is running, stop it only after this call has returned `Ok`. The logs may need
-    /// its vote to complete the removal.
+    /// If the member is running, stop it only after this call has returned `Ok`. Raft may need that
+    /// member's vote to commit the removal.
     ///
     /// # Errors
     /// Returns [`Error::Refused`] if `id` is the only member. Returns [`Error::TimedOut`] if the

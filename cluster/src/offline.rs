@@ -1,8 +1,8 @@
 //! Tools for the directory of a stopped node.
 //!
 //! [`dump`] shows the records of a log. Use [`positions`] and [`start_alone`] if a majority of the
-//! nodes is permanently lost. Invariant: `start_alone` never removes entries. It only adds entries
-//! that make this node the only member.
+//! nodes is permanently lost. Invariant: `start_alone` never removes entries. It adds entries to
+//! make this node the cluster's only member.
 //!
 //! The leader appends a new batch of operations only after the previous batch is committed and
 //! applied. So each batch in the log proves that all records before it are committed.
@@ -215,8 +215,8 @@ pub fn start_alone(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<
     })?;
     let mut identity = Identity::decode(bytes).map_err(damaged).map_err(&failed)?;
     let old = identity.raft;
-    // The other nodes of the old cluster may start again. Choose a new Raft id and cluster id, so
-    // that they cannot connect.
+    // The other nodes of the old cluster might come back online. Choose a new Raft id and cluster
+    // id, so that those nodes cannot connect to this node.
     identity.raft = disk.random().max(1);
     identity.cluster = Some(u128::from(disk.random()) << 64 | u128::from(disk.random()));
     identity.founding = 0;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// The retention limits for each log of a cluster. When a log exceeds a limit, all nodes delete its
-/// oldest records. Without a limit, a log keeps all records. See
+/// The retention limits for each log of a cluster. When a log exceeds a limit, all nodes delete the
+/// oldest records of that log. Without a limit, a log keeps all records. See
 /// [`Config::retention`](crate::Config::retention).
 ///
 /// Retention keeps a record until every [`Consumer`](crate::Consumer) has processed it. To let

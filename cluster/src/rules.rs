@@ -20,7 +20,7 @@ pub(crate) enum Rule {
     SettledLeader,
     /// A write keeps its sequence number across retries.
     SameNumber,
-    /// A snapshot covers only entries whose records were truncated.
+    /// A snapshot may cover an entry only after the entry's records were removed from the log.
     SnapshotBeforeKept,
 }
 

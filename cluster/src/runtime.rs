@@ -144,8 +144,8 @@ pub(crate) fn seed(seed: u64) {
     SEED.with(|state| *state.borrow_mut() = Some(seed));
 }
 
-/// A random number generator. It uses the seed in a simulation, and the system's randomness
-/// otherwise.
+/// A random number generator. In a simulation, the numbers come from `SEED`. Otherwise, they come
+/// from the system.
 #[derive(Debug)]
 pub(crate) struct Random;
 

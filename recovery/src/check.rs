@@ -107,7 +107,8 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
         let damage = report.list.iter().filter(|finding| finding.is_damage());
         let moved: Vec<&Finding> =
             damage.clone().filter(|new| !before.iter().any(|old| old.is(new))).collect();
-        // A writer can change a store during the first pass, even if both passes end in the same state.
+        // If a writer has the log open, new damage needs another check, even if `report.changed` is
+        // false. The first pass may have seen an unfinished write.
         if !report.is_advisory() || moved.is_empty() {
             break report;
         }
@@ -137,7 +138,7 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
         report.replace_notes(report.outlook.iter().flat_map(|it| it.other_logs.clone()).collect());
     }
     if !is_damaged && let Some(outlook) = report.outlook.take() {
-        // Opening a closed log does not look for records after a gap.
+        // If the log was closed cleanly, `Log::open` does not search for records after a gap.
         let end = report.opening.recovery().filter(|_| !report.has(Code::Unclean)).map(|it| it.next_offset);
         let later = outlook.later_records(directory, end);
         report.replace_notes(outlook.archives(directory));
@@ -231,9 +232,9 @@ fn elsewhere(
     }
 }
 
-/// The state of a log, as one pass of the check sees it. If the two passes see different states,
-/// the log has changed between them. `Closed` describes only the MANIFEST, because the second pass
-/// does not read a closed log's stores.
+/// The log's state during one of the two passes of `check`. If the two passes see different states,
+/// the log has changed between them. If the log is closed, the second pass does not read the
+/// stores. So the variant `Closed` holds only the MANIFEST's generation and length.
 #[derive(PartialEq, Eq)]
 enum State {
     NoManifest(usize),
@@ -517,8 +518,8 @@ fn show_finding(
     found: &[String],
     next: Option<&str>,
 ) -> io::Result<()> {
-    /// The report prints at most this many lines with the label `repair` for each finding.
-    /// `log-repair plan --all` lists all recoverable records.
+    /// The maximum number of `repair:` lines per finding. `log-repair plan --all` lists all
+    /// recoverable records.
     const MOST_FOUND: usize = 5;
     let style = match finding.code.severity() {
         Severity::Damage => BAD,

@@ -234,7 +234,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, streams: Streams) -> u
         Colour::Always => Some(anstream::ColorChoice::Always),
         Colour::Never => Some(anstream::ColorChoice::Never),
     };
-    // A closed pipe ends `dump`. It must not cancel a repair, or hide the exit code of a check.
+    // Only `dump` stops when the output pipe is closed. A repair must still finish, and a check
+    // must still return its exit code.
     let streams = if matches!(cli.verb, Verb::Dump(_)) { streams } else { streams.ignoring_closed_pipe() };
     let mut output = Output::new(streams, choice, cli.quiet);
     let outcome = match &cli.verb {

@@ -231,7 +231,7 @@ impl Output {
         self.writer.flush()
     }
 
-    /// Prints a remark on stderr, unless the output is quiet.
+    /// Prints a remark on stderr, unless `quiet` is set.
     pub(crate) fn remark(&mut self, message: &str) {
         if !self.quiet {
             self.complain(message);
@@ -335,7 +335,7 @@ fn command_lines(command: &str) -> Vec<String> {
     }
     for part in parts {
         match lines.last_mut() {
-            // Leave two columns for the backslash.
+            // Leave two columns at the end of the line for a space and a backslash.
             Some(line) if line.chars().count() + 1 + part.chars().count() + 2 <= TEXT_COLUMNS => {
                 line.push(' ');
                 line.push_str(&part);
@@ -431,8 +431,8 @@ pub(crate) fn records(offsets: &Range<u64>) -> String {
     }
 }
 
-/// Returns the text "all records below offset `end`, because `proof`". If `proof` already names
-/// those records, returns only `proof`.
+/// Returns the text "all records below offset `end` are durable, because `proof`". If `proof`
+/// already names those records, returns only `proof`.
 pub(crate) fn durable(end: u64, proof: &str) -> String {
     let records = format!("all records below offset {end}");
     if proof.contains(&records) {
@@ -521,8 +521,8 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            // Skip `escape_debug` for quotes, because they need no escaping. Backslashes do need
-            // it, so that literal data never looks like an escape sequence.
+            // Skip `escape_debug` for quotes, because they need no escaping. Escape backslashes, so
+            // that literal data never looks like an escape sequence.
             if matches!(character, '\'' | '"') {
                 text.push(character)
             } else {

@@ -198,7 +198,7 @@ impl DiskFile for ReadOnlyFile {
     }
 }
 
-/// An open store, as a source for the scanner.
+/// Wraps an open store, so that the scanner can read it.
 pub(crate) struct StoreSource {
     file: Arc<dyn DiskFile>,
     length: u64,

@@ -24,7 +24,7 @@ pub(crate) use target::parts;
 pub(crate) use transfer::Part;
 pub(crate) use transfer::Trouble;
 
-/// The maximum number of new snapshots during one backup. The backup needs a new snapshot if a
+/// How many times a backup may take a new snapshot of the log. The backup needs a new snapshot if a
 /// store changes during the copy.
 const MOST_LOOKS: u32 = 16;
 
@@ -50,7 +50,8 @@ pub struct Backup {
 /// A callback for progress. The arguments are `(finished_bytes, total_bytes)`.
 pub(crate) type OnProgress<'a> = dyn FnMut(u64, u64) + 'a;
 
-/// Backs up the log in `source` to `directory` on `disk`. `look` takes a snapshot of the log.
+/// Writes a backup of the log `source` into `directory` on `disk`. `look` takes a snapshot of the
+/// log.
 pub(crate) fn run(
     source: &Place,
     look: impl Fn() -> Result<Snapshot>,
@@ -71,7 +72,7 @@ pub(crate) fn run(
     }
 }
 
-/// The current snapshot of a log. If a store changes during the backup, `again` takes a new
+/// The current snapshot of a log. If a store changes during the backup, `Looks::again` takes a new
 /// snapshot.
 pub(crate) struct Looks<'a, L> {
     source: &'a Place,
@@ -90,8 +91,8 @@ impl<'a, L: Fn() -> Result<Snapshot>> Looks<'a, L> {
     ///
     /// # Errors
     /// Returns [`Error::Damaged`] if the segment is the same in the old and the new snapshot. In
-    /// that case, the log did not cause the mismatch, so the store is damaged. The call also
-    /// returns `Error::Damaged` after `MOST_LOOKS` new snapshots.
+    /// that case, the log did not cause the mismatch, so the store is damaged. Also returns
+    /// `Error::Damaged` when the number of retries reaches `MOST_LOOKS`.
     pub(crate) fn again(&mut self, id: u64, what: &str) -> Result<()> {
         let before = std::mem::replace(&mut self.snapshot, (self.look)()?);
         self.left = self.left.saturating_sub(1);

@@ -94,7 +94,8 @@ impl Target {
         Ok(backup)
     }
 
-    /// Prepares the directory for new files that are not in its MANIFEST yet.
+    /// Prepares the backup directory to receive new files. The backup's MANIFEST does not list
+    /// these files yet.
     fn announce(&mut self, log: &State) -> Result<()> {
         if mutant::on(Mutant::BackupUnannounced) {
             return Ok(());
@@ -210,8 +211,8 @@ fn other_backup(disk: &dyn Disk, directory: &Path, log: &State) -> Result<Option
     let length = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read))
         .and_then(|file| disk::read_up_to(file.as_ref(), &mut uuid, 0))
         .map_err(|error| Error::io("reading", &path, None, error))?;
-    // Ignore an incomplete marker file. In that case, the previous backup crashed before it copied
-    // any data.
+    // Ignore an incomplete marker file. An incomplete marker means that the previous backup crashed
+    // before it copied any data.
     let is_other = length == uuid.len() && uuid != [0; 16] && uuid != log.uuid;
     Ok(is_other.then(|| "it contains an unfinished backup of another log".to_string()))
 }

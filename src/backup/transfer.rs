@@ -18,8 +18,8 @@ use crate::segment::{self, Place, SealedEnd};
 
 /// Files are copied in chunks of this size.
 const PIECE_BYTES: usize = 1 << 20;
-/// To compare two stores, `has_store` reads the header and a sample of this size from each store.
-/// The sample ends where the shorter store ends.
+/// The size of a sample. To compare two stores, `has_store` reads the header and one sample from
+/// each store. Both samples cover the same byte range: the last bytes of the shorter store.
 const SAMPLE_BYTES: u64 = 4 << 10;
 
 /// The reason why a backup stopped.
@@ -154,8 +154,8 @@ struct File<'a> {
 }
 
 impl Transfer<'_> {
-    /// Copies or links the store, and links or builds its index. `on_bytes` is called with the
-    /// number of copied bytes.
+    /// Transfers the store as a copy or a hard link. The index is either hard-linked or rebuilt.
+    /// `on_bytes` is called with the number of copied bytes.
     pub(super) fn run(&self, on_bytes: impl FnMut(u64)) -> Result<[Had; 2], Trouble> {
         let part = &self.part;
         let (from, to) = (self.source.path(&names::store(part.id)), part.store());

@@ -31,7 +31,7 @@ pub(crate) struct Origin(u32);
 impl Origin {
     /// This process.
     pub(crate) fn here() -> Origin {
-        // Stonelog needs the fork handler to detect a forked child. An error can be ignored here,
+        // Stonelog needs the fork handler to detect a forked child. Ignore an error from `install`,
         // because Stonelog reports the same error when it opens the log directory.
         #[cfg(unix)]
         let _ = unix::install();
@@ -83,7 +83,7 @@ mod unix {
     #[derive(Debug)]
     pub(in crate::disk) struct Unshared<T> {
         // `_entry` must be dropped before `file`. Otherwise, another file could reuse the
-        // descriptor while it is still registered.
+        // descriptor, and a forked child would close the wrong file.
         _entry: Entry,
         file: T,
     }

@@ -22,8 +22,8 @@ use super::{
 #[derive(Debug)]
 pub struct Pool {
     limit: AtomicUsize,
-    /// The open files. New and busy files go to the back of the queue. The queue may refer to files
-    /// that were already dropped.
+    /// The open files. A newly opened file goes to the back of the queue. If a file is too busy to
+    /// close, it also moves to the back. The queue may refer to files that were already dropped.
     open: Mutex<VecDeque<Weak<ClosingFile>>>,
 }
 
@@ -71,8 +71,8 @@ impl Pool {
             looked_at.push(file);
         }
         drop(open);
-        // Dropping `closed` closes the files. The pool's lock is already released, because closing
-        // can be slow: the filesystem must free the space of deleted files.
+        // Dropping `closed` closes the files. Closing a deleted file can be slow, because the
+        // filesystem must free its space. So this function releases the pool's lock first.
         !closed.is_empty()
     }
 
@@ -192,8 +192,8 @@ struct ClosingFile {
     /// The mode for reopening the file.
     mode: OpenMode,
     identity: FileIdentity,
-    /// Each call on the file takes the read lock. Closing the file takes the write lock. So a file
-    /// is never closed during a call.
+    /// Each file operation takes the read lock. Closing the file takes the write lock. So a file is
+    /// never closed during an operation.
     handle: RwLock<Option<Arc<dyn DiskFile>>>,
     used: AtomicBool,
     holds: AtomicU32,
@@ -323,8 +323,8 @@ impl DiskFile for ClosingFile {
         self.change(|file| file.set_length(length))
     }
 
-    /// Reserving space needs no sync. The disk may write zeros to reserve the space, but these
-    /// zeros do not need to be durable.
+    /// Reserving space needs no sync. `reserve` may fill the space with zeros, but these zeros do
+    /// not need to be durable.
     fn reserve(&self, length: u64) -> io::Result<()> {
         self.with(|file| file.reserve(length))
     }

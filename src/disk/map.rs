@@ -4,8 +4,8 @@
 //! published end. The published end never decreases. A map outlives its slices.
 //!
 //! This module never creates a slice over the whole file, because the log still writes beyond the
-//! published end. In Rust, changing the bytes behind a `&[u8]` is undefined behaviour, even if
-//! nobody reads them.
+//! published end. In Rust, it is undefined behaviour to change bytes while a `&[u8]` points to
+//! them, even if nobody reads them.
 //!
 //! A process must lock the log before it maps any file. Otherwise, another process could break the
 //! invariants, for example by truncating a mapped file. Reading the removed pages would raise

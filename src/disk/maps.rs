@@ -21,7 +21,7 @@ static OWNERS: PerProcess<Arc<Owners>> = PerProcess::new();
 
 type Owners = Mutex<Vec<Weak<dyn Owner>>>;
 
-/// An open log that has maps.
+/// An open log that has memory-mapped files.
 pub(crate) trait Owner: Send + Sync {
     /// Closes the files that were not read since the last call.
     fn close_unread(&self);

@@ -119,8 +119,9 @@ pub trait Disk: Send + Sync + fmt::Debug {
         Ok(None)
     }
 
-    /// Returns the same disk, but new files get the permissions `mode`. The mode of new directories
-    /// is derived from `mode`. Returns `None` if files have no mode on this disk.
+    /// Returns a view of this disk. Files created through the view get `mode` as their permissions.
+    /// The mode of new directories is derived from `mode`. Returns `None` if files have no mode on
+    /// this disk.
     fn with_file_mode(&self, mode: u32) -> Option<Arc<dyn Disk>> {
         let _ = mode;
         None
@@ -155,8 +156,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Renames a file. If `to` already exists, it is replaced.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Creates a hard link: the file `from` gets the second name `to`. The name `to` must not exist
-    /// yet. `from` may be in another directory of the same filesystem.
+    /// Creates a hard link. `from` is the existing file, and `to` is the name of the new link. The
+    /// name `to` must not exist yet. `from` may be in another directory of the same filesystem.
     ///
     /// Returns `Unsupported` if the disk does not support hard links. In that case, the caller
     /// copies the file instead.
@@ -261,8 +262,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn reserve(&self, length: u64) -> io::Result<()>;
 
     /// Maps the first `length` bytes of the file for reading. The file may be shorter than
-    /// `length`. Only bytes below the map's published end can be read. Returns `None` if this disk
-    /// does not support maps.
+    /// `length`. The map is readable only below the position that `Map::published` returns. Returns
+    /// `None` if this disk does not support maps.
     fn map(&self, length: u64) -> io::Result<Option<Map>>;
 
     /// Whether somebody deleted the file. The bytes of a deleted file are lost when the last
@@ -283,8 +284,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         let _ = path;
     }
 
-    /// Keeps the file open until [`release`](Self::release). Reopens a closed file, and returns an
-    /// error if reopening fails. Each successful `hold` needs one `release`.
+    /// Keeps the file open until [`release`](Self::release). If the file is currently closed,
+    /// reopens it. Returns an error if reopening fails. Each successful `hold` needs one `release`.
     fn hold(&self) -> io::Result<()> {
         Ok(())
     }
@@ -327,7 +328,7 @@ pub(crate) fn is_refusal(error: &io::Error) -> bool {
         || is_out_of_handles(error)
 }
 
-/// Whether no file handle is free in the process (`EMFILE`) or in the system (`ENFILE`).
+/// Whether the process (`EMFILE`) or the system (`ENFILE`) has run out of file handles.
 pub(crate) fn is_out_of_handles(error: &io::Error) -> bool {
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;

@@ -12,8 +12,8 @@ use memmap2::MmapRaw;
 /// Returns the bytes of `map` in `range`, or `None` if the range is out of bounds.
 ///
 /// The bytes in `range` must stay in the file, unchanged, while the returned slice exists. The
-/// compiler cannot check this rule. The callers of [`Map::publish`](super::Map::publish) are
-/// responsible for it.
+/// compiler cannot check this rule. The callers of [`Map::publish`](super::Map::publish) must
+/// follow the rule.
 #[inline]
 pub(super) fn map_bytes(map: &MmapRaw, range: Range<usize>) -> Option<&[u8]> {
     if range.start > range.end || range.end > map.len() {
@@ -80,7 +80,7 @@ pub(super) fn on_fork(
     }
 }
 
-/// Closes a file, but keeps its descriptor `number` occupied by redirecting it to `/`. The
+/// Closes a file without freeing its descriptor: `number` then refers to the directory `/`. The
 /// descriptor can no longer read, write, or lock. After a plain `close`, an unrelated file could
 /// reuse the descriptor. Dropping the original `File` would close that unrelated file.
 ///

@@ -15,7 +15,7 @@
 //!   [`DiskFile`].
 //!
 //! The disk exists only in memory. A test can copy the disk at any time, and simulate a crash of
-//! the copy. The copy and the crash take only microseconds.
+//! the copy. Both operations take only microseconds.
 //!
 //! ```
 //! use std::path::Path;
@@ -83,7 +83,7 @@ const TICK_MILLIS: u64 = 10;
 ///
 /// A change is *pending* until it is synced. A pending change is visible to readers, but a power
 /// loss can undo it. [`DiskFile::sync`] makes a file's bytes and length durable, and
-/// [`Disk::sync_dir`] makes a directory's names durable. A rename across directories becomes
+/// [`Disk::sync_dir`] makes a directory's entries durable. A rename across directories becomes
 /// durable when the target directory is synced.
 ///
 /// The disk has at most 4 GiB. [`SimDisk::set_capacity`] can lower this limit.
@@ -96,9 +96,8 @@ pub struct SimDisk {
 struct State {
     medium: Medium,
     faults: Faults,
-    /// The random generator for the disk's own decisions. The code under test uses a separate
-    /// generator, `random`. So that code gets the same random numbers with or without injected
-    /// faults.
+    /// The random generator for simulated faults and crashes. The code under test uses a separate
+    /// generator, `random`. So injecting a fault does not change the numbers that `random` returns.
     chance: Chance,
     random: Chance,
     millis: u64,
@@ -233,7 +232,7 @@ impl SimDisk {
         self.state().crash_mid_write = partly;
     }
 
-    /// Whether the machine is down because of a planned crash.
+    /// Whether a scheduled crash has stopped the simulated machine.
     #[must_use]
     pub fn has_crashed(&self) -> bool {
         self.state().crashed
@@ -266,8 +265,8 @@ impl SimDisk {
         self.state().medium.digest(true)
     }
 
-    /// A hash of the pending changes, in their order. A power loss has the same effect on two disks
-    /// if their `digest`, `durable_digest`, and `pending_digest` match.
+    /// A hash of the pending changes, in their order. If two disks have the same `digest`,
+    /// `durable_digest`, and `pending_digest`, a power loss has the same effect on both.
     #[must_use]
     pub fn pending_digest(&self) -> u64 {
         self.state().medium.pending_digest()
@@ -291,8 +290,8 @@ impl SimDisk {
     /// `None`, the limit is 4 GiB.
     ///
     /// Only written or reserved pages count toward the capacity. File names and holes take no
-    /// space. A write stores as many bytes as fit on the disk. If no byte fits, the write fails
-    /// with `StorageFull`. `reserve` either reserves all requested bytes or changes nothing.
+    /// space. If only a part of a write fits, the disk saves that part. If no byte fits, the write
+    /// fails with `StorageFull`. `reserve` either reserves all requested bytes or changes nothing.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().medium.capacity = bytes;
     }
@@ -459,8 +458,8 @@ impl State {
         match fate {
             Fate::Proceed | Fate::False => self.medium.write(file, bytes, position),
             Fate::Short => {
-                // Write at least one byte. A real disk would return an error instead of writing
-                // zero bytes.
+                // Write at least one byte. If a real disk cannot write anything, it returns an
+                // error.
                 let count = 1 + self.chance.below_length(bytes.len().saturating_sub(1));
                 self.medium.write(file, bytes.get(..count).unwrap_or(bytes), position)
             }

@@ -37,7 +37,7 @@ pub(crate) enum Obstacle {
     /// batch size in bytes.
     Unwritten(u64),
     NoSpaceReserved(Space),
-    /// The log needs spare segments. The value is the required count.
+    /// The log needs spare segments. The `usize` says how many.
     NoSpares(usize),
 }
 
@@ -69,7 +69,8 @@ impl Core {
     /// records.
     ///
     /// The callback `take` receives the `Group` that will report the commit's result. Clone the
-    /// group only if you need to wait for the commit. Cloning is as slow as locking `tail`.
+    /// group only if you need to wait for the commit. Cloning the `Arc` is not free: it takes as
+    /// long as locking the `tail` mutex.
     pub(crate) fn accept<G>(
         &self,
         batch: &[Hashed<'_>],
@@ -142,15 +143,15 @@ impl Core {
         Ok(Accepted::NotBefore(obstacle))
     }
 
-    /// Removes an obstacle, or waits until it is gone.
+    /// Removes the `Obstacle` that blocks an append, or waits until the obstacle is gone.
     pub(crate) fn clear(&self, obstacle: Obstacle) -> Result<()> {
         match obstacle {
             Obstacle::Paused => self.manifest().map(drop),
             Obstacle::Unwritten(bytes) => self.relieve(bytes),
             Obstacle::NoSpaceReserved(space) => match space.store.reserve(space.end, space.most) {
                 // The log reserves extra space so that crash recovery can copy the newest records.
-                // The disk is too full for that reservation. Commit now, so that less extra space
-                // is needed.
+                // The disk is too full for that reservation. Commit now, so that recovery would
+                // have fewer records to copy.
                 Err(error) if error.is_no_space() && space.or_commit => self.commit_now(),
                 reserved => self.or_remove_files(reserved),
             },

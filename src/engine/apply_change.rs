@@ -79,8 +79,8 @@ impl Core {
         if self.values.is_idle() { self.sync_records() } else { self.wait_for_values(&self.values.group()) }
     }
 
-    /// Starts a sync of all records and values that were added before this call. Returns a `Group`,
-    /// which reports the result of the sync, and the `Work` that the sync requires.
+    /// Starts a sync of all records and values that were added before this call. The returned
+    /// `Group` reports the result. The returned `Work` says which operation the group waits for.
     pub(crate) fn start_sync(&self) -> Result<(Arc<Group>, Work)> {
         self.values.take_lost().map_or(Ok(()), Err)?;
         if !self.values.is_idle() {
@@ -163,8 +163,8 @@ impl Core {
     }
 }
 
-/// The lock guard for writing values. A panic could leave the manifest in an unknown state, so the
-/// guard poisons the log on panic.
+/// A thread holds this lock guard while it writes named values. A panic could leave the manifest in
+/// an unknown state, so the guard poisons the log on panic.
 pub(crate) struct Writing<'a> {
     core: &'a Core,
     stage: Option<MutexGuard<'a, ()>>,

@@ -1,15 +1,16 @@
 //! Delays a commit briefly, so that more threads can join it.
 //!
-//! After a commit, the waiting threads wake up, and most of them append again at once. If the
+//! After a commit, the waiting threads wake up, and most of them immediately append again. If the
 //! fastest thread started the next commit immediately, only about half of the threads could join
-//! that commit. So each thread waits briefly for the others. The last thread runs the commit.
+//! that commit. So each thread waits briefly for the others. The thread that joins last runs the
+//! commit.
 //!
 //! Invariants: this module decides only when a commit starts, not which records the commit
 //! contains. The maximum delay is twice the duration of the last commit, capped at 1 ms.
 //!
 //! [`Plan`] decides how many threads a commit waits for, and does not use a clock. A thread
-//! *arrives* when it starts to wait for a commit. [`Arrivals`] counts the arrivals and measures the
-//! time.
+//! *arrives* when it starts to wait for a commit. [`Arrivals`] counts these threads, and sets the
+//! deadline for the wait.
 
 #![expect(
     clippy::disallowed_types,
@@ -26,7 +27,7 @@ use crate::sync::time::Instant;
 
 /// The longest time that a thread waits for other threads.
 const LONGEST: Duration = Duration::from_millis(1);
-/// The maximum backoff (`Plan::penalty`), in commits.
+/// A backoff lasts for at most this many commits. See `Plan::penalty`.
 const MOST_SKIPPED: u32 = 64;
 /// A commit waits for at most this many threads. Waking more threads would take about as long as a
 /// sync. So the sync starts while the remaining threads are still waking up.
@@ -37,12 +38,12 @@ const ENOUGH: u64 = 32;
 struct Plan {
     /// The value of `Arrivals::count` when the previous commit started.
     taken: u64,
-    /// The next commit starts when `Arrivals::count` reaches this value. With 0, the commit starts
-    /// without a delay.
+    /// The next commit starts when `Arrivals::count` reaches this value. If the value is 0, the
+    /// commit starts without a delay.
     expected: u64,
     /// The length of the backoff, in commits. A delay is wasted if too few threads join the commit.
-    /// After a wasted delay, `penalty` doubles, and the next `penalty` commits start without a
-    /// delay. After a useful delay, `penalty` is halved.
+    /// After a wasted delay, `penalty` is doubled, and that number of commits skip the delay. After
+    /// a useful delay, `penalty` is halved.
     penalty: u32,
     /// The number of commits that remain in the current backoff.
     skipped: u32,
@@ -83,7 +84,7 @@ pub(crate) struct Arrivals {
     plan: std::sync::Mutex<Plan>,
 }
 
-/// Describes the start of a commit: the time, and how many threads had arrived.
+/// The start time of a commit, and the value of `Arrivals::count` at that time.
 pub(crate) struct Taken {
     arrived: u64,
     nanos: u64,

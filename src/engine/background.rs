@@ -1,9 +1,9 @@
 //! The background work of one log.
 //!
 //! Each log has four background tasks, which run on the shared [`threads`](crate::engine::threads).
-//! `commit` commits records, and `values` writes named values. `keep` prepares, seals, and removes
-//! segments. `write` writes buffered records to the store. With a simulated disk, the program's own
-//! threads run these tasks at random times.
+//! The `commit` task commits records, and the `values` task writes named values. `keep` prepares,
+//! seals, and removes segments. `write` writes buffered records to the store. With a simulated
+//! disk, the program's own threads run these tasks at random times.
 //!
 //! Invariant: a task may run at any time, even after the log was closed. In a closed log, a task
 //! has nothing to do.
@@ -67,16 +67,17 @@ fn with_pool(mut core: Core) -> Result<Arc<Core>> {
     }))
 }
 
-/// Runs a job on a background thread. The job may wait for the disk. The returned group gets the
-/// result of the job.
+/// Runs a job on a background thread. The job is allowed to block on disk I/O. To get the job's
+/// result, wait on the returned `Group`.
 pub(crate) fn run(core: &Arc<Core>, job: impl FnOnce() -> Result<()> + Send + 'static) -> Arc<Group> {
     let group = Arc::<Group>::default();
     let running = Running { core: core.clone(), group: group.clone() };
     let users = core.tasks.users.clone();
     jobs(core).run_beside(move || {
         let _using = users.enter();
-        // `running` holds a reference to `Core`, so it must be dropped before `_using`. Declare it
-        // after `_using`, because Rust drops local variables in reverse order.
+        // Dropping `_using` signals that this thread no longer uses `Core`. `running` holds a
+        // reference to `Core`, so it must be dropped first. Declare `running` after `_using`,
+        // because Rust drops local variables in reverse order.
         let running = running;
         running.settle(&job());
     });

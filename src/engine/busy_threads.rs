@@ -1,8 +1,8 @@
 //! Lists the background threads that are using a log.
 //!
 //! While a background thread uses a log, the log's files stay open, and the filesystem cannot be
-//! unmounted. So dropping the last handle of the log waits for the background threads. Invariant: a
-//! background thread that drops the last handle never waits for itself.
+//! unmounted. So when the log's last handle is dropped, `drop` waits for the background threads.
+//! Invariant: a background thread that drops the last handle never waits for itself.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -96,7 +96,7 @@ impl Core {
         }
     }
 
-    /// Runs a commit on this thread. Returns `false` if another thread is already the leader.
+    /// Runs a commit on this thread. Returns `false` if another thread is already running a commit.
     fn try_lead(&self) -> bool {
         let sync = match self.sync_stage.try_lock() {
             Ok(sync) => sync,
@@ -241,8 +241,9 @@ impl Core {
     }
 
     /// Tries to roll back a failed write. The rollback overwrites the records with zeros, and lets
-    /// new records reuse their offsets. It is possible only while the `append` calls for these
-    /// records are still waiting. If a rollback is impossible, this function poisons the log.
+    /// new records reuse their offsets. A rollback is possible only while the `append` calls for
+    /// the failed records are still waiting. If a rollback is impossible, this function poisons the
+    /// log.
     fn write_failed(
         &self,
         stage: &mut WriteStage,
@@ -319,8 +320,8 @@ impl Core {
     }
 
     /// Starts writing the buffered frames. Call it when the buffers have reached
-    /// `WRITE_EVERY_BYTES`. If `large` is false, a background task writes the frames. Otherwise,
-    /// the calling thread writes them. It skips that write if another thread is already writing.
+    /// `WRITE_EVERY_BYTES`. If `large` is false, a background task writes the frames. If `large` is
+    /// true, the calling thread writes them, unless another thread is already writing.
     pub(crate) fn write_piece(&self, large: bool) -> Result<()> {
         if !large {
             self.tasks.write.demand();
@@ -441,7 +442,8 @@ impl Core {
         drop(wakes);
         let outcome = outcome.map_err(|failure| self.failed(failure));
         if outcome.is_err() {
-            // The change failed, and did not sync the written records. So sync them now.
+            // A successful `change` syncs the written records. After a failure, sync them here
+            // instead.
             let _ = self.commit_now();
         }
         // Wake a waiting thread, if any, to lead the next commit.
@@ -464,15 +466,16 @@ impl Core {
 }
 
 /// A guard that a thread holds while it commits or writes records. On a panic, the guard poisons
-/// the log before it releases `sync_stage`. Otherwise, the next leader could acknowledge the
+/// the log before it releases `sync_stage`. Otherwise, the next commit could acknowledge the
 /// records without a sync.
 struct Leader<'a> {
     core: &'a Core,
     /// The `sync_stage` lock. It is `None` if the thread writes without syncing.
     sync: Option<MutexGuard<'a, ()>>,
-    /// Becomes `true` when the work returns, with or without an error. If it is still `false` on
-    /// drop, the work panicked. `thread::panicking` would give false alarms, because a destructor
-    /// can run a commit during an unrelated panic.
+    /// Becomes `true` when the commit or write ends, with or without an error. If it is still
+    /// `false` on drop, the commit or write panicked. `thread::panicking()` cannot replace this
+    /// flag. That function also returns `true` if a destructor runs a commit during an unrelated
+    /// panic.
     done: bool,
 }
 

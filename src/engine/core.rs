@@ -77,8 +77,8 @@ pub(crate) struct Core {
     pub(crate) removal: Removal,
     pub(crate) truncations: Truncations,
     pub(crate) followers: Followers,
-    /// In a read-only log, tracks the files while another process writes to them. It is `None` if
-    /// no other process can write to the log.
+    /// Lets a read-only log see what another process writes. `None` if no other process can write
+    /// to the log.
     pub(crate) live: Option<Live>,
     pub(crate) next_offset: AtomicU64,
     pub(crate) durable_end: AtomicU64,
@@ -123,7 +123,7 @@ impl CoreRef {
         self.origin.is_here()
     }
 
-    /// Returns an error in a forked child.
+    /// Returns an error if called in a child process after `fork`.
     #[inline]
     pub(crate) fn check(&self) -> Result<&Arc<Core>> {
         if self.is_ours() { Ok(&self.core) } else { Err(self.forked()) }
@@ -304,7 +304,7 @@ impl Core {
         Error::io("committing", &self.place.directory, None, what)
     }
 
-    /// Wakes the next leader, if there are records to commit.
+    /// If there are records to commit, wakes the thread that will run the next commit.
     pub(crate) fn hand_over(&self) {
         let (group, pending) = {
             let tail = lock(&self.tail);
@@ -331,9 +331,9 @@ impl Core {
     /// Waits until no thread is changing the log's files. The log must already be closed. After
     /// this function returns, another process may open the log.
     ///
-    /// This function waits by taking and releasing the log's locks. Waiting for the background
-    /// tasks instead could deadlock. A task can call the application's `Waker`, which might block
-    /// until this function returns.
+    /// This function waits by taking and releasing the log's locks. It does not wait for the
+    /// background tasks, because that could deadlock. A task can call the application's `Waker`,
+    /// which might block until this function returns.
     pub(crate) fn end_work(&self) {
         drop(self.lock_manifest());
         drop(lock(&self.sync_stage));

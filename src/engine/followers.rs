@@ -16,8 +16,8 @@ const NOBODY: u64 = u64::MAX;
 
 /// The waiting followers of one open log.
 pub(crate) struct Followers {
-    /// The lowest offset that any follower is waiting for. With this value, the committing thread
-    /// can check for followers to wake without locking `list`.
+    /// The lowest offset that any follower is waiting for. The committing thread reads this value
+    /// to check whether it must wake a follower. The check does not lock `list`.
     lowest: AtomicU64,
     list: Mutex<List>,
     /// The most recent prefetch for async followers.

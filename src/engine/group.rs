@@ -76,7 +76,7 @@ impl std::fmt::Debug for Group {
     }
 }
 
-/// A thread holds this guard while it waits for a group. When dropped, the guard wakes up to
+/// A thread holds this guard while it waits for a group. When dropped, the guard wakes at most
 /// `WAKES_EACH` other threads that wait for the same group.
 pub(crate) struct Waiting<'a>(pub(crate) &'a Group);
 
@@ -153,9 +153,9 @@ impl Group {
         state.outcome.clone()
     }
 
-    /// Parks the calling thread, which must already be registered. Only one thread per group parks
-    /// with a timeout, because timers are expensive. That thread wakes up after `time`, and can run
-    /// the commit.
+    /// Parks the calling thread. Call `register` first. Only one thread per group parks with a
+    /// timeout, because timers are expensive. That thread wakes up after `time`, and can run the
+    /// commit.
     pub(crate) fn nap(&self, time: Duration) {
         if self.has_timer.swap(true, Ordering::SeqCst) {
             return thread::park();

@@ -119,8 +119,8 @@ impl Core {
     }
 
     /// Creates stores for new segments, and syncs the directory. For each store, adds an edit to
-    /// `edits`. The caller must write these edits to the manifest. If the disk becomes full, the
-    /// result contains both the completed stores and the `NoSpace` error.
+    /// `edits`. The caller must write these edits to the manifest. If the disk becomes full,
+    /// returns the stores created so far, together with the `NoSpace` error.
     fn prepare(
         &self,
         manifest: &ManifestFile,
@@ -159,8 +159,7 @@ impl Core {
         Ok((stores, shortage))
     }
 
-    /// Creates a store that is not in the manifest yet. The caller must make the name of this file
-    /// durable.
+    /// Creates a store that is not in the manifest yet. The caller must sync the directory.
     fn new_store(&self, id: u64, reserve: u64) -> Result<Arc<Store>> {
         let disk = self.place.disk.as_ref();
         Store::clear_place(disk, &self.place.directory, id)?;
@@ -247,7 +246,7 @@ impl Core {
     }
 
     /// Writes a segment's index. Ignores most errors, because the index can be rebuilt from the
-    /// store. Returns only sync errors, because a failed sync can mean data loss in other files.
+    /// store. But a sync error is returned, because other files may have lost data too.
     pub(crate) fn write_index_of(&self, segment: &Segment, seal: Seal, durable: bool) -> Result<(), Failure> {
         let count = u32::try_from(seal.next_offset.saturating_sub(segment.base)).unwrap_or(u32::MAX);
         match segment.write_index(count, seal.length, durable) {

@@ -26,8 +26,8 @@ type Changed = BTreeMap<String, Option<Bytes>>;
 pub(crate) struct Values {
     durable: Mutex<BTreeMap<String, Bytes>>,
     queue: Mutex<Queue>,
-    /// The thread that writes values holds this lock. A thread must take this lock before it locks
-    /// the manifest.
+    /// A thread holds this lock while it writes named values. A thread must take this lock before
+    /// it locks the manifest.
     pub(crate) stage: Mutex<()>,
     /// The threads that wait until values are durable.
     pub(crate) arrivals: Arrivals,
@@ -39,7 +39,8 @@ struct Queue {
     /// Tells the callers whether the changes in `waiting` were written successfully.
     group: Arc<Group>,
     writing: Option<(Changed, Arc<Group>)>,
-    /// Whether the queue contains a lazy change. No caller waits for a lazy change.
+    /// Whether the queue contains a lazy change. A change is lazy if its caller does not wait until
+    /// it is written.
     lazy: bool,
     /// The error that caused the log to discard lazy changes. The next `sync` returns this error.
     lost: Option<Error>,
@@ -132,7 +133,7 @@ impl Values {
         queue.waiting.is_empty() && queue.writing.is_none()
     }
 
-    /// Takes the error that caused the log to discard lazy changes, if there is one.
+    /// If the log discarded lazy changes because of an error, removes and returns that error.
     pub(crate) fn take_lost(&self) -> Option<Error> {
         lock(&self.queue).lost.take()
     }
@@ -157,7 +158,7 @@ impl Values {
     }
 
     /// Makes the changes visible if the write succeeded. Otherwise, discards them. Returns the
-    /// groups of waiting callers to notify.
+    /// waiting groups, which the caller must notify.
     pub(crate) fn finish(&self, outcome: &Result<()>) -> Vec<Arc<Group>> {
         let mut queue = lock(&self.queue);
         if let Err(error) = outcome {
@@ -175,7 +176,7 @@ impl Values {
         vec![group]
     }
 
-    /// Discards all queued changes. Returns the groups of waiting callers to notify.
+    /// Discards all queued changes. Returns the waiting groups, which the caller must notify.
     pub(crate) fn give_up(&self, error: &Error) -> Vec<Arc<Group>> {
         lock(&self.queue).give_up(&lock(&self.durable), error)
     }

@@ -275,8 +275,8 @@ fn sealed_view(place: &Arc<Place>, state: &State) -> View {
     View { segments, front: state.front, damaged, lost, history: Arc::new(state.history.clone()) }
 }
 
-/// Inspects a log while another process may write to it. If the MANIFEST changes during the
-/// inspection, starts again. Reports damage only if a second inspection finds it too.
+/// Inspects a log. Another process may be writing to the log at the same time. Retries if the
+/// MANIFEST changes during the inspection. Reports damage only if a second inspection finds it too.
 fn settled_findings(disk: &dyn Disk, directory: &Path) -> Result<Findings> {
     let mut before: Option<(u64, u64, u64)> = None;
     for _ in 0..MOST_ATTEMPTS {

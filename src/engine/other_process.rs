@@ -2,13 +2,13 @@
 //!
 //! Invariant: the MANIFEST decides which segments belong to the log. When the writer starts to use
 //! a spare segment, the segment's first offset is not in the MANIFEST yet. This module reads that
-//! offset from the segment's store. It accepts the segment only if the previous segment ends at the
-//! same offset.
+//! offset from the segment's store. The segment is accepted only if it begins where the previous
+//! segment ends.
 //!
-//! After each commit, the writer adds a frame that proves the commit is durable. This frame is
+//! After each commit, the writer adds a frame as proof that the commit is durable. This frame is
 //! either a mark or a new record. So this module detects commits by looking for new frames. If the
-//! writer crashes, the proof for the last records may be missing. Crash recovery copies these
-//! records into a new store, and replaces the MANIFEST.
+//! writer crashes, the last records may have no frame that proves they are durable. Crash recovery
+//! copies these records into a new store, and replaces the MANIFEST.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::segment::{Place, SealedEnd, Segment};
 use crate::sync::Mutex;
 use crate::sync::atomic::AtomicBool;
 
-/// The state of a read-only log while another process may write to the files.
+/// The state that a read-only log uses to track the writes of another process.
 #[derive(Default)]
 pub(crate) struct Live {
     /// `None` until the first refresh.
@@ -90,8 +90,8 @@ impl Files {
             let base = match segment.base {
                 Some(base) => Some(base),
                 // A segment normally begins where the previous segment ends. A mismatch means that
-                // the log was truncated. In that case, ignore the segment until the MANIFEST
-                // contains its first offset.
+                // the log was truncated. In that case, ignore the segment until its first offset
+                // appears in the MANIFEST.
                 None => other_process::base_of(&store)?
                     .filter(|base| *base == read_end(&self.growing, &self.state)),
             };
@@ -134,7 +134,8 @@ impl Files {
         self.growing.iter_mut().for_each(|growing| growing.prove(end));
     }
 
-    /// Returns the segments for readers. Reuses the unchanged segments of `before`.
+    /// Returns the segments for readers. If a segment in the old list `before` is unchanged, it is
+    /// reused.
     pub(crate) fn segments(&self, place: &Arc<Place>, before: &[Arc<Segment>]) -> Vec<Arc<Segment>> {
         let state = &self.state;
         let sealed = state.sealed().map(|(id, segment, seal)| (id, segment.base, seal));

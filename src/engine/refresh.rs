@@ -1,9 +1,9 @@
 //! Updates a read-only log after another process has changed its files.
 //!
-//! [`other_process`](crate::engine::other_process) reads the files. Invariants: a record is visible
-//! only after the files prove that it is durable. After a truncation, new records can reuse the
-//! offsets of removed records. A reader created before the truncation returns an error instead of
-//! these new records.
+//! The module [`other_process`](crate::engine::other_process) reads the files. Invariants: a record
+//! is visible only after the files prove that it is durable. After a truncation, new records can
+//! reuse the offsets of removed records. A reader created before the truncation returns an error
+//! instead of these new records.
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use crate::mutant::{self, Mutant};
 use crate::sync::atomic::Ordering;
 use crate::sync::thread;
 
-/// The maximum number of attempts in `refresh`. It retries if another process deletes a file during
-/// an attempt.
+/// The maximum number of attempts in `refresh`. If another process deletes a file during an
+/// attempt, `refresh` tries again.
 const MOST_ATTEMPTS: usize = 64;
 
 impl Core {
@@ -43,8 +43,8 @@ impl Core {
         }
     }
 
-    /// Like `refresh`, but does nothing if `live.files` is not set yet. Readers call it after an
-    /// error, to distinguish damage from a file that the writer deleted.
+    /// Like `refresh`, but does nothing if `live.files` is not set yet. Readers call this method
+    /// after an error, to learn whether a file is damaged or was deleted by the writer.
     pub(crate) fn refresh_known(&self) {
         if self.live.as_ref().is_some_and(|live| lock(&live.files).is_some()) {
             // Ignore an error from `refresh`. The calling reader already has its own error to
@@ -71,8 +71,8 @@ impl Core {
         files.prove(end);
         let cut = Some(self.cut_by(files, end)).filter(|cut| *cut < before && !mutant::on(Mutant::CutUntold));
         if let Some(cut) = cut {
-            // Decrease the three offsets before calling `truncations.note`. A truncation in the
-            // writing process uses the same order.
+            // Decrease the three offsets before calling `truncations.note`. The writer uses the
+            // same order when it truncates the log.
             for lowered in [&self.written_end, &self.next_offset, &self.durable_end] {
                 lowered.fetch_min(cut, Ordering::AcqRel);
             }
@@ -94,8 +94,8 @@ impl Core {
             self.truncations.note(cut);
             wakes.add(self.followers.all());
         }
-        // Update the segments before the end offsets. Otherwise, a reader could see a record whose
-        // segment is still missing.
+        // Update the segments first, and then the end offsets. Otherwise, a reader could see a
+        // record whose segment is still missing.
         for reached in [&self.written_end, &self.next_offset, &self.durable_end] {
             reached.store(end, Ordering::Release);
         }

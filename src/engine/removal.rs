@@ -26,13 +26,13 @@ struct Waiting {
 }
 
 impl Removal {
-    /// Adds the files of dropped segments.
+    /// Adds the files of dropped segments to the removal queue.
     pub(crate) fn add(&self, ids: &[u64]) {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).ids.extend(ids);
     }
 
-    /// Queues files that are unlinked but still open. Closing them frees their disk space, so the
-    /// caller must not keep other handles to them.
+    /// Queues files that are unlinked but still open. A file's disk space is freed only when its
+    /// last handle is closed. So the caller must not keep other handles to these files.
     pub(crate) fn add_unlinked(&self, files: Vec<Arc<dyn DiskFile>>) {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).unlinked.extend(files);
     }

@@ -1,8 +1,8 @@
 //! Deletes records that exceed the limits of the log's [`Retention`](crate::retention::Retention).
 //!
-//! Invariants: a single front truncation deletes all expired records, so a crash cannot cause a
-//! partial deletion. A consumer can keep expired records with `Consumer::hold`. The log deletes
-//! even those records when they exceed the limits in `Retention::held`.
+//! Invariants: the log deletes all expired records in one atomic truncation, so a crash cannot
+//! cause a partial deletion. A consumer can keep expired records with `Consumer::hold`. But if the
+//! held records exceed the limits in `Retention::held`, the log deletes them too.
 
 use std::ops::Range;
 
@@ -18,7 +18,7 @@ impl Core {
     pub(crate) fn retain(&self) -> Result<Range<u64>> {
         let removed = self.retain_now();
         if removed.as_ref().is_ok_and(|removed| !removed.is_empty()) {
-            // Wake the followers, because some may wait for deleted records.
+            // Wake the followers, because some may be waiting for a record that was just deleted.
             self.wake_followers();
             self.metrics.expired(removed.as_ref().map_or(0, |removed| removed.end - removed.start));
         }
@@ -94,8 +94,8 @@ impl Core {
         Ok(most)
     }
 
-    /// Deletes expired records at once, because the disk is full. Returns whether any space was
-    /// freed.
+    /// Deletes expired records immediately, to free space on a full disk. Returns whether any space
+    /// was freed.
     pub(crate) fn remove_expired(&self) -> bool {
         let removed =
             self.options.retention.usual.any() && self.retain().is_ok_and(|removed| !removed.is_empty());
@@ -116,7 +116,8 @@ impl Core {
         }
     }
 
-    /// Returns the records that each consumer protects from deletion with `Consumer::hold`.
+    /// Returns the held records of each consumer. `Consumer::hold` protects these records from
+    /// deletion.
     pub(crate) fn held(&self) -> Vec<Held> {
         let view = self.view.load();
         let (end, expired) = (self.durable_end(), self.expired_end.load(Ordering::Relaxed));

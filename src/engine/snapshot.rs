@@ -1,8 +1,8 @@
 //! A snapshot for a backup: the state of a log at one point in time.
 //!
-//! Invariants: a snapshot contains every record that was durable when the snapshot was taken. It
-//! also contains every record that its named values depend on. The records in a snapshot never
-//! change.
+//! Invariants: a snapshot contains every record that was durable when the snapshot was taken. If a
+//! named value in the snapshot depends on a record, the snapshot contains that record too. The
+//! records in a snapshot never change.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -54,8 +54,8 @@ impl Core {
         let mut manifest = self.changing()?;
         self.seal_rolled(&mut manifest)?;
         let state = manifest.state().clone();
-        // Read `durable_end` after copying `state`. The named values in `state` can depend on
-        // records, and this order puts those records below `end`.
+        // Read `durable_end` after copying `state`. Otherwise, a named value in `state` could
+        // depend on a record at or after `end`.
         let end = self.durable_end();
         let view = self.view.load_full();
         let mut tails = Vec::new();
@@ -78,8 +78,8 @@ impl Core {
 
     /// Takes a snapshot while another process may write to the log. The snapshot includes all
     /// complete batches, even if they are not known to be durable. The reason is that the writer
-    /// may already have acknowledged them. A named value may also depend on them. Like crash
-    /// recovery, this function ignores an incomplete batch at the end.
+    /// may already have acknowledged them. Also, a named value may depend on the records in these
+    /// batches. Like crash recovery, this function ignores an incomplete batch at the end.
     fn snapshot_beside_writer(&self, live: &Live) -> Result<Snapshot> {
         self.refresh()?;
         let files = live.files.lock().unwrap_or_else(PoisonError::into_inner);
@@ -104,7 +104,7 @@ impl Core {
             .map_err(|error| Error::io("opening", &path, None, error))?;
         match disk::sync_file(disk, file.as_ref()) {
             // Read-only filesystems such as squashfs do not support `fsync`. Ignore the error,
-            // because they have no unsynced data.
+            // because these filesystems have no unsynced data.
             Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::ReadOnlyFilesystem) => {
                 return Ok(());
             }

@@ -42,12 +42,13 @@ pub(crate) const MOST_PENDING_BYTES: u64 = if EXPLORED { 256 } else { 3 << 19 };
 /// The maximum number of full segments that wait to be sealed. At this limit, the log starts no new
 /// segment. A log has at most eight unsealed segments: four full, one active and three spare.
 pub(crate) const MOST_ROLLED: usize = 4;
-/// The number of spare segments for a log that will soon need a new segment.
+/// The number of spare segments that a growing log keeps ready.
 const MOST_SPARES: usize = 3;
 /// The initial number of spare segments. The log needs at least one spare segment to accept
 /// records.
 const FIRST_SPARES: usize = 1;
-/// The bytes to preallocate in each spare segment of a growing log.
+/// Once a log has filled a quarter of a segment, it preallocates up to this many bytes per spare
+/// segment.
 const SPARE_RESERVE: u64 = 16 << 20;
 
 /// The number of bytes to keep free for a mark at the end of each store. A mark is an empty frame,
@@ -57,8 +58,8 @@ fn room_for_mark() -> u64 {
     if mutant::on(Mutant::MarkWithoutRoom) { 0 } else { frame::HEADER_BYTES }
 }
 
-/// Returns how much space must be reserved after `position`. The amount grows with the store, so
-/// that a small log wastes little space.
+/// Returns how much space must be reserved after `position`. A smaller store reserves less, so that
+/// a small log does not waste much space.
 pub(crate) fn space_ahead(position: u64) -> u64 {
     position.clamp(16 << 10, 8 << 20)
 }
@@ -88,7 +89,7 @@ impl Rolled {
     }
 }
 
-/// Whether the log accepts appends, or the reason why it does not.
+/// Whether the log accepts appends. If not, the variant gives the reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Gate {
     Open,
@@ -102,7 +103,7 @@ pub(crate) struct Taken {
     /// The callers that wait for these records to become durable. `None` for a write without a
     /// commit.
     pub(crate) group: Option<Arc<Group>>,
-    /// Guards that keep the stores open until all chunks are written.
+    /// These guards keep the stores open until all chunks are written.
     pub(crate) holds: Vec<Hold>,
     /// The offset after the last record.
     pub(crate) end: u64,
@@ -131,9 +132,9 @@ pub(crate) struct Space {
     pub(crate) store: Arc<Store>,
     pub(crate) end: u64,
     pub(crate) most: u64,
-    /// Whether to try a commit if the disk is too full for this reservation. Crash recovery needs
-    /// the space to copy the newest records. A commit reduces the number of records to copy, so
-    /// less space is needed.
+    /// Whether to try a commit if the disk is too full for this reservation. After a crash,
+    /// recovery uses the reserved space for a copy of the newest records. A commit reduces the
+    /// number of records to copy, so less space is needed.
     pub(crate) or_commit: bool,
 }
 
@@ -147,8 +148,8 @@ pub(crate) struct Tail {
     pub(crate) spares: VecDeque<Arc<Store>>,
     pub(crate) rolled: VecDeque<Rolled>,
     chunks: Vec<Chunk>,
-    /// Guards that keep the stores in `chunks` open. So writing the chunks cannot fail for lack of
-    /// file handles.
+    /// These guards keep each chunk's store open. So the log can write the chunks even if the
+    /// process runs out of file handles.
     holds: Vec<Hold>,
     /// Whether `holds` contains the active store.
     is_held: bool,
@@ -238,9 +239,10 @@ impl Tail {
         self.active.as_ref().is_some_and(|active| Arc::ptr_eq(&active.store, store))
     }
 
-    /// Returns how many spare segments to create, and how many bytes to preallocate in each. An
-    /// unused log gets only `needed` spare segments, because a process may have many unused logs. A
-    /// log gets `MOST_SPARES` spare segments once it has filled a quarter of a segment.
+    /// Returns how many spare segments to create, and how many bytes to preallocate in each. Before
+    /// the first append, a log gets only the minimum number (`needed`). This saves space if a
+    /// process opens many idle logs. After a log has filled a quarter of a segment, the number of
+    /// spare segments rises to `MOST_SPARES`.
     pub(crate) fn wants_spares(&self, needed: usize) -> (usize, u64) {
         let (spares, reserve) =
             if self.grows { (MOST_SPARES, SPARE_RESERVE) } else { (FIRST_SPARES, FIRST_RESERVE) };
@@ -253,8 +255,8 @@ impl Tail {
         )
     }
 
-    /// Whether the log has at least `needed` spare segments. Also checks that `rolled` is below its
-    /// limit, and that space is reserved for the next MANIFEST.
+    /// Whether the log has at least `needed` spare segments. Returns `false` if too many full
+    /// segments wait to be sealed, or if no space is reserved for the next MANIFEST.
     pub(crate) fn has_spares(&self, needed: usize) -> bool {
         self.spares.len() >= needed && self.rolled.len() < MOST_ROLLED && self.has_ballast
     }
@@ -346,9 +348,10 @@ impl Tail {
         Ok(Room::Ready)
     }
 
-    /// Crash recovery needs disk space to copy the newest records. On a full disk, it gets that
-    /// space by deleting the last spare segment. So this segment must be at least as large as the
-    /// records. If it is too small, this function returns the space to preallocate in it.
+    /// Crash recovery needs disk space to copy the newest records. On a full disk, recovery gets
+    /// that space by deleting the last spare segment. So that spare segment must be large enough to
+    /// hold those records. If the segment is too small, this function returns how much space to
+    /// preallocate.
     #[inline]
     fn lacks_for_recovery(&self, bytes: u64) -> Option<Space> {
         let spare = self.spares.back()?;
@@ -468,9 +471,10 @@ impl Tail {
         Ok(first..self.next_offset)
     }
 
-    /// Removes and returns all encoded records. Takes the buffers in `emptied` for reuse. For a
-    /// commit, pass `close_group = true`, so that records appended after this call join a new
-    /// group. Call this function only once per write, because locking the tail blocks `append`.
+    /// Removes and returns all encoded records. Moves the empty buffers from `emptied` to the tail,
+    /// which reuses them. For a commit, pass `close_group = true`, so that records appended after
+    /// this call join a new group. Call this function only once per write, because locking the tail
+    /// blocks `append`.
     pub(crate) fn take(&mut self, close_group: bool, emptied: &mut Buffers) -> Taken {
         emptied.0.drain(..).for_each(|buffer| self.recycled.keep(buffer));
         self.pending_bytes = 0;
@@ -574,8 +578,8 @@ const fn most_time_bytes(records: usize) -> u64 {
     (records as u64 / frame::TIMED_EVERY as u64 + 2) * frame::TIME_BYTES as u64
 }
 
-/// Whether the average frame in a batch has at least 1 KiB. The thread that encodes these large
-/// frames should also write them, because they are already in its CPU cache.
+/// Whether the average frame in a batch has at least 1 KiB. The same thread should encode and write
+/// large frames, because encoding leaves the bytes in that thread's CPU cache.
 #[inline]
 pub(crate) fn are_large(bytes: u64, records: usize) -> bool {
     const LARGE_FRAME: u64 = 1 << 10;

@@ -39,13 +39,13 @@ const MOST_STUCK: usize = if EXPLORED { 1 } else { 512 };
 /// A worker ends after it was idle for this long.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// A background task. Any thread can call `demand` to request the task, even while that thread
-/// holds a lock.
+/// A background task. The method `demand` schedules the task. Any thread can call it, even while
+/// holding a lock.
 pub(crate) struct Task {
     /// A combination of [`DEMANDED`], [`ACTIVE`] and [`TIMED`].
     state: AtomicU32,
-    /// The thread pool that runs this task. With `None`, the program's own threads run the task,
-    /// for example on a simulated disk.
+    /// The thread pool that runs this task. If it is `None` (for example with a simulated disk),
+    /// the program's own threads run the task.
     pool: Option<Arc<Pool>>,
     work: Box<dyn Fn() + Send + Sync>,
 }
@@ -58,7 +58,7 @@ const ACTIVE: u32 = 2;
 const TIMED: u32 = 4;
 
 impl Default for Task {
-    /// A task that callers run on their own threads.
+    /// Creates a task without a thread pool. The program's own threads do the work.
     fn default() -> Task {
         Task { state: AtomicU32::new(0), pool: None, work: Box::new(|| ()) }
     }
@@ -210,7 +210,8 @@ struct Shared {
 struct State {
     queue: VecDeque<Arc<Task>>,
     /// The scheduled tasks, sorted by deadline. The `u64` in the key distinguishes tasks with the
-    /// same deadline. The references are weak, so the tasks of a closed log may no longer exist.
+    /// same deadline. A `Weak` may refer to a task that no longer exists, because its log was
+    /// closed.
     deadlines: BTreeMap<(Instant, u64), Weak<Task>>,
     /// Idle workers. The pool wakes them in LIFO order, so that unneeded workers time out and exit.
     idle: Vec<Thread>,
@@ -274,8 +275,8 @@ impl State {
         hired
     }
 
-    /// Returns when the supervisor must wake up, which is normally at the next deadline. While
-    /// tasks are waiting for a worker, the supervisor sleeps for at most `PATIENCE`.
+    /// Returns the supervisor's next wake-up time, which is normally the next deadline. While tasks
+    /// are waiting for a worker, the supervisor sleeps for at most `PATIENCE`.
     fn look_again(&self, now: Instant) -> Option<Instant> {
         let deadline = self.deadlines.first_key_value().map(|((deadline, _), _)| *deadline);
         let soon = if self.unserved() > 0 { now.checked_add(PATIENCE) } else { None };

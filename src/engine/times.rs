@@ -1,8 +1,9 @@
 //! Gives each record a timestamp, and finds records by timestamp.
 //!
-//! Records that are written together share one timestamp, which is in their first frame. Invariant:
-//! timestamps never decrease, so a binary search can find a record by its timestamp. If the clock
-//! jumps backwards, new records reuse the last timestamp until the clock reaches that time again.
+//! Records that are written together share one timestamp, which is stored in the first record's
+//! frame. Invariant: timestamps never decrease, so a binary search can find a record by its
+//! timestamp. If the clock jumps backwards, new records reuse the last timestamp until the clock
+//! reaches that time again.
 //!
 //! Times are in nanoseconds since the Unix epoch. There is one exception: the times in a
 //! [`Seal`](crate::manifest::Seal) are in milliseconds.

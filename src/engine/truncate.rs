@@ -34,7 +34,7 @@ const MANY_SMALL: usize = 4;
 /// `truncate_back` merges at most `min(MOST_JOINED_BYTES, segment_bytes / 4)` bytes into one store.
 const MOST_JOINED_BYTES: u64 = 8 << 20;
 
-/// The last segments of the log after `truncate_back`.
+/// The newest segments that `truncate_back` keeps.
 struct Kept {
     /// The segments to seal or merge, in order.
     segments: Vec<Rolled>,
@@ -212,7 +212,7 @@ impl Core {
         let joined = segments.split_off(segments.len() - small);
         let is_joined = |store: &Store| joined.iter().any(|kept| kept.segment.id == store.id());
         self.sync_kept(stage, |store| !is_cut(store.id()) && !is_joined(store))?;
-        // If the manifest has no room for the edits, the log must rewrite it. Rewriting the
+        // If the edits do not fit into the manifest, the manifest must be rewritten. Rewriting the
         // manifest and merging segments each need extra syncs. To avoid doing both in one call,
         // postpone the merge until the next truncation.
         let has_room = manifest.has_room_for(&edits, dropped.len() + segments.len() + small);
@@ -247,8 +247,8 @@ impl Core {
 
         let _room = manifest.make_room(&edits)?;
         self.readers_leave(end);
-        // Any error here poisons the log. Readers already see the truncation, but after an error,
-        // the truncation may not be on disk.
+        // Any error here poisons the log. The reason is that readers have already seen a truncation
+        // that may not be on disk.
         if !mutant::on(Mutant::BackWithoutEdit) {
             let appended = self.append_edits(manifest, edits);
             appended.map_err(|failure| Failure::Unknown(failure.into_error()))?;
@@ -259,7 +259,8 @@ impl Core {
         for reached in [&self.written_end, &self.next_offset, &self.durable_end] {
             reached.store(end, Ordering::Release);
         }
-        // Call `note` again, because a reader may have loaded an old segment after `readers_leave`.
+        // `readers_leave` has already reported the truncation, but a reader may have loaded an old
+        // segment since then. So report the truncation again.
         self.truncations.note(end);
         Ok(dropped)
     }

@@ -25,7 +25,8 @@ pub(crate) struct WriteStage {
     pub(crate) mark_place: Option<(Arc<Store>, u64, u32)>,
     /// Empty buffers that the tail can use again.
     pub(crate) emptied: Buffers,
-    /// The timestamp of the last write, or `None` if it must be read from the files.
+    /// The cached timestamp of the last write. `None` means that the log must read the timestamp
+    /// from the files.
     pub(crate) last_nanos: Option<u64>,
     /// Whether the log has already warned that the clock jumped backwards.
     pub(crate) is_behind: bool,
@@ -41,8 +42,8 @@ impl WriteStage {
     pub(crate) fn zero_ahead(&self) {
         const LARGEST_GROUP: u64 = 128 << 10;
         const SMALLEST_STORE: u64 = 32 << 10;
-        // The number of zero bytes to write. A larger number would delay the current commit without
-        // making future syncs faster.
+        // The number of bytes to fill with zeros. A larger number would delay the current commit
+        // without making future syncs faster.
         const AHEAD: u64 = 256 << 10;
         let Some((store, end, _)) = &self.mark_place else { return };
         if (1..=LARGEST_GROUP).contains(&self.unsynced_bytes)

@@ -134,8 +134,7 @@ impl View {
 pub(crate) struct Truncations {
     epoch: AtomicU64,
     /// Each entry describes a truncation as `(sequence number, new end offset)`. The entries are
-    /// sorted by offset. For example, a truncation to offset 5 replaces all entries with offset 5
-    /// or higher.
+    /// sorted by offset. A new entry replaces all entries with the same or a higher offset.
     ends: Mutex<Vec<(u64, u64)>>,
 }
 
@@ -168,8 +167,8 @@ impl Truncations {
         self.epoch.store(epoch, Ordering::Release);
     }
 
-    /// Returns the lowest offset to which the log was truncated. Only truncations with a sequence
-    /// number above `epoch` count.
+    /// Returns the lowest offset to which the log was truncated. Considers only truncations whose
+    /// sequence number is above `epoch`.
     pub(crate) fn lowest_since(&self, epoch: u64) -> Option<u64> {
         let ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
         ends.iter().find(|(at, _)| *at > epoch).map(|(_, end)| *end)

@@ -72,8 +72,8 @@ impl Core {
         }
     }
 
-    /// Returns whether to keep polling. Polling stops after `LOOKS_ALONE` polls without a waiting
-    /// follower. It stops immediately if the log is closed or poisoned.
+    /// Returns whether to keep polling. Polling stops if no follower was waiting during the last
+    /// `LOOKS_ALONE` polls. It stops immediately if the log is closed or poisoned.
     fn goes_on(&self, live: &Live, alone: &mut u32) -> bool {
         *alone = if self.followers.is_empty() { *alone + 1 } else { 0 };
         if *alone < LOOKS_ALONE && self.check_over().is_ok() {

@@ -74,14 +74,14 @@ impl Kind {
     }
 }
 
-/// How many records before a frame were still waiting for a sync when the frame was written.
+/// The number of earlier records that were not synced yet when a frame was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lag(u32);
 
 impl Lag {
     /// The lag is unknown, or does not fit into the header.
     pub const NONE: Lag = Lag(LAG_NONE);
-    /// Every record before the frame was durable.
+    /// When the frame was written, all earlier records were durable.
     pub const ZERO: Lag = Lag(0);
 
     /// Computes the lag of a frame at `offset`. The records below `durable_end` are durable.
@@ -127,9 +127,9 @@ impl Seed {
         self.0
     }
 
-    /// Computes the seed from a frame's checksum. Even random bytes give a seed, so one result does
-    /// not prove that the frame is valid. But if two neighbouring frames give the same seed, both
-    /// frames are valid.
+    /// Computes the seed from a frame's checksum. The function returns a seed even for random
+    /// bytes, so the seed alone does not prove that the frame is valid. But if two neighbouring
+    /// frames give the same seed, both frames are valid.
     pub fn of_frame(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum) -> Seed {
         let mut hasher = crc32fast::Hasher::new_with_initial(payload.0);
         hasher.update(bytes.last_chunk::<12>().unwrap_or(&[0; 12]));
@@ -144,8 +144,8 @@ impl Seed {
     /// Returns the id of the segment that has this seed. The segment must belong to the log `uuid`,
     /// and its id must be below 2^32.
     ///
-    /// For a seed from another log, the result can be a meaningless number below 2^32. That number
-    /// is rarely close to 0, so a result like 7 is probably a real id.
+    /// For a seed from another log, the result can be a meaningless number below 2^32. A
+    /// meaningless result is almost always large, so a small result like 7 is probably a real id.
     pub fn segment_id(self, uuid: &[u8; 16]) -> Option<u64> {
         self.number(uuid, b"")
     }
@@ -196,7 +196,7 @@ pub struct Header {
     pub length: u32,
     /// The record's ordinal in its file. A `Mark` frame has the next record's ordinal.
     pub ordinal: u32,
-    /// How many records before this frame were still waiting for a sync when the frame was written.
+    /// The number of earlier records that were not yet synced when this frame was written.
     pub lag: Lag,
 }
 
@@ -318,7 +318,7 @@ pub(crate) fn push_untimed(buffer: &mut Vec<u8>, record: &[u8]) {
     buffer.extend_from_slice(ZEROS.get(..rest).unwrap_or(&ZEROS));
 }
 
-/// Writes the timestamp and the header into a frame. The checksum in `record` covers only the
+/// Writes the timestamp and the header into a frame. The argument `record` is the checksum of the
 /// record's bytes. The returned checksum also covers the timestamp.
 pub(crate) fn set_time(
     frame: &mut [u8],

@@ -1,7 +1,7 @@
 //! The format of a log's files. This module encodes frames, finds frames in files, and defines the
 //! names of the files.
 //!
-//! This module does no I/O. docs/FORMAT.md describes the bytes.
+//! This module does no I/O. For the byte layout, see docs/FORMAT.md.
 
 pub mod frame;
 pub mod names;

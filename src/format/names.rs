@@ -39,7 +39,7 @@ pub(crate) fn index_temporary(id: u64) -> String {
     format!("{id:016x}{INDEX_TEMPORARY_SUFFIX}")
 }
 
-/// The name of a segment's store while a backup copies it.
+/// The temporary name that a backup gives to an unfinished copy of a store.
 pub(crate) fn store_temporary(id: u64) -> String {
     format!("{id:016x}{STORE_TEMPORARY_SUFFIX}")
 }

@@ -1,5 +1,5 @@
-//! The scanner: finds frames in bytes. Stonelog uses the scanner to open a log, to check a log, and
-//! to rebuild an index.
+//! The scanner searches raw bytes for frames. Stonelog uses the scanner to open a log, to check a
+//! log, and to rebuild an index.
 //!
 //! The scanner reads one frame after another. After a gap, the scanner searches for the next frame.
 //! The scanner only reports frames and gaps. `recovery::verdict` decides whether a gap is damage.
@@ -10,9 +10,9 @@
 //! was already durable. A crash cannot explain that gap, so the file is damaged.
 //!
 //! The scanner usually checks a payload by hashing it. But a malicious file can contain many fake
-//! frames that overlap. Hashing all of them would take quadratic time. So the scanner has a budget
-//! for hashing invalid frames, equal to the file size. When the budget is spent, the scanner
-//! switches to prefix checksums (see the `prefix` module).
+//! frames that overlap. Hashing all of them would take quadratic time. So the scanner has a budget:
+//! in a file of n bytes, it may hash n bytes of invalid frames. When the budget is spent, the
+//! scanner switches to prefix checksums (see the `prefix` module).
 
 pub(crate) mod prefix;
 pub(crate) mod window;
@@ -112,7 +112,7 @@ pub struct Run {
     pub ordinals: Range<u32>,
     /// The range from the start of the first frame to the end of the last frame.
     pub positions: Range<u64>,
-    /// The ordinal of the first record after the last complete batch.
+    /// The ordinal at which the last complete batch ends (exclusive).
     pub whole_ordinal: u32,
     /// The position after the last complete batch.
     pub whole_position: u64,
@@ -170,8 +170,8 @@ pub struct Broken {
 /// The reason why the expected frame is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
-    /// The scanner found zeros, or reached the end of the file. Written data normally ends this
-    /// way.
+    /// The scanner found zeros, or reached the end of the file. Both cases are normal after the
+    /// last frame.
     Nothing,
     /// The bytes are not a frame header.
     NoHeader,
@@ -217,7 +217,7 @@ pub fn scan(source: &(impl Source + ?Sized), extent: &Extent, mut sink: impl FnM
 /// Checks one frame, and returns its header.
 ///
 /// # Errors
-/// Returns the defect of the frame.
+/// If the frame is invalid, the `Defect` says why.
 pub fn frame_at(
     source: &(impl Source + ?Sized),
     seed: Seed,
@@ -263,7 +263,7 @@ struct Scanner<'a, S: Source + ?Sized> {
 }
 
 impl<'a, S: Source + ?Sized> Scanner<'a, S> {
-    /// `extent` must end within the source.
+    /// `extent.end` must not exceed the length of `source`.
     fn new(source: &'a S, extent: Extent, window_bytes: usize) -> Scanner<'a, S> {
         let end = extent.end;
         Scanner {
@@ -453,8 +453,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
     }
 
     /// Whether `header` is plausible for the first frame after a gap. For example, the gap must be
-    /// large enough for all missing records. The gap covers the bytes `gap..position`, and the
-    /// first missing record is `ordinal`.
+    /// large enough for all missing records. The gap covers the byte range `gap..position`.
+    /// `ordinal` identifies the first missing record.
     fn can_stand(&self, position: u64, header: &Header, gap: u64, ordinal: u32) -> bool {
         let most_lost = position.saturating_sub(gap) / HEADER_BYTES;
         header.ordinal.checked_sub(ordinal).is_some_and(|lost| u64::from(lost) <= most_lost)
@@ -474,8 +474,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         window.verify(position, header, self.extent.seed).inspect_err(|_| self.charge(header))
     }
 
-    /// Subtracts the size of an invalid frame from `credit`. Switches to prefix checksums when
-    /// `credit` reaches 0.
+    /// Subtracts the size of an invalid frame from `credit`. When `credit` reaches 0, the scanner
+    /// switches to `verify_by_prefixes`.
     #[cold]
     fn charge(&mut self, header: &Header) {
         self.credit = self.credit.saturating_sub(header.frame_bytes());

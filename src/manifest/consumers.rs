@@ -36,7 +36,7 @@ pub(crate) fn position_key(name: &str) -> String {
     format!("{POSITION}{name}")
 }
 
-/// Returns the key of a consumer's hold.
+/// Returns the key `hold/NAME` for a consumer.
 pub(crate) fn hold_key(name: &str) -> String {
     format!("{HOLD}{name}")
 }

@@ -1,7 +1,7 @@
 //! Encodes and decodes the edits of the manifest. An edit is one change of the log's state.
 //!
-//! Invariant: decoding never panics. For invalid bytes, it returns an error. Its memory use is at
-//! most the size of the input.
+//! Invariant: decoding never panics. For invalid bytes, it returns an error. Decoding never uses
+//! more memory than the size of the input.
 //!
 //! The encoding is hand-written, so that every byte matches the specification in docs/FORMAT.md.
 
@@ -41,8 +41,8 @@ pub struct Seal {
     /// The time when the segment's first records were written, in milliseconds since the Unix
     /// epoch.
     pub first_millis: u64,
-    /// The time when the segment's last record was written, in milliseconds since the Unix epoch. 0
-    /// if the time is unknown.
+    /// The time when the segment's last record was written, in milliseconds since the Unix epoch.
+    /// The value is 0 if the time is unknown.
     pub last_millis: u64,
 }
 
@@ -139,7 +139,7 @@ pub enum EditDefect {
     /// An unknown tag.
     #[error("unknown tag {0}")]
     UnknownTag(u8),
-    /// The bytes end before the last field is complete.
+    /// The input is too short to contain all fields.
     #[error("the entry is cut off")]
     Short,
     /// There are more bytes after the last field.
@@ -168,8 +168,8 @@ const QUARANTINE: u8 = 1;
 const HAS_VALUE: u8 = 1;
 
 impl Edit {
-    /// Returns the edit's bytes: a tag, a byte of flags, and then the fields, in little-endian
-    /// order.
+    /// Returns the edit's bytes: a tag, a byte of flags, and then the fields. Numbers are
+    /// little-endian.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(48);
         match self {

@@ -25,8 +25,8 @@ use crate::mutant::{self, Mutant};
 
 /// The file name of the manifest.
 pub const FILE_NAME: &str = "MANIFEST";
-/// The name of a new MANIFEST while it is being written. At all other times, the file with this
-/// name only reserves disk space.
+/// The name of a new MANIFEST while it is being written. At all other times, `MANIFEST.next` is
+/// just a placeholder that reserves disk space.
 pub const NEXT_NAME: &str = "MANIFEST.next";
 /// The format version that this build writes and reads.
 pub(crate) const FORMAT_VERSION: u32 = 1;
@@ -37,8 +37,8 @@ pub(crate) const MAX_FILE_BYTES: u64 = 64 << 20;
 /// A new manifest has at least this many free bytes for later edits.
 const ROOM_BYTES: u64 = 32 << 10;
 /// When a MANIFEST is full, Stonelog writes a new one with extra space for future edits. The extra
-/// space makes rewrites less frequent. This constant limits the length to which the new file is
-/// padded.
+/// space makes rewrites less frequent. Stonelog pads the new file to a length of at most
+/// `BUSY_BYTES`.
 const BUSY_BYTES: u64 = 256 << 10;
 
 /// The bytes after the last complete batch of edits.
@@ -101,8 +101,9 @@ pub(crate) fn read_from(disk: &dyn Disk, directory: &Path, name: &str) -> Result
     interpret(directory, &bytes)
 }
 
-/// Whether the MANIFEST is unchanged since the caller last read it. Take `generation` and `length`
-/// from the caller's `Reading`. The check is cheap: it reads only two small parts of the file.
+/// Whether the MANIFEST is unchanged since the caller last read it. `generation` and `length` must
+/// come from the caller's last `Reading`. The check is cheap: it reads only two small parts of the
+/// file.
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.
@@ -236,7 +237,7 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     let outcome = scan::scan(bytes, &extent, |frame| frames.push(frame));
     let (whole, length) =
         outcome.chain().map_or((0, SECTOR_BYTES), |run| (run.whole_ordinal, run.whole_position));
-    // A MANIFEST needs at least one intact edit, or it is damaged. A crash cannot destroy the first
+    // If a MANIFEST has no intact edit, it counts as damaged. A crash cannot destroy the first
     // edits, because they are synced before the file is renamed to MANIFEST.
     let proven = outcome.watermark.map_or(1, |mark| mark.relative.max(1));
     if i64::from(whole) < proven {
@@ -372,8 +373,8 @@ pub(crate) enum Failure {
 
 impl Failure {
     /// Wraps an error that happened before the manifest changed. Most errors become `Refused`. A
-    /// failed sync becomes `Unknown`, which poisons the log. The reason is that the log's other
-    /// files may have lost data too.
+    /// failed sync becomes `Unknown`, which poisons the log. Poisoning is necessary because the
+    /// log's other files may have lost data too.
     pub(crate) fn before_any_change(error: Error) -> Failure {
         if error.is_failed_sync() { Failure::Unknown(error) } else { Failure::Refused(error) }
     }
@@ -416,9 +417,9 @@ impl ManifestFile {
         ManifestFile::create_padded(disk, directory, state, generation, 0)
     }
 
-    /// Like [`ManifestFile::create`], but pads the file with zeros to `padded` bytes. The first
-    /// write to a preallocated block is slow. Writing zeros pays that cost now, so future edits are
-    /// faster.
+    /// Like [`ManifestFile::create`], but appends zeros until the file's length reaches `padded`.
+    /// The first write to a preallocated block is slow. The padding does this slow write in
+    /// advance, so future edits are faster.
     fn create_padded(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -548,8 +549,8 @@ impl ManifestFile {
         Ok(())
     }
 
-    /// Returns the error for edits that contradict the state. Stonelog derives the edits from the
-    /// current state, so this error means a bug.
+    /// Builds the error for an edit that contradicts the manifest's state. Stonelog derives the
+    /// edits from the current state, so this error means a bug.
     fn contradicted(&self, why: &str) -> Failure {
         let source = std::io::Error::other(format!("an edit contradicts the state: {why}"));
         Failure::Unknown(Error::io("changing", &self.path, Some(self.position), source))
@@ -638,7 +639,7 @@ impl ManifestFile {
     }
 }
 
-/// Rejects edits that the decoder would reject later, because an id or an offset is too large.
+/// Rejects an edit if an id or an offset is too large. The decoder could not read that edit back.
 fn check_readable(directory: &Path, edits: &[Edit]) -> Result<(), Failure> {
     let unreadable = edits.iter().find_map(|edit| Edit::decode(&edit.encode()).err());
     unreadable.map_or(Ok(()), |defect| {

@@ -11,7 +11,8 @@ pub(super) struct Head {
     pub(super) version: u32,
     pub(super) uuid: [u8; 16],
     pub(super) generation: u64,
-    /// The file's length when it was renamed to MANIFEST. The file never shrinks below this length.
+    /// The length that the file had when it was renamed to MANIFEST. The file never shrinks below
+    /// this length.
     pub(super) length: u64,
 }
 

@@ -57,15 +57,15 @@ impl History {
         &self.later
     }
 
-    /// Returns `true` if the history contains the epoch `id`. A full history returns `true` for
-    /// every id, because it may have forgotten old epochs.
+    /// Returns `true` if the history contains the epoch `id`. If the history has reached its size
+    /// limit, old epochs may have been dropped. The result is then `true` for every id.
     pub fn may_know(&self, id: u64) -> bool {
         self.holds_to(id).is_some() || self.later.len() >= MOST_EPOCHS
     }
 
-    /// Returns the offset below which the records of epoch `id` are still valid. For example, if
-    /// later epochs started at offsets 80 and 50, the result is 50. Returns `u64::MAX` for the
-    /// current epoch, and `None` for an unknown epoch.
+    /// Returns the offset below which the records of epoch `id` are still valid. The result is the
+    /// lowest start offset of all later epochs. Returns `u64::MAX` for the current epoch, and
+    /// `None` for an unknown epoch.
     pub fn holds_to(&self, id: u64) -> Option<u64> {
         let after = match self.later.iter().rposition(|epoch| epoch.id == id) {
             Some(place) => self.later.get(place + 1..)?,

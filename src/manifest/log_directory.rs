@@ -13,8 +13,8 @@ use crate::manifest;
 use crate::mutant::{self, Mutant};
 
 /// Opens a log directory. New files get the same owner and permissions as the MANIFEST. If there is
-/// no MANIFEST, a store file is used instead. This rule matters when a tool runs as `root`: the
-/// log's owner still needs access to the new files.
+/// no MANIFEST, they get the owner and permissions of a store file. This rule matters when a tool
+/// runs as `root`: the log's owner still needs access to the new files.
 pub(crate) fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Entered> {
     let mut entered = disk::enter(disk, directory)
         .map_err(|error| Error::io("opening directory", directory, None, error))?;
@@ -89,8 +89,8 @@ fn create(disk: &dyn Disk, directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A cache of the directories whose ancestors are already synced. With this cache, creating many
-/// logs in one directory syncs the ancestors only once.
+/// A cache of the directories whose ancestors are already synced. If a program creates many logs in
+/// one directory, the ancestors are synced only once.
 static REACHED: Reached = Reached(Mutex::new(BTreeSet::new()));
 
 struct Reached(Mutex<BTreeSet<Identity>>);

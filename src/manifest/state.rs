@@ -113,7 +113,7 @@ pub struct State {
     pub last_id: u64,
     /// The log's current first offset. All records below this offset were removed.
     pub front: u64,
-    /// The segments, sorted by id. Id order is also offset order.
+    /// The segments, sorted by id. Sorting by id also sorts them by offset.
     pub segments: BTreeMap<u64, SegmentState>,
     /// Segments that are no longer in the log. Their files must still be moved to `quarantine/`.
     pub quarantined: BTreeSet<u64>,
@@ -128,7 +128,7 @@ pub struct State {
     /// `Some(end)` marks this log as a copy. The records below `end` were durable in the original.
     /// Opening the copy for writing resets this field to `None`.
     pub copied: Option<u64>,
-    /// The `Close` edit at the end of the manifest. `None` if the manifest ends with another edit.
+    /// The `Close` edit at the end of the manifest. `None` if the last edit is not a `Close`.
     pub closed: Option<Close>,
 }
 
@@ -234,9 +234,9 @@ impl State {
         Ok(())
     }
 
-    /// Starts an epoch, and discards the records from `epoch.start` onwards. Unsealed segments
-    /// stay, because they contain no discarded record. They are either empty or contain only copied
-    /// records below `epoch.start`.
+    /// Starts an epoch, and discards the records from `epoch.start` onwards. Keeps the unsealed
+    /// segments, because they have no records to discard. They are either empty or contain only
+    /// copied records below `epoch.start`.
     pub(crate) fn begin_epoch(&mut self, epoch: Epoch) {
         self.history.push(epoch);
         self.copied = None;

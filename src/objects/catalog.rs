@@ -29,7 +29,8 @@ pub(super) fn number_in(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok().filter(|number| name(*number) == text)
 }
 
-/// An object that contains a copy of a store. The copy ends after the last record.
+/// An object that contains a copy of a store. The copy omits any bytes after the store's last
+/// record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct StoreObject {
     pub(super) length: u64,
@@ -129,7 +130,7 @@ fn store_in(line: &str) -> Option<(u64, StoreObject)> {
     words.next().is_none().then_some((id, StoreObject { length, checksum }))
 }
 
-/// The lines of text at the start of the object.
+/// The lines of text at the start of an encoded catalog.
 struct Lines<'a> {
     bytes: &'a [u8],
     position: usize,

@@ -108,8 +108,8 @@ impl ObjectBackups {
     }
 
     /// Restores a backup into a new directory. If `end` is `None`, the call restores the newest
-    /// backup. If `end` is `Some(100)`, it restores only the records below offset 100. It takes
-    /// them from the newest backup that contains them.
+    /// backup. If `end` is `Some(100)`, it restores only the records below offset 100. The call
+    /// then uses the newest backup that contains these records.
     ///
     /// This method checks every object and every record. After an error, call the method again to
     /// continue.

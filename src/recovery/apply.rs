@@ -86,8 +86,8 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     for name in &plan.remove {
         let path = directory.join(name);
         // Keeping the file open makes the deletion fast, but the space stays in use. The next
-        // recovery may need that space for its manifest. So keep the file open only if
-        // `MANIFEST.next` already reserves space.
+        // recovery may need that space for its manifest. So keep the file open only if space for
+        // that manifest is already reserved in `MANIFEST.next`.
         if manifest.has_ballast() && unlinked.len() < MOST_UNLINKED && names::id_of_store(name).is_some() {
             // Delete the file even if it cannot be opened.
             unlinked.extend(disk.open(&path, OpenMode::Read).ok());
@@ -124,8 +124,8 @@ fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<(
 }
 
 /// Frees space on a full disk, before the plan is applied. Removes the empty spare segments. Also
-/// truncates any unfinished copy left by an interrupted recovery. The copy loses its frames, but
-/// keeps its base sector as proof of which records were durable.
+/// truncates any unfinished copy left by an interrupted recovery. The truncation removes the copy's
+/// frames. The base sector stays, because it proves which records were durable.
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or written.
@@ -166,8 +166,8 @@ pub(crate) fn copy_records(
         created_millis: disk.now_millis(),
     };
     // Sync the store's head before writing any frame. With this order, a crash cannot leave a store
-    // with frames but an invalid head. If recovery finds that combination, it knows that the store
-    // is damaged.
+    // with frames but an invalid head. So recovery can treat an invalid head as damage if the store
+    // has frames.
     let fresh = Store::create(disk, target, head, copy.bytes())?;
     fill_copy(disk, directory, target, state, copy, fresh).inspect_err(|_| {
         // Remove the incomplete copy. The next attempt writes a new copy.

@@ -58,7 +58,7 @@ pub enum Proof {
 }
 
 impl Proof {
-    /// Returns a message that explains why the records below offset `end` were durable.
+    /// Describes the proof that the records below offset `end` were durable.
     pub fn describe(&self, end: u64) -> String {
         match self {
             Proof::Start => format!("the log starts at offset {end}"),
@@ -132,7 +132,7 @@ pub struct Placed {
     pub tail: Option<Range<u64>>,
 }
 
-/// The kind of damage. `log-repair` gives each kind a stable code.
+/// The kind of damage. `log-repair` reports each kind with an error code that does not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DamageKind {
@@ -144,8 +144,8 @@ pub enum DamageKind {
     StoreShort,
     /// The head of a store is damaged, or belongs to another store.
     Head,
-    /// The first offset in the store's base sector does not match the manifest or the previous
-    /// segment's end.
+    /// The store's base sector has an unexpected first offset. The expected offset comes from the
+    /// manifest, or from the end of the previous segment.
     Base,
     /// Frames are damaged. The `Defect`, if known, says what is wrong with the first damaged frame.
     Frames(Option<Defect>),

@@ -154,7 +154,8 @@ pub struct UnnamedStore {
     pub has_frames: bool,
     /// Whether the log has used this store. The evidence is a frame that marks one of the store's
     /// records as durable. The log writes that frame only after it has added the store to the
-    /// manifest. The inspection checks for it only if `id` is above the manifest's `last_id`.
+    /// manifest. The inspection looks for that frame only if `id` is above the manifest's
+    /// `last_id`.
     pub in_service: bool,
 }
 

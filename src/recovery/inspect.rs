@@ -1,8 +1,8 @@
 //! Reads a log directory, without changing it.
 //!
-//! An inspection takes no lock, so it works while the log is in use. It accesses files only with
-//! `pread`, so it works on a read-only or failing disk. If a store is unreadable, the inspection
-//! reports the store and continues.
+//! An inspection takes no lock, so it works while the log is in use. It also works on a read-only
+//! or failing disk, because it writes nothing and uses `pread` instead of memory maps. If a store
+//! is unreadable, the inspection reports the store and continues.
 //!
 //! [`Depth`] decides how much the inspection reads. Opening a cleanly closed log needs no scan.
 //! Opening a log after a crash needs a scan of all unsealed segments.
@@ -52,8 +52,8 @@ pub fn inspect(disk: &dyn Disk, directory: &Path, depth: Depth) -> Result<Findin
 /// Inspects the log in `directory`, but uses the argument `manifest` instead of the MANIFEST file.
 ///
 /// # Errors
-/// Fails if a newer version of Stonelog wrote a store. Also fails if the store with record
-/// `proven_end - 1` cannot be opened.
+/// Fails if any store was written by a newer version of Stonelog. Also fails if it cannot open the
+/// store that contains the last record below `proven_end`.
 pub(crate) fn inspect_as(
     disk: &dyn Disk,
     directory: &Path,
@@ -264,7 +264,7 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// If a store has frames but its first offset is unknown, reads its base sector again. A
+    /// Rereads the base sector of each store that has frames but no known first offset. A
     /// concurrent writer may have written the sector just after the inspection read it. Without
     /// this retry, the inspection would wrongly report the sector as damaged.
     fn look_for_bases(&self, segments: &mut [SegmentFindings]) -> Result<()> {
@@ -326,8 +326,8 @@ impl Inspector<'_> {
                     let wanted = if std::mem::take(&mut active) { close.length } else { 0 };
                     let ours = |head: &Head| head.uuid == self.state.uuid && head.id == segment.id;
                     segment.store.head().is_some_and(ours)
-                        // Only a store with frames has a base sector. So a base sector contradicts
-                        // a `Close` edit that describes the store as empty.
+                        // Only a store with frames has a base sector. So if the `Close` edit says
+                        // that the store is empty, the store must have no base sector.
                         && (wanted > 0 || segment.store.base().is_none())
                         && length.is_some_and(|length| length >= wanted)
                         && !(wanted > 0 && self.goes_on(segment, close)?)

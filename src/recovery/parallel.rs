@@ -1,8 +1,8 @@
-//! Calls a function for many files, on several threads.
+//! Processes many files in parallel, with one function call per file.
 //!
-//! The results have the same order as the files. Each thread takes the next file when it is idle,
-//! so one large file does not delay the others. [`Background::Inline`] uses no additional threads,
-//! so that tests are deterministic.
+//! The results have the same order as the files. An idle thread takes the next file, so one large
+//! file does not delay the others. [`Background::Inline`] uses no additional threads, so that tests
+//! are deterministic.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

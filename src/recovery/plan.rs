@@ -3,9 +3,9 @@
 //!
 //! The plan says which segments to seal, copy, drop, or move to `quarantine/`. Records below
 //! `proven_end` are known to be durable, and are never removed. Intact records from `proven_end`
-//! onwards might not be durable, so recovery copies them to a new store. The remaining bytes stay
-//! in the old file, and recovery may move that file to `quarantine/`. After a crash, Stonelog never
-//! appends to an old store.
+//! onwards might not be durable, so recovery copies them to a new store. Any bytes after those
+//! records stay in the old file, and recovery may move that file to `quarantine/`. After a crash,
+//! Stonelog never appends to an old store.
 
 use std::ops::Range;
 
@@ -21,8 +21,8 @@ use crate::options::DamagePolicy;
 use crate::segment::store::{FIRST_FRAME, Origin};
 
 /// Recovery copies the last segment instead of sealing it, if it has at most this many bytes.
-/// Otherwise, repeated power cuts could leave many tiny sealed segments. This rule applies only to
-/// an intact segment.
+/// Without this rule, repeated power cuts could leave many tiny sealed segments. The rule applies
+/// only to an intact segment.
 pub(crate) const COPY_WHOLE_BYTES: u64 = 1 << 20;
 
 /// What recovery must do with a log directory.
@@ -46,12 +46,12 @@ pub struct Moved {
     pub why: String,
 }
 
-/// A part of a store that must be copied.
+/// A range of frames to copy from a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyPiece {
     /// The segment from which the records are copied.
     pub id: u64,
-    /// The range of the old store that contains the frames.
+    /// The byte range of the frames in the old store.
     pub positions: Range<u64>,
     /// The ordinals of the records in the old segment.
     pub ordinals: Range<u32>,
@@ -97,11 +97,11 @@ pub struct Plan {
     /// The stores to shorten after the new manifest is durable. Shortening removes only unused
     /// space.
     pub shorten: Vec<Shortened>,
-    /// The stores that are moved after the new manifest is durable.
+    /// The stores to move to `quarantine/` after the new manifest is durable.
     pub quarantine: Vec<Moved>,
     /// The files that are removed after the new manifest is durable.
     pub remove: Vec<String>,
-    /// The id and the store length of the active segment, if any.
+    /// The active segment's id, and the length of its store. `None` if there is no active segment.
     pub active: Option<(u64, u64)>,
     /// The report about the recovery.
     pub recovery: Recovery,
@@ -185,13 +185,13 @@ fn begin(findings: &Findings) -> Result<Planned> {
 }
 
 /// Whether the manifest has lost the edit that added `store`. The result is `true` if two facts
-/// contradict each other. The store's id is above `state.last_id`, so the manifest seems never to
-/// have listed it. But the store's frames prove that the manifest did list it.
+/// contradict each other. The store's id is above `state.last_id`, which suggests that the manifest
+/// never listed the store. But the store's frames prove that the manifest did list it.
 ///
 /// Stonelog normally adds a store to the manifest before writing frames to the store. So any frame
-/// proves that the manifest listed the store. A copied store is different, because it gets its
-/// frames before it is listed. For a copied store, the only proof is a frame that marks one of its
-/// records as durable.
+/// proves that the manifest listed the store. But when Stonelog copies a store, it writes the
+/// frames first and updates the manifest afterwards. In a copied store, a frame counts as proof
+/// only if it marks one of the store's records as durable.
 fn proves_a_lost_edit(store: &UnnamedStore, state: &State) -> bool {
     let may_be_copy = store.head.is_none_or(|head| head.origin == Origin::Copy && head.uuid == state.uuid);
     let was_named = store.in_service || (store.has_frames && !may_be_copy);
@@ -244,7 +244,7 @@ pub(crate) fn standing_damage(findings: &Findings, state: &State, assessment: &A
     })
 }
 
-/// Follows the intact batches from offset `proven` to the first gap. Returns the offset after the
+/// Finds the intact batches between offset `proven` and the next gap. Returns the offset after the
 /// last of these batches.
 pub(crate) fn reach_beyond(assessment: &Assessment, proven: u64) -> u64 {
     if assessment.verdict != Verdict::Damage {
@@ -334,8 +334,8 @@ impl Planner<'_> {
             if let Some(segment) = plan.state.segments.get_mut(&active) {
                 segment.base = segment.base.or(base);
                 // The `Close` edit may be the only proof that the newest records are durable. The
-                // new manifest will not contain that edit. So save its offset and length in the
-                // segment's `born` field.
+                // new manifest will not contain that edit. So copy the offset and length from
+                // `Close` into the segment's `born` field.
                 let proven = segment.base.is_some_and(|base| base <= close.next_offset);
                 segment.born = segment
                     .born
@@ -349,9 +349,9 @@ impl Planner<'_> {
         self.declare_damage(plan);
     }
 
-    /// Plans the recovery after a crash. The records below `proven_end` stay in their segments,
-    /// which are sealed. The intact records that follow are copied to a new store. All other bytes
-    /// are excluded from the log.
+    /// Plans the recovery after a crash. The records below `proven_end` stay in their segments, and
+    /// recovery seals these segments. The intact records after them are copied to a new store. All
+    /// other bytes are excluded from the log.
     fn recover(&self, plan: &mut Plan) {
         let proven = self.assessment.proven_end;
         let end = reach_beyond(self.assessment, proven);
@@ -434,7 +434,7 @@ impl Planner<'_> {
                 next_offset,
                 length: self.sealed_length(segment, place, next_offset),
                 first_millis: millis,
-                // 0 means that the time is unknown. The timestamps in the frames are not affected.
+                // 0 means that the time is unknown. The frames still have their own timestamps.
                 last_millis: 0,
             };
             let entry = SegmentState { base: Some(base), born: segment.state.born, seal: Some(seal) };
@@ -505,8 +505,8 @@ impl Planner<'_> {
         pieces
     }
 
-    /// Removes the segments that are still unsealed from the log. If recovery does not copy all
-    /// data of a store, the plan moves that store to `quarantine/`.
+    /// Removes the remaining unsealed segments from the log. A store goes to `quarantine/` if it
+    /// contains data that recovery will not copy.
     fn let_go(&self, plan: &mut Plan, end: u64) {
         for segment in self.unsealed() {
             let sealed = plan.state.segments.get(&segment.id).is_some_and(|s| s.seal.is_some());
@@ -571,8 +571,8 @@ impl Planner<'_> {
         plan.remove = remove;
     }
 
-    /// Whether the head of store `id` contains a different segment id or a different log uuid.
-    /// Applies only to stores that are not in the manifest.
+    /// Whether the head of store `id` belongs to another segment or another log. Applies only to
+    /// stores that are not in the manifest.
     fn is_anothers(&self, id: u64) -> bool {
         let head = self.findings.unnamed.iter().find(|store| store.id == id).and_then(|store| store.head);
         head.is_some_and(|head| head.id != id || head.uuid != self.old.uuid)
@@ -618,14 +618,15 @@ impl Planner<'_> {
 }
 
 impl Plan {
-    /// Adds the finished copy to the state of the new manifest.
+    /// Adds the copied store to `self.state`, so that the new manifest lists the store.
     pub(crate) fn name_copy(&mut self, copy: &Copy, length: u64) {
         copy_is_named(&mut self.state, copy, length);
         self.active = Some((copy.id, length));
     }
 }
 
-/// Adds a finished copy of `length` bytes to `state`.
+/// Adds a finished copy to `state` as a new segment. `length` is the size of the new store in
+/// bytes.
 pub(crate) fn copy_is_named(state: &mut State, copy: &Copy, length: u64) {
     let born = Born { durable_end: copy.end, length };
     state.segments.insert(copy.id, SegmentState { base: Some(copy.base), born: Some(born), seal: None });

@@ -1,10 +1,9 @@
 //! Decides whether a log is damaged, or only has an unfinished write at its end. All functions are
 //! pure.
 //!
-//! The decision depends on two offsets. The *proven end* says how far the records are known to have
-//! been durable. The *valid end* says how far the files contain complete batches without a gap.
-//! [`assess`] finds both offsets, and all damage. [`judge`] compares the offsets, using a decision
-//! table.
+//! The decision depends on two offsets. There is proof that all records below the *proven end* were
+//! durable. The *valid end* is the end of the last complete batch before any gap. [`assess`] finds
+//! both offsets, and all damage. [`judge`] compares the offsets, using a decision table.
 //!
 //! Two rules make the decision safe. First, if several proofs give different offsets, the proven
 //! end is the highest one. Second, a frame can serve as a proof only if its offset is known.
@@ -63,11 +62,12 @@ pub enum Rest {
     Zeros,
     /// At least one byte is not zero.
     Bytes,
-    /// The disk cannot read some of the bytes. A crash cannot explain a read error.
+    /// The disk cannot read some of the bytes. A crash does not cause read errors.
     Unreadable,
 }
 
-/// The decision table. docs/RECOVERY.md shows the same table, and a test checks every row.
+/// The decision table for the `Verdict`. The same table is in docs/RECOVERY.md, and a test checks
+/// every row.
 pub const fn judge(store: StoreFile, reach: Reach, rest: Rest) -> Verdict {
     match (store, reach, rest) {
         (StoreFile::Missing | StoreFile::Strange, _, _) => Verdict::Damage,
@@ -87,7 +87,7 @@ pub fn assess(state: &State, segments: &[SegmentFindings], unnamed: &[UnnamedSto
 
     let Walk { placed, unplaced, damage: found, .. } = walk;
     let damage_of_unsealed = [found, check_close(state, &unsealed)].concat();
-    // The Close edit states where a closed log ends, so the frames need no scan.
+    // The `Close` edit contains the log's end offset, so there is no need to scan the frames.
     let unscanned = unsealed.iter().all(|segment| segment.scan.is_none());
     let trusted_close = state.closed.filter(|_| unscanned && damage_of_unsealed.is_empty());
     let stated_end = trusted_close.map_or(0, |close| close.next_offset);
@@ -189,9 +189,9 @@ impl<'a> Walk<'a> {
     /// previous segment.
     ///
     /// That offset is correct only if the previous segment has lost no records. So this function
-    /// returns `None` unless two checks pass. First, a frame in this segment proves that all
-    /// preceding segments were durable. Second, the previous store has no gaps, and ends with a
-    /// complete batch followed only by zeros.
+    /// returns `None` unless two checks pass. First, a watermark in this segment must prove that
+    /// all earlier segments were durable. Second, the previous store must have no gaps, and must
+    /// end with a complete batch followed only by zeros.
     fn base_after_previous(&self, scan: &Outcome) -> Option<u64> {
         let was_complete = scan.watermark.is_some_and(|mark| mark.relative >= 0);
         (was_complete && self.gapless && self.ended).then_some(self.valid_end)
@@ -204,8 +204,8 @@ impl<'a> Walk<'a> {
             // The gap before this segment is not damage: `truncate_front` removed those records.
             (self.valid_end, self.gapless) = (base, true);
         }
-        // If records are missing before this segment, they all lie below `base`. So recovery can
-        // count them.
+        // If records are missing before this segment, the gap ends at `base`. So recovery can count
+        // the missing records.
         self.loss_is_bounded |= base > self.valid_end;
         if let Some(previous) = self.placed.last_mut() {
             previous.limit = Some(base);
@@ -231,8 +231,8 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Skips the records at `offset` that a repair marked as lost, and returns the next offset. Their
-/// loss is already known, so it is not new damage.
+/// If `offset` is in a range that a repair marked as lost, returns the end of that range. Otherwise
+/// returns `offset`. A known loss is not new damage.
 fn after_lost(state: &State, offset: u64) -> u64 {
     state.lost.end_of(offset).filter(|_| !mutant::on(Mutant::RepairLostMissed)).unwrap_or(offset)
 }
@@ -253,8 +253,8 @@ fn prove(
             best = (end, proof);
         }
     };
-    // Include the records that the manifest lists as damaged or lost. If they were the log's last
-    // records, there may be no other proof that they existed.
+    // The proven end must also cover the records in `state.damaged` and `state.lost`. If they were
+    // the log's last records, there may be no other proof that they existed.
     for range in [&state.damaged, &state.lost].into_iter().filter_map(|ranges| ranges.iter().last()) {
         raise(range.end, Proof::Declared);
     }
@@ -443,9 +443,8 @@ fn check_sealed_file(
     Some(DamageFound { kind, id: segment.id, position, offsets, what })
 }
 
-/// Whether the `Seal` edit is impossible, because its records cannot fit into `seal.length` bytes.
-/// Damaged, lost, and truncated records are not counted, because the store does not have to contain
-/// them.
+/// Whether the `Seal` edit claims more records than can fit into `seal.length` bytes. Damaged,
+/// lost, and truncated records are not counted, because the store does not have to contain them.
 fn claims_too_much(state: &State, base: Option<u64>, seal: &Seal, records: Option<&Range<u64>>) -> bool {
     holds_too_many(base, seal.next_offset, seal.length)
         && records.is_some_and(|records| {
@@ -454,7 +453,7 @@ fn claims_too_much(state: &State, base: Option<u64>, seal: &Seal, records: Optio
         })
 }
 
-/// Whether `length` bytes are too few to store the records `base..end`.
+/// Whether a store of `length` bytes is too small for the records `base..end`.
 fn holds_too_many(base: Option<u64>, end: u64, length: u64) -> bool {
     base.is_some_and(|base| end.saturating_sub(base) > most_records(length))
 }
@@ -467,7 +466,7 @@ fn most_records(length: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// G5: checks every row of the table in docs/RECOVERY.md.
+    /// Tests guarantee G5 by checking every row of the table in docs/RECOVERY.md.
     #[test]
     fn the_decision_table_row_by_row() {
         use Reach::{Beyond, Exact, Short};

@@ -35,8 +35,8 @@ impl Loss {
             all.insert(from..end);
         }
         let mut ranges: Vec<Range<u64>> = all.iter().collect();
-        // Include `from..end` even if it is empty. The repair does not know where the log ended, so
-        // the caller uses this range to specify `end`.
+        // Include `from..end` even if it is empty. The repair does not know where the log ended. By
+        // accepting this range, the caller confirms that the log ended at `end`.
         ranges.extend(self.open_from.filter(|from| *from == end).map(|from| from..from));
         ranges
     }
@@ -120,7 +120,7 @@ pub enum Action {
         /// The position after the segment's last frame.
         length: u64,
     },
-    /// Copy records into a new store to make sure that they are durable.
+    /// Make records durable by copying them into a new store.
     Copy {
         /// The id of the new segment.
         id: u64,

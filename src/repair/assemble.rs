@@ -25,8 +25,8 @@ use crate::format::frame::{ALIGNMENT, HEADER_BYTES};
 use crate::format::scan;
 use crate::segment::store::{BASE_POSITION, FIRST_FRAME, FileSource};
 
-/// The maximum number of source files for restoring one store. The repair keeps all of them open at
-/// the same time.
+/// One store can be restored from at most this many files. The repair keeps all of them open at the
+/// same time.
 const MOST_FILES: usize = 128;
 /// The number of used bytes in the head sector and in the base sector. See docs/FORMAT.md.
 const HEAD_FIELD_BYTES: u64 = 52;
@@ -39,11 +39,11 @@ pub enum How {
     Moved(String),
     /// The records were found in this file, and begin at this position.
     Found(FileAt, u64),
-    /// The records are intact, and still at their original position. The first scan missed them,
-    /// because it followed out-of-order frames that come before them in the file.
+    /// The records are intact, and still at their original position. The first scan missed them
+    /// because of out-of-order frames earlier in the file.
     Hidden,
-    /// A frame was rebuilt from two halves. One half had moved, and was found in this file at this
-    /// position.
+    /// A frame was rebuilt from two halves. One half was misplaced. The values are the file and the
+    /// position where that half was found.
     Joined(FileAt, u64),
     /// A frame was reassembled from fragments.
     Reassembled {
@@ -56,8 +56,8 @@ pub enum How {
     Corrected {
         /// The position of the corrected byte in the store.
         position: u64,
-        /// The chance that the correction is wrong is 1 in `odds`. Damage to several bits can look
-        /// like one flipped bit, and longer frames have a higher risk.
+        /// The chance that the correction is wrong is 1 in `odds`. It can be wrong because damage
+        /// to several bits can look like one flipped bit. The risk grows with the frame's length.
         odds: u64,
     },
 }
@@ -137,9 +137,9 @@ pub(super) fn assemble(
 ) -> Option<Assembled> {
     let mut assembler = Assembler::new(reach, own, lacking, pieces, frames)?;
     assembler.run();
-    // The rebuilt store is longer than expected, so a scan would not reach its last frames. A disk
-    // block that has moved can make the repair overestimate the size of a gap. Try again, and make
-    // each gap as short as possible.
+    // The rebuilt store is longer than expected, so a scan would not reach its last frames. The
+    // first attempt may have made a gap too long because of a misplaced disk block. Try again, and
+    // make each gap as short as possible.
     if lacking.length.is_some_and(|length| assembler.position > length) {
         assembler = Assembler { is_shifted: true, ..Assembler::new(reach, own, lacking, pieces, frames)? };
         assembler.run();
@@ -186,7 +186,8 @@ impl<'a> Assembler<'a> {
             Some(Opened { at: at.clone(), file, length })
         };
         let is_own = |block: &Block| Some(&block.file) == own;
-        // Use `own` only if it contains the head or a frame of this segment.
+        // Use the store's existing file (`own`) only if it contains the head or a frame of this
+        // segment.
         let has_own = !lacking.runs.is_empty() || lacking.has_head || pieces.blocks.iter().any(is_own);
         let mut files: Vec<Opened> = own.filter(|_| has_own).and_then(open).into_iter().collect();
         let has_own = !files.is_empty();
@@ -289,8 +290,7 @@ impl<'a> Assembler<'a> {
         let Some((part, stream)) = best else { return false };
         let mut end = part.block.ordinals.end;
         if !self.is_own(stream) {
-            // Take records from the other file only until the store's own file has an intact frame
-            // again.
+            // Prefer the store's own file: switch back to that file at its next intact frame.
             let next = self.parts.iter().skip(self.seen).find(|part| part.file == 0 && self.has_own);
             end = end.min(next.map_or(end, |next| next.block.ordinals.start));
         }
@@ -451,12 +451,12 @@ impl<'a> Assembler<'a> {
         };
         let position = in_place.map(|part| part.block.positions.start);
         let position = position.or_else(|| like_before().filter(|position| *position >= least));
-        // If bytes were inserted or deleted, the position found above is unreliable. In that case,
-        // use `least`, the lowest possible position.
+        // `position` is unreliable if inserted or deleted bytes have shifted the frames. In that
+        // case, use `least`, the lowest possible position.
         let position =
             position.filter(|at| !self.is_shifted && at.is_multiple_of(ALIGNMENT)).unwrap_or(least);
-        // Fill the gap with zeros. If out-of-order frames stayed in the gap, a scan could follow
-        // them and miss the frames after the gap.
+        // Fill the gap with zeros. Otherwise, the gap could still contain out-of-order frames. A
+        // scan could accept those frames, and then miss the frames after the gap.
         let is_here = |part: &Part| {
             let at = &part.block.positions;
             part.file == 0 && at.start < position && self.position < at.end
@@ -480,8 +480,8 @@ impl<'a> Assembler<'a> {
             return None;
         }
         let own_length = self.files.first().filter(|_| self.has_own).map_or(0, |own| own.length);
-        // Replace the bytes after `self.position` with zeros. If disk blocks were swapped, these
-        // bytes may belong to another store.
+        // Replace the bytes after `self.position` with zeros. These bytes may be misplaced disk
+        // blocks from another store.
         let is_moved =
             self.patches.iter().any(|patch| matches!(patch.from, From::File(..) | From::Memory(_)));
         if self.has_own && self.position < own_length && is_moved {
@@ -496,7 +496,8 @@ impl<'a> Assembler<'a> {
         let sectors = sectors.into_iter().filter(|(is_there, ..)| !is_there);
         let sectors = sectors.filter_map(|(_, copy, at)| {
             let (file, position) = copy?;
-            // The file may end inside the sector, so copy only the sector's fields.
+            // Copy only the fields at the start of the sector, because `file` may not contain the
+            // whole sector.
             let end = at.start + if at.start == 0 { HEAD_FIELD_BYTES } else { BASE_FIELD_BYTES };
             let fields = Patch { at: at.start..end, from: From::File(file, position), flip: 0 };
             Some([fields, Patch { at: end..at.end, from: From::Zeros, flip: 0 }])

@@ -50,7 +50,7 @@ pub enum Cause {
     Misplaced {
         /// The segment to which the blocks belong.
         of: u64,
-        /// The segment in whose store the blocks were found.
+        /// The segment where the blocks were found.
         within: u64,
     },
     /// Some bits were flipped, at most one in each record.

@@ -53,9 +53,10 @@ pub(super) fn corrected(
         fits.then_some(Corrected { flip, bytes, lag: header.lag.records(), odds })
     };
     let length = u64::from(length_of(&bytes));
-    // A flipped bit in the ordinal needs an extra check. Suppose another segment's id differs from
-    // this segment's id in one bit. An intact frame of that segment can then look like our frame
-    // with a flipped ordinal bit. So also check that the record `ordinal + 1` follows the frame.
+    // A flipped bit in the ordinal needs an extra check, because the checksum also covers the
+    // segment id. Suppose another segment's id differs from this segment's id in one bit. An intact
+    // frame of that segment can then look like our frame with a flipped ordinal bit. So also check
+    // that the record `ordinal + 1` follows the frame.
     let follows = |header: &Header| {
         let behind = at.saturating_add(header.frame_bytes());
         let next = || scan::frame_at(source, seed, behind, source.length()).ok().map(|next| next.ordinal);
@@ -73,9 +74,9 @@ pub(super) fn corrected(
     {
         return Some(corrected);
     }
-    // The flipped bit may be in the length field, so try flipping each bit of that field. A correct
-    // length makes the frame reach exactly to `end`, or to the next record. Compute the checksum
-    // only for those lengths.
+    // The flipped bit may be in the length field, so try flipping each bit of that field. Compute
+    // the checksum only if the frame then ends exactly at `end`, or at the start of the next
+    // record.
     for bit in 0..u32::BITS - MAX_PAYLOAD_BYTES.leading_zeros() {
         let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
         let Some(header) = flipped(&bytes, flip) else { continue };
@@ -162,8 +163,9 @@ impl Half<'_> {
     }
 }
 
-/// Returns the frame's size, read from its first half. That half always contains the length field.
-/// The field is in the frame's first 8 bytes, and a block boundary never splits them.
+/// Reads the frame's size from the first half of the frame. That half always contains the length
+/// field. The field is in the frame's first 8 bytes, and these 8 bytes never cross a block
+/// boundary.
 pub(super) fn frame_bytes(half: &Half<'_>) -> Option<u64> {
     half.header().map(|bytes| frame::frame_bytes(length_of(&bytes)))
 }
@@ -203,8 +205,8 @@ pub(super) fn cut(
         .map(|number| (position / step + number) * step)
         .take_while(|cut| *cut < end)
         .filter(|cut| *cut >= position + 8)
-        // The second file has to supply all bytes after the split point. So skip a point before the
-        // start of that file, even if only zeros are missing.
+        // Skip a split point that lies before the start of the second file. That file must contain
+        // all bytes after the split point, even if they are zeros.
         .filter(|cut| second.at.saturating_add_unsigned(cut - position) >= 0)
         .collect();
     let inner: Vec<u64> = cuts.iter().copied().filter(|cut| *cut > start).collect();

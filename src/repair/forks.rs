@@ -2,8 +2,8 @@
 //! original.
 //!
 //! Checksums and epochs cannot always reveal a fork, so this module compares records. Invariant: if
-//! a file disagrees with an intact record of the log, the repair ignores that file. There is one
-//! exception: the MANIFEST may prove that the log's own store is the fork.
+//! a file disagrees with an intact record of the log, the repair ignores that file. Exception: the
+//! MANIFEST may prove that this file is the original, and that the log's current store is the fork.
 
 use std::collections::BTreeSet;
 
@@ -33,16 +33,17 @@ fn fingerprint(reach: Reach<'_>, block: &Block, ordinal: u32) -> Option<(u32, u3
     }
 }
 
-/// Whether two `Block`s of one segment contain different records for the same ordinal. Compares
-/// only the highest ordinal that both contain, because a fork starts like the original and differs
-/// later.
+/// Whether two `Block`s of one segment contain different records for the same ordinal. A fork
+/// differs from the original only in its later records. So this function compares only the records
+/// at the highest ordinal that both blocks contain.
 fn differ(reach: Reach<'_>, one: &Block, other: &Block) -> bool {
     let last = one.ordinals.end.min(other.ordinals.end).saturating_sub(1);
     let overlap = one.ordinals.contains(&last) && other.ordinals.contains(&last);
     overlap && fingerprint(reach, one, last) != fingerprint(reach, other, last)
 }
 
-/// Returns the files that contradict `runs`, the intact frames of the store file `own`.
+/// Returns the files whose records conflict with the store file `own`. `runs` lists the intact
+/// frames of `own`.
 pub(super) fn find(reach: Reach<'_>, own: &FileAt, runs: &[Run], pieces: &Pieces) -> BTreeSet<FileAt> {
     let differs = |block: &&Block| {
         let run =
@@ -68,8 +69,9 @@ pub(super) fn remove_rivals(reach: Reach<'_>, pieces: &mut Pieces) -> Vec<FileAt
     if has_rivals { pieces.remove_files(|_| true) } else { Vec::new() }
 }
 
-/// Whether the segment `later` overlaps the end of the log with different records. `last` contains
-/// the log's last intact records. `base` is the first offset of the segment that contains `last`.
+/// Whether the segment `later` overlaps the end of the log, and has different records there. `last`
+/// contains the log's last intact records. `base` is the first offset of the segment that contains
+/// `last`.
 ///
 /// An overlap with identical records is normal, because crash recovery copies the log's last
 /// records into a new segment.
@@ -83,12 +85,12 @@ pub(super) fn replaces(reach: Reach<'_>, (base, last): &(u64, Block), later: &Pi
     copy.map(|(_, record)| record) != fingerprint(reach, last, ordinal).map(|(_, record)| record)
 }
 
-/// Checks whether someone replaced the log's store with a fork. If so, returns the original store,
-/// which is one of the files in `others`.
+/// Checks whether someone replaced the log's store with a fork (a diverged copy). If so, returns
+/// the original store, which is one of the files in `others`.
 ///
 /// A file counts as the original if three conditions hold. First, its record count and length match
-/// the MANIFEST exactly. Second, the log's current store has no gaps. Third, the same ordinals use
-/// a different number of bytes in the two files.
+/// the MANIFEST exactly. Second, the log's current store has no gaps. Third, if the current store
+/// has n records, their total size differs from the size of the file's first n records.
 pub(super) fn original(
     reach: Reach<'_>,
     store: &Lacking,
@@ -111,8 +113,9 @@ pub(super) fn original(
     pieces.blocks.iter().find(is_original).filter(|_| has_no_gap).map(|block| block.file.clone())
 }
 
-/// Returns the files that have another record at the offset of the log's last record. Crash recovery
-/// moves records to new segments, so this function ignores segment ids.
+/// Returns the files that disagree with the log's last record: they have a different record at the
+/// same offset. The function checks files with any segment id, because crash recovery can move a
+/// record to a new segment.
 pub(super) fn with_other_last_record(
     reach: Reach<'_>,
     (base, last): &(u64, Block),

@@ -94,8 +94,8 @@ pub(super) struct Fragments {
 }
 
 impl Fragments {
-    /// Reads the best gaps according to `Gap::rank`. Skips gaps that are unreadable or contain only
-    /// zeros.
+    /// Reads the gaps that are most likely to contain missing frames (see `Gap::rank`). Skips gaps
+    /// that are unreadable or contain only zeros.
     pub(super) fn read(reach: Reach<'_>, mut gaps: Vec<Gap>) -> Fragments {
         gaps.sort_by_cached_key(Gap::rank);
         let mut total = 0;

@@ -29,7 +29,7 @@ pub(super) struct Known {
     /// The path of a damaged MANIFEST. If there is no intact MANIFEST, the repair uses the intact
     /// edits of the damaged one. The path is relative to the log's directory.
     pub(super) entries_in: Option<String>,
-    /// The path where the log's MANIFEST was found, if it was renamed or moved.
+    /// If the log's MANIFEST was renamed or moved, this field contains its new path.
     pub(super) found_in: Option<String>,
     /// The uuid of the log, if any file contains it.
     pub(super) uuid: Option<[u8; 16]>,
@@ -79,8 +79,8 @@ impl Known {
             known.entries_in = None;
         }
         let mut known = looker.without_manifest(&strays, known)?;
-        // The only log may be in a subdirectory. In that case, the caller probably passed the log's
-        // parent directory by mistake.
+        // This directory may have no stores of its own, but contain a log in a subdirectory. In
+        // that case, the caller probably passed the log's parent directory by mistake.
         let is_parent = listing.stores.is_empty() && strays.stores.iter().any(|stray| stray.is_in_log);
         if known.uuid.is_none() && !is_parent {
             known.uuid = Traces::of(reach).uuid();

@@ -1,5 +1,5 @@
-//! The journal of a repair has two lists of files. The old files leave the log directory, and the
-//! new files enter it. All functions are pure.
+//! The journal of a repair has two lists of files. One list has the old files to move out of the
+//! log directory. The other has the new files to move in. All functions are pure.
 //!
 //! The parser accepts only the file names of stores, indexes, and the MANIFEST. So a forged journal
 //! cannot make a repair move unrelated files. The parser also rejects a name that occurs twice in

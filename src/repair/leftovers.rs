@@ -9,14 +9,16 @@ use std::path::{Path, PathBuf};
 use super::places::FileAt;
 use crate::format::names;
 
-/// The maximum number of descriptions of one kind.
+/// The maximum number of forks to report. The same limit applies to files whose records have
+/// unknown offsets.
 const MOST: usize = 5;
 
 /// A copy of the log that has different records at the same offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Fork {
-    /// The copy's file or directory. Inside the log's directory, the path is relative.
+    /// The copy's file or directory. If the copy is inside the log's directory, the path is
+    /// relative to that directory.
     pub path: PathBuf,
     /// The command that copies the fork's records into a new log.
     pub command: String,
@@ -33,7 +35,7 @@ impl Fork {
     }
 }
 
-/// Groups the store files of a fork by their directory. Leaves out the files that repairs saved.
+/// Groups the store files of a fork by their directory. Ignores the files in `repair/`.
 pub(super) fn forks(directory: &Path, files: &BTreeSet<FileAt>) -> Vec<Fork> {
     let fork = |file: &FileAt| {
         let is_store = file.path().extension().is_some_and(|extension| extension == "store");
@@ -65,9 +67,9 @@ pub(super) fn unplaced<'a>(directory: &Path, files: impl Iterator<Item = &'a Fil
     files.take(MOST).map(describe).collect()
 }
 
-/// Returns a message if the search found unused records at the lost offsets. For example, crash
-/// recovery may have copied the records to another segment. The repair does not use them,
-/// because they could also be outdated records with the same offsets.
+/// Returns a message if the search found records with the same offsets as lost records. For
+/// example, crash recovery may have copied the records to another segment. The repair does not use
+/// these search results, because they may be outdated.
 pub(super) fn substitutes(
     directory: &Path,
     seen: &[(Range<u64>, FileAt)],

@@ -124,7 +124,7 @@ fn add(disk: &dyn Disk, directory: &Path, path: String, length: u64, is_in_log: 
     }
 }
 
-/// Describes which stores to look for, according to the MANIFEST.
+/// Data from the MANIFEST that identifies the missing stores.
 pub(super) struct Wanted<'a> {
     /// The segments that are listed in the MANIFEST but have no store.
     pub(super) missing: BTreeSet<u64>,
@@ -145,9 +145,9 @@ impl Wanted<'_> {
 ///
 /// `held` lists the segments that already have a store. Two extra rules apply if there is no
 /// MANIFEST (`wanted` is `None`). First, a store from a subdirectory cannot become the newest
-/// segment, because it may be outdated. So this function accepts it only if its id is below the
-/// highest id in `held`. Second, a subdirectory with a complete log is ignored, because the caller
-/// may have passed its parent by mistake.
+/// segment, because it may be outdated. So that store's id must be below the highest id in `held`.
+/// Second, a subdirectory that contains a complete log is ignored, because the user may have
+/// specified the wrong directory.
 pub(super) fn choose<'a>(
     strays: &'a [Stray],
     uuid: &[u8; 16],

@@ -40,7 +40,7 @@ pub(super) struct Lacking {
 }
 
 /// Returns the stores that have missing records. Set `may_be_outdated` if the MANIFEST may be an
-/// old copy. Records may then exist beyond the end given in its `Close` edit.
+/// old copy. In that case, the log may be longer than the MANIFEST's `Close` edit says.
 pub(super) fn lacking(findings: &Findings, state: &State, may_be_outdated: bool) -> Vec<Lacking> {
     let Some(assessment) = &findings.assessment else { return Vec::new() };
     let mut all = Vec::new();

@@ -1,4 +1,4 @@
-//! Repairs logs that cannot be opened because of damage. `log-repair` uses this module.
+//! Repairs a log that is too damaged to open. `log-repair` uses this module.
 //!
 //! [`survey()`] reads every byte of the log. The pure function [`plan()`] decides what a repair
 //! will do, and which acknowledged records will be lost. A [`Session`] locks the log. The session

@@ -50,8 +50,8 @@ pub struct FileAt {
 }
 
 impl FileAt {
-    /// Whether this is `repair/N/new`. The next repair deletes the files in that directory, so it
-    /// must not take records from them.
+    /// Whether this is `repair/N/new`. A repair must not use records from that directory, because
+    /// it will delete the files there.
     fn is_staging(&self) -> bool {
         self.within().is_some_and(|path| {
             path.ends_with("new") && path.ancestors().nth(2) == Some(Path::new(names::REPAIR))

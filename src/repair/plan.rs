@@ -103,20 +103,22 @@ impl Plan {
 
 /// Makes a plan.
 ///
-/// `end` tells the repair where the log ended, and is required if the files do not show the end.
-/// The plan treats all records below `end` as acknowledged. Without `end`, a record counts as
-/// acknowledged only if the files prove that it was durable. You can also use `end` to keep intact
-/// records after a gap ([`Plan::beyond`]). For example, if records 5 and 6 are missing, pass 7.
+/// If the files do not show where the log ended, you must pass that offset as `end`. The plan
+/// treats all records below `end` as acknowledged. Without `end`, a record counts as acknowledged
+/// only if the files prove that it was durable. You can also use `end` to keep the intact records
+/// that follow a gap ([`Plan::beyond`]). For example, if records 5 and 6 are missing, set `end` to
+/// 7, the first offset after the gap.
 ///
 /// # Errors
-/// [`Error::RepairRefused`] if there is no log, or if the log cannot end at `end`.
-/// [`Error::Damaged`] if the files contradict each other.
+/// [`Error::RepairRefused`] if there is no log, or if `end` is not a possible end offset for this
+/// log. [`Error::Damaged`] if the files contradict each other.
 pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
     let plan = plan_for(survey, end, survey.open_end)?;
     let verdict = survey.findings.assessment.as_ref().map(|assessment| assessment.verdict);
     if verdict == Some(Verdict::Damage) && !plan.beyond.is_empty() && plan.loss.open_from.is_none() {
-        // The log is damaged, so the gap might not be an unfinished write. The intact records after
-        // the gap may have been acknowledged. Let the caller decide whether to keep them.
+        // The log is damaged, so the cause of the gap may be damage rather than an unfinished
+        // write. The intact records after the gap may have been acknowledged. Let the caller decide
+        // whether to keep them.
         return plan_for(survey, end, true);
     }
     Ok(plan)
@@ -144,7 +146,7 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
         check_stated_end(assessment, end, reach, limit)?;
     }
     // Find the last intact record. Up to that record, the repair knows exactly which records are
-    // lost. After it, any number of records may be lost if the log's end is unknown.
+    // lost. If the log's end is unknown, the repair cannot tell how many later records are lost.
     let intact = assessment.placed.iter().flat_map(|place| {
         place.runs.iter().map(|run| place.base.saturating_add(u64::from(run.ordinals.end)))
     });
@@ -165,8 +167,8 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
     planner.plan()
 }
 
-/// Returns the damaged or missing records that the repair restores. `runs` returns the intact
-/// frames of a segment.
+/// Returns the damaged or missing records that the repair restores. The closure `runs` returns the
+/// intact frames of a segment.
 fn recovered<'a>(mends: &[Mend], offsets: &Range<u64>, runs: impl Fn(u64) -> &'a [Run]) -> Vec<Recovered> {
     let mut all: Vec<Recovered> = Vec::new();
     for mend in mends {
@@ -334,8 +336,8 @@ impl Planner<'_> {
         let next_offset = plan.recovery.next_offset;
         let mut state = plan.state;
         // Mark the log as closed. `length: 0` means that there is no active segment yet. If the
-        // plan copies records, a later step adds the copy to the MANIFEST. The copy then becomes
-        // the only unsealed segment.
+        // plan copies records into a new store, a later step adds that store to the MANIFEST. The
+        // new store then becomes the only unsealed segment.
         state.closed = Some(Close { length: 0, next_offset });
         Ok(Core { state, copy: plan.copy, next_offset })
     }
@@ -363,9 +365,9 @@ impl Planner<'_> {
         for (id, _) in &gone {
             core.state.segments.remove(id);
         }
-        // Store each segment's first offset explicitly in the MANIFEST. Normally, that offset
-        // follows from the end of the previous segment. But the loop above may have removed the
-        // previous segment.
+        // Store each segment's first offset explicitly in the MANIFEST. Normally, the MANIFEST
+        // omits that offset, because a segment begins where the previous segment ends. But the loop
+        // above may have removed the previous segment.
         for (id, segment) in &mut core.state.segments {
             let known = self.segment(*id).and_then(|segment| segment.base);
             segment.base = segment.base.or(known);
@@ -413,9 +415,9 @@ impl Planner<'_> {
         beyond.iter().collect()
     }
 
-    /// Returns the stores that need a rewrite to become durable. If the caller passes an `end`
-    /// above `proven_end`, the repair keeps records that might never have been synced. The repair
-    /// rewrites their stores before it seals them.
+    /// Returns the stores that must be rewritten, because they may contain unsynced records. If the
+    /// caller passes an `end` above `proven_end`, the repair keeps records that might never have
+    /// been synced. Each store that contains such records is first rewritten, and then sealed.
     fn unsynced(&self, core: &Core, mends: &[Mend]) -> Vec<Mend> {
         let proven = self.survey.findings.assessment.as_ref().map_or(0, |assessment| assessment.proven_end);
         let beyond = core.state.segments.iter().filter_map(|(id, state)| {

@@ -1,9 +1,9 @@
 //! Reassembles a frame from fragments. All functions are pure.
 //!
 //! Each method handles one kind of damage, and tries different ways to combine the fragments. A
-//! *trial* checks one combination against the frame's checksum. A wrong combination passes this
-//! check by chance once in 2^32 trials. Invariant: every trial is counted, so that the repair plan
-//! can report the risk of a wrong result.
+//! *trial* checks one combination against the frame's checksum. A wrong combination has a 1 in 2^32
+//! chance of passing this check. Invariant: every trial is counted, so that the repair plan can
+//! report the risk of a wrong result.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,7 +26,7 @@ const MOST_FAILED: u64 = 4 * MOST_TRIALS;
 const FEW_TRIALS: u64 = 2048;
 /// The maximum number of start positions to try for one frame.
 const MOST_STARTS: usize = 256;
-/// The number of start positions that may use `quick_work`.
+/// The maximum number of start positions to try with the `quick_work` budget.
 const QUICK_STARTS: usize = 8;
 /// The maximum total size of the reassembled frames, in bytes.
 const MOST_BYTES: usize = 64 << 20;
@@ -47,7 +47,8 @@ pub(super) struct Reassembler<'a> {
     fragments: &'a Fragments,
     /// How many more bytes the reassembler may hash or copy. This budget limits the running time.
     work: u64,
-    /// A separate work budget for split files, so that slower methods cannot use it up.
+    /// A separate budget for `consecutive_files`. That fast method can then run even after slower
+    /// methods have used up `work`.
     quick_work: u64,
     failed: u64,
     bytes: usize,
@@ -65,7 +66,8 @@ impl<'a> Reassembler<'a> {
         }
     }
 
-    /// Whether so many trials have failed that each frame gets only `FEW_TRIALS`.
+    /// Whether too many trials have failed. If so, each remaining frame gets only `FEW_TRIALS`
+    /// trials.
     pub(super) fn is_limited(&self) -> bool {
         self.failed >= MOST_FAILED
     }
@@ -75,7 +77,8 @@ impl<'a> Reassembler<'a> {
     pub(super) fn frame(&mut self, seed: Seed, ordinal: u32, near: Option<&FileAt>) -> Option<Reassembled> {
         let fragments = self.fragments;
         let starts = fragments.starts.get(&ordinal).filter(|_| self.bytes < MOST_BYTES)?;
-        // All stores use the same ordinals, so try the fragments from neighbouring files first.
+        // A frame with this ordinal could belong to any store. So try the files closest to `near`
+        // first.
         let home = fragments.all.partition_point(|it| Some(&it.gap.file) < near);
         let mut starts = starts.clone();
         starts.sort_by_key(|start| start.fragment.abs_diff(home));
@@ -128,8 +131,8 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// Charges `trials` and `bytes` to this attempt's budget. Returns `None` if the budget is too
-    /// small.
+    /// Subtracts the cost of `trials` and `bytes` from this attempt's budget. Returns `None` if the
+    /// budget is too small.
     fn spend(&mut self, trials: usize, bytes: usize) -> Option<()> {
         self.work = self.work.checked_sub((bytes + 128 * (trials + 1)) as u64)?;
         self.trials = Some(self.trials + trials as u64).filter(|trials| *trials <= self.limit)?;
@@ -152,8 +155,8 @@ impl Attempt<'_> {
         Some(self.fragments.copy(start, size))
     }
 
-    /// Verifies the frame's checksum, and returns the frame with padding added. Every method calls
-    /// `verify` before it returns a frame.
+    /// Verifies the frame's checksum, and returns the frame with padding added. Every reassembled
+    /// frame must pass this check.
     fn verify(&mut self, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
         bytes.resize(self.size(&bytes)?, 0);
         self.spend(1, bytes.len())?;
@@ -163,8 +166,8 @@ impl Attempt<'_> {
         Some(bytes)
     }
 
-    /// Finds the positions where the frame may end. Subtracts the padded frame size from each
-    /// position, so each returned cursor corresponds to the frame's first byte.
+    /// Finds the positions where the frame may end. For each end position, returns where the frame
+    /// would start: the end minus the padded frame size.
     fn endings(&mut self, size: usize) -> Vec<Cursor> {
         let fragments = self.fragments;
         if self.spend(0, 16 * fragments.all.len()).is_none() {
@@ -188,7 +191,7 @@ impl Attempt<'_> {
         self.verify(joined().take(size).collect())
     }
 
-    /// Handles a header that spans two sectors, when one of the sectors has moved.
+    /// Handles the case where a header spans two sectors and one of them is at the wrong position.
     fn header_across_sectors(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let (fragments, second) = (self.fragments, start.plus(8));
         let has_ordinal = fragments.rest(second).starts_with(&self.ordinal.to_le_bytes());
@@ -215,8 +218,8 @@ impl Attempt<'_> {
         let header = fragments.copy(start, HEADER_LENGTH);
         let mut others = self.endings(HEADER_LENGTH + length_of(header.first_chunk()?) as usize);
         others.extend(fragments.starts.get(&self.ordinal)?);
-        // Try two more places for the rest of the frame. It may come after up to 128 inserted
-        // bytes. Or it may be at the start of another file.
+        // Try two more places for the rest of the frame. Inserted data may have shifted the rest by
+        // 1 to 128 bytes. Or the rest may be at the start of another file.
         others.extend((1..=128).map(|inserted| start.plus(inserted)));
         let kept = fragments.rest(start).len();
         others.extend(fragments.cursors().take_while(|_| kept <= HEADER_LENGTH).map(|at| at.minus(kept)));
@@ -225,7 +228,7 @@ impl Attempt<'_> {
             let mut joined = fragments.copy(other, HEADER_LENGTH);
             for (at, byte) in header.iter().enumerate() {
                 let is_new = std::mem::replace(joined.get_mut(at)?, *byte) != *byte;
-                // Skip this combination if it leaves the header unchanged. `split_at_sector` and
+                // Skip this split point if `joined` equals `header`. `split_at_sector` and
                 // `split_anywhere` handle that case.
                 let Some(size) = self.size(&joined).filter(|_| is_new && joined != header) else { continue };
                 self.spend(0, size)?;
@@ -305,8 +308,8 @@ impl Attempt<'_> {
         found
     }
 
-    /// Builds the frame from three parts: the start from `first`, one disk block, and the rest from
-    /// `other`. For the middle part, tries the blocks of all fragments.
+    /// Builds the frame from three parts. The start comes from `first`, and the end comes from
+    /// `other`. The middle part is one disk block, which this function looks for in all fragments.
     fn replace_block(&mut self, first: &[u8], start: Cursor, other: Cursor, block: usize) -> Option<Vec<u8>> {
         let fragments = self.fragments;
         let cuts = (fragments.to_boundary(start, block)..first.len()).step_by(block);
@@ -402,7 +405,8 @@ impl Attempt<'_> {
                 // inside the frame.
                 let last = size.next_multiple_of(8).saturating_sub((count - 1).saturating_mul(page));
                 let cuts = last.saturating_sub(page).max(HEADER_LENGTH)..=last.min(page);
-                // Usually, the first page begins at the start of the file.
+                // Pages are usually aligned to the start of the file, so try the aligned values of
+                // `cut` first.
                 let period = (page + inserted) as u64;
                 let boundary = usize::try_from(period - self.fragments.position(start) % period).ok()?;
                 let usual = [boundary.saturating_sub(inserted), boundary]
@@ -424,8 +428,7 @@ impl Attempt<'_> {
         None
     }
 
-    /// Corrects a single flipped bit. Handles frames that have no intact frame directly before
-    /// them.
+    /// Corrects a single flipped bit. Works even if the previous frame is damaged or missing.
     fn flipped_bit(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let mut bytes = self.damaged(start)?;
         self.spend(8 * bytes.len(), 0)?;
@@ -436,7 +439,7 @@ impl Attempt<'_> {
     }
 }
 
-/// Takes the most frequent value of each byte.
+/// For each byte position, chooses the most frequent value among `copies`.
 fn majority(copies: &[Vec<u8>]) -> Vec<u8> {
     let values = |at: usize| copies.iter().filter_map(move |copy| copy.get(at).copied());
     (0..)

@@ -1,10 +1,11 @@
 //! Computes the state of a log from its stores, when the log has no usable MANIFEST. All functions
 //! are pure.
 //!
-//! Each segment ends where the next segment begins. The rebuild ignores any records that a store
-//! has beyond that offset. A record counts as lost only if a later segment or a frame proves that
-//! the record existed. The rebuild also uses the intact edits of a damaged MANIFEST. The stores
-//! provide the information of any missing edits, except for `put_meta` values and some truncations.
+//! Each segment ends where the next segment begins. If a store has records beyond the end of its
+//! segment, the rebuild ignores them. A record counts as lost only if a later segment or a frame
+//! proves that the record existed. The rebuild also uses the intact edits of a damaged MANIFEST.
+//! It reconstructs missing edits from the stores, except for `put_meta` values and some
+//! truncations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,12 +81,13 @@ impl Hints {
         hints
     }
 
-    /// Whether an edit states the log's first offset.
+    /// Whether any intact edit contains the log's first offset.
     pub(super) fn knows_start(&self) -> bool {
         self.front.or(self.first_offset).is_some()
     }
 
-    /// Whether the hints are unusable, because the damaged MANIFEST has lost even the log's uuid.
+    /// Whether the log's uuid is missing from the damaged MANIFEST. Without the uuid, the hints are
+    /// unusable.
     fn is_empty(&self) -> bool {
         self.uuid.is_none()
     }
@@ -128,7 +130,7 @@ pub(super) struct Place {
     pub(super) seal: Option<u64>,
 }
 
-/// The offsets of the records in all stores.
+/// Describes which offsets each store contains.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Settled {
     pub(super) places: Vec<Place>,
@@ -137,8 +139,8 @@ pub(super) struct Settled {
     pub(super) superseded: Vec<u64>,
     /// Segments that contain records, but whose first offset is unknown.
     pub(super) unplaced: Vec<u64>,
-    /// Stores whose last records overlap a later segment. Each pair contains the store's id and the
-    /// offset where the overlap begins.
+    /// The stores whose last records overlap a later segment. Each pair contains the store's id and
+    /// the offset where the overlap begins.
     pub(super) cut_back: Vec<(u64, u64)>,
     /// The epoch in the base sector of the last non-empty store.
     epoch: Option<u64>,
@@ -150,9 +152,9 @@ impl Settled {
         self.places.get(self.places.binary_search_by_key(&id, |place| place.id).ok()?)
     }
 
-    /// Ignores the partial store copies from an interrupted recovery. A partial copy is not in the
-    /// MANIFEST, and ends earlier than the original store. Even an ignored copy proves that all
-    /// records below its first offset were durable.
+    /// Ignores partial copies of stores, which an interrupted recovery can leave. A partial copy is
+    /// not in the MANIFEST, and ends earlier than the original store. The copy's first offset is
+    /// still useful: all records below that offset were durable.
     fn leave_out_unfinished_copies(&mut self, hints: &Hints, segments: &[SegmentFindings]) {
         let segment = |id: u64| segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?);
         let reaches = |place: &Place, from: u64| {
@@ -165,8 +167,8 @@ impl Settled {
         };
         let is_copy = |place: &Place| {
             let head = segment(place.id).and_then(|segment| segment.store.head());
-            // Keep a copy if one of its records is proven durable. In that case, the recovery
-            // finished copying, and the copy became part of the log.
+            // If any record in a copied store is proven durable, do not discard that store. In that
+            // case, the recovery finished copying, and the copy became part of the log.
             head.is_some_and(|head| head.origin == Origin::Copy)
                 && !hints.bases.contains_key(&place.id)
                 && place.proven <= place.base
@@ -229,8 +231,8 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
             id: segment.id,
             base,
             end: base.saturating_add(u64::from(whole)),
-            // Ignore a backup's Seal edit if the store continues past the sealed end. A backup
-            // seals its last segment, but in the original log that segment keeps growing.
+            // Ignore a backup's `Seal` edit if the store has more records than the edit says. The
+            // last segment is sealed in the backup, but keeps growing in the original log.
             limit: hinted.map(|seal| seal.next_offset).filter(|end| {
                 let is_current =
                     hints.epochs.last().is_none_or(|epoch| segment.store.epoch() == Some(epoch.id));
@@ -255,9 +257,10 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         settled.places.into_iter().partition(|place| place.limit.is_none_or(|limit| place.base < limit));
     settled.places = kept;
     settled.superseded.extend(superseded.into_iter().map(|place| place.id));
-    // Compute `proven`: all records below this offset were durable. A segment proves nothing beyond
-    // its own end, `limit`. If a store has records beyond `limit`, the log was durably truncated
-    // there. In that case, all records below `limit` were durable too.
+    // Compute `proven`: all records below this offset were durable. Each segment ends at `limit`,
+    // so it can raise `proven` only up to `limit`. If a store has records beyond `limit`, the log
+    // must have been truncated at `limit`, and the truncation was durable. In that case, all
+    // records below `limit` were durable too.
     let mut proven = 0;
     for place in &settled.places {
         let limit = place.limit.unwrap_or(u64::MAX);
@@ -280,8 +283,8 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
 /// intact edits: the Create edit of N, and the Seal edit of N-1.
 ///
 /// Without the Create and Seal edits, do not assume that a segment begins where the previous one
-/// ends. A truncation or a lost store could lie between the two segments. All records in the
-/// segment would then get wrong offsets.
+/// ends. The previous segment may have been truncated, or a store between the two may be lost. The
+/// fallback would then give wrong offsets to all records in segment N.
 fn bases(hints: &Hints, segments: &[SegmentFindings]) -> Vec<Option<u64>> {
     let before = |id: u64| {
         let follows = hints.bases.get(&id)?.is_none();
@@ -304,8 +307,8 @@ fn guess(segments: &[SegmentFindings], place: usize) -> Option<u64> {
     before.base.map(|base| base.saturating_add(u64::from(whole)))
 }
 
-/// Computes the state from the stores and from the intact edits. `seals` contains the end and the
-/// length of each segment that must be sealed.
+/// Computes the state from the stores and from the intact edits. For each segment that must be
+/// sealed, `seals` gives the end offset and the length in bytes.
 pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTreeMap<u64, Seal>) -> State {
     let mut state = State::begin(guess.uuid, guess.created_millis, guess.first_offset);
     state.last_id = guess.last_id;
@@ -345,8 +348,8 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     state.copied =
         hints.copied.filter(|end| settled.places.iter().all(|it| it.limit.unwrap_or(it.end) <= *end));
     // The stores show the latest epoch, but not where the log was truncated. So assume the worst
-    // case: the latest epoch starts at `state.front` and replaced every record. A reader's position
-    // from an older epoch is then valid only up to `state.front`.
+    // case: the truncation removed every record, and the latest epoch starts at `state.front`. If a
+    // reader saved a position above `state.front` in an older epoch, that position becomes invalid.
     let of_store = settled.epoch.filter(|id| !hints.epochs.iter().any(|epoch| epoch.id == *id));
     let current = of_store.filter(|id| *id != state.history.current().id);
     if let Some(id) = current.or(hints.epochs.last().map(|epoch| epoch.id)) {
@@ -432,8 +435,8 @@ mod tests {
         ];
         let settled = settle(&Hints::default(), &stores);
         // The second store ends at offset 20, but only the records below 15 are proven durable.
-        // Sealing needs this proof for all records. So the store stays unsealed, and the recovery
-        // determines its end.
+        // A store can be sealed only if all its records are proven durable. So the store stays
+        // unsealed, and the recovery determines its end.
         assert_eq!(seals(&settled), [(1, 0, Some(10)), (2, 10, None), (3, 20, None)]);
     }
 

@@ -139,7 +139,7 @@ pub(super) fn read_journal(disk: &dyn Disk, directory: &Path, number: u64, name:
     })
 }
 
-/// Checks that the files in the directory have not changed after the repair.
+/// Checks that the files in the directory have not changed since the repair.
 pub(super) fn check_untouched(
     disk: &dyn Disk,
     directory: &Path,

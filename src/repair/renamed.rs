@@ -16,7 +16,7 @@ use crate::format::scan::{self, Extent};
 use crate::recovery::{Listing, sectors};
 use crate::segment::store::{FIRST_FRAME, FileSource};
 
-/// The maximum number of bytes to scan when identifying the segment in a file.
+/// To find out which segment a file contains, scan at most this many bytes.
 const LOOK_BYTES: u64 = 1 << 20;
 /// The maximum number of (file, segment id) pairs to test.
 const MOST_TRIES: usize = 4096;
@@ -51,7 +51,8 @@ pub(super) fn find(
             Some(head) => {
                 holds.insert(*name, head.id);
             }
-            // If the head is damaged or wrong, check the frames.
+            // If the head is damaged or wrong, check whether the frames match the segment id in the
+            // file name.
             None if has_frames(disk, directory, *name, *length, uuid, *name) => {
                 holds.insert(*name, *name);
             }
@@ -77,7 +78,7 @@ pub(super) fn find(
 }
 
 /// Whether the first `LOOK_BYTES` of a store file contain a record of segment `id`. `name` is the
-/// segment id in the file name.
+/// number in the file's name, and may differ from `id`.
 fn has_frames(disk: &dyn Disk, directory: &Path, name: u64, length: u64, uuid: &[u8; 16], id: u64) -> bool {
     let path = directory.join(names::store(name));
     let Ok(file) = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)) else { return false };

@@ -128,8 +128,8 @@ impl Restorer<'_> {
         seen
     }
 
-    /// The repair needs nothing from these files. But the operator must learn that they contain
-    /// other records, before somebody deletes them.
+    /// The repair does not need the forks of an intact store. But a fork contains records that are
+    /// not in the log. So warn the operator before somebody deletes the fork.
     fn find_forks_of_intact_stores(&self, lacking: &[Lacking], found: &mut Found) {
         for segment in &self.findings.segments {
             if lacking.binary_search_by_key(&segment.id, |store| store.id).is_err()
@@ -181,8 +181,9 @@ impl Restorer<'_> {
         files
     }
 
-    /// Removes from `found` the segments that a fork added after the end of this log. If one file
-    /// belongs to a fork, all later segments in its directory are treated as part of that fork.
+    /// A fork may have segments that come after this log's last record. This function removes them
+    /// from `found`. If a file belongs to a fork, assume that all later segments in the same
+    /// directory belong to the fork too.
     fn remove_later_forks(&self, found: &mut Found) {
         let last = self.findings.segments.iter().rev().find_map(|segment| {
             let run =
@@ -192,7 +193,8 @@ impl Restorer<'_> {
             Some((segment.id, (segment.base?, block)))
         });
         let Some((id, last)) = last else { return };
-        // The log's own stores can contain truncated records. They are not forks.
+        // The log's own stores can still contain records that `truncate_back` removed. Do not treat
+        // these stores as forks.
         let is_own =
             |file: &FileAt| file.within().and_then(|path| names::id_of_store(path.to_str()?)).is_some();
         let suspects =
@@ -218,7 +220,7 @@ impl Restorer<'_> {
         }
     }
 
-    /// Reassembles the records that are still missing from `stores`.
+    /// Uses fragments to reassemble the records that are still missing in `stores`.
     fn reassemble(&self, stores: &[Lacking], found: &mut Found, restored: &mut Restored) {
         found.gaps.retain(|gap| !found.forks.contains(&gap.file));
         let fragments = Fragments::read(self.reach, std::mem::take(&mut found.gaps));

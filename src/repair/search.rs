@@ -1,5 +1,5 @@
-//! Searches all files for missing records. The search looks at the content of the files, not at
-//! names and positions.
+//! Searches all files for missing records. The search identifies records by their content, not by
+//! the file name or the position in the file.
 //!
 //! The search reads each file once. It keeps only the positions of the records, not their bytes.
 //! One [`Block`] describes any number of consecutive frames.
@@ -32,8 +32,8 @@ const MOST_PIECES: usize = 1 << 18;
 const MOST_SKIPPED: usize = 10_000;
 /// The search lists at most this many logs.
 pub(super) const MOST_LOGS: usize = 16;
-/// The search ignores implausibly high segment ids. The limit is the log's last id plus this
-/// number.
+/// The search ignores segment ids that are too high to be real. The limit is the log's last id plus
+/// this number.
 pub(super) const MOST_NEW_IDS: u64 = 1 << 20;
 
 /// Consecutive frames in one file. All of them belong to the same segment.
@@ -76,8 +76,8 @@ impl Pieces {
         self.blocks.len() + self.heads.len() + self.bases.len()
     }
 
-    /// Removes every result whose epoch fails `is_kept`. Returns the files in which the removed
-    /// frames were found.
+    /// Removes every search result for which `is_kept(epoch)` is `false`. Returns the files in
+    /// which the removed frames were found.
     pub(super) fn keep_epochs(&mut self, is_kept: impl Fn(u64) -> bool) -> Vec<FileAt> {
         self.bases.retain(|(_, base)| is_kept(base.epoch));
         let others = self.blocks.extract_if(.., |block| !block.epoch.is_none_or(&is_kept));
@@ -110,9 +110,10 @@ pub(super) struct Found {
     /// Whether the search dropped results because of `MOST_PIECES`.
     pub(super) is_cut: bool,
     pub(super) gaps: Vec<Gap>,
-    /// For each other log in this log's directory, a file that contains one of its stores.
+    /// Other logs that the search found in this log's directory. Maps each uuid to a file that
+    /// contains a store of that log.
     pub(super) other_logs: BTreeMap<[u8; 16], FileAt>,
-    /// Where the search found a MANIFEST of the log inside an archive or a disk image: `(file,
+    /// The location of this log's MANIFEST inside an archive or a disk image, as `(file,
     /// position)`.
     pub(super) manifest: Option<(FileAt, u64)>,
     /// The number of results in `pieces`.
@@ -142,11 +143,11 @@ impl Found {
 /// Maps each scanned store file to its intact frames. The search skips these frames.
 pub(super) type Scanned<'a> = BTreeMap<FileAt, &'a [Run]>;
 
-/// Searches for parts of the log's stores. An isolated frame is found only if it belongs to a store
-/// in `lacking`.
+/// Searches for parts of the log's stores. For the stores in `lacking`, the search finds a frame
+/// even if no other frame is nearby.
 pub(super) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_>, state: &State) -> Found {
-    /// The number of files per batch. The results of a whole batch are in memory before
-    /// `MOST_PIECES` limits them.
+    /// The number of files per batch. All results of a batch must fit in memory, because the limit
+    /// `MOST_PIECES` is applied after the batch.
     const BATCH: usize = 64;
     let ids = lacking.iter().map(|store| (store.seed.value(), store.id)).collect();
     let seeker = Seeker { reach, wanted: wanted(lacking), ids, state };
@@ -193,10 +194,12 @@ impl Seeker<'_> {
         if at.conversion.is_none()
             && let Some(conversion) = Conversion::of(&first_bytes(file.as_ref()))
         {
-            // If the conversion fails, the search of the raw bytes can still succeed.
+            // Try to undo the conversion. Ignore errors, because the search of the raw bytes can
+            // still succeed.
             let _ = self.read(&at.original(conversion), &[], found);
         }
-        // Maps each segment's seed to the epoch in its most recently found base sector.
+        // Maps each segment id to an epoch. The epoch comes from the last base sector that the
+        // search found for that segment.
         let mut epochs = BTreeMap::new();
         let whole = Gap { file: at.clone(), bytes: 0..source.length, first: None, next: None };
         for mut gap in between(whole, intact.iter()) {
@@ -213,7 +216,7 @@ impl Seeker<'_> {
         Ok(packing(file.as_ref()))
     }
 
-    /// Returns the id of the segment with `seed`, or `None` if that id is implausible for this log.
+    /// Converts `seed` to a segment id. Returns `None` if the id is implausibly high for this log.
     fn id(&self, seed: Seed) -> Option<u64> {
         let State { uuid, last_id, .. } = self.state;
         let is_possible = |id: &u64| *last_id == 0 || *id < last_id.saturating_add(MOST_NEW_IDS);

@@ -54,7 +54,7 @@ pub struct Undone {
     pub gone: Vec<String>,
 }
 
-/// The `action` in the `Error::Io` for a failed move.
+/// If moving a file fails, the `action` field of `Error::Io` has this value.
 const MOVING: &str = "moving";
 
 fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()> {
@@ -196,9 +196,9 @@ impl Session {
     /// Applies `plan`. The plan must be based on the result of `self.survey`.
     ///
     /// # Errors
-    /// [`Error::RepairRefused`] if `accepted` differs from the offsets that the repair will mark as
-    /// lost. After `RepairRefused` or [`Error::NoSpace`], the log is unchanged. After any other
-    /// error, call [`Session::pending`]. If `pending` reports an unfinished repair, call
+    /// Returns [`Error::RepairRefused`] if `accepted` differs from the offsets that the repair will
+    /// mark as lost. After `RepairRefused` or [`Error::NoSpace`], the log is unchanged. After any
+    /// other error, call [`Session::pending`]. If `pending` reports an unfinished repair, call
     /// [`Session::resume`].
     pub fn apply(&self, plan: &Plan, accepted: &[Range<u64>]) -> Result<Done> {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
@@ -215,8 +215,8 @@ impl Session {
     /// Continues an interrupted repair.
     ///
     /// # Errors
-    /// [`Error::RepairRefused`] if there is no interrupted repair, or if the journal is damaged.
-    /// All other errors are disk errors.
+    /// Returns [`Error::RepairRefused`] if there is no interrupted repair, or if the journal is
+    /// damaged. All other errors are disk errors.
     pub fn resume(&self) -> Result<Done> {
         match self.pending()? {
             Some(Pending::Repair { number }) => {
@@ -365,8 +365,8 @@ impl Session {
         }
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in &journal.put_in {
-            // The old file and the new file can have the same name. If that name is missing from
-            // `old/`, the log directory still has the old file.
+            // The old file and the new file can have the same name. If `old/` does not contain that
+            // name, the file in the log directory is still the old one.
             let in_place = !out.contains(file.name.as_str()) || exists(disk, &old.join(&file.name))?;
             let here = in_place && exists(disk, &self.directory.join(&file.name))?;
             if !here && !exists(disk, &new.join(&file.name))? {
@@ -435,8 +435,8 @@ impl Session {
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in &journal.put_in {
             let (here, aside) = (self.directory.join(&file.name), new.join(&file.name));
-            // Do not mistake an old file for a new file with the same name. If that name is missing
-            // from `old/`, the log directory still has the old file.
+            // Do not mistake an old file for a new file with the same name. If `old/` does not
+            // contain that name, the file in the log directory is still the old one.
             let replaced = !out.contains(file.name.as_str()) || exists(disk, &old.join(&file.name))?;
             if replaced && !exists(disk, &aside)? && exists(disk, &here)? {
                 rename(disk, &here, &aside)?;

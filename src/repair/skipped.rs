@@ -22,7 +22,8 @@ pub struct Skipped {
 pub enum Obstacle {
     /// The file is compressed or encoded. The value is the name of the format.
     Packed(&'static str),
-    /// The file contains an archive after this many bytes of text, such as HTTP headers.
+    /// The file contains text, such as HTTP headers, and then an archive. The value is the length
+    /// of the text in bytes.
     Prefixed(usize),
     /// The file cannot be read. The value is the error.
     Unreadable(String),
@@ -55,7 +56,7 @@ fn format_of(first: &[u8]) -> Option<&'static str> {
         (b"age-encryption.org", "encrypted"),
         (b"-----BEGIN PGP MESSAGE", "encrypted"),
         (b"begin 6", "uuencode"),
-        // How a store, a MANIFEST, or a gzip file begins after encoding.
+        // The magic bytes of a store, a MANIFEST, or a gzip file, encoded as text.
         (b"U1RPTkV", "base64"),
         (b"H4sI", "base64"),
         (b"53544f4e45", "hex"),
@@ -89,7 +90,7 @@ pub(super) fn packing(file: &dyn DiskFile) -> Option<Obstacle> {
         .or_else(|| text_before_archive(&first).map(Obstacle::Prefixed))
 }
 
-/// Returns the length of the lines of text before an archive.
+/// If a file contains lines of text and then an archive, returns the length of the text in bytes.
 fn text_before_archive(first: &[u8]) -> Option<usize> {
     let binary = first.iter().position(|byte| *byte < b'\t')?;
     (1..binary)

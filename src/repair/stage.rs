@@ -153,7 +153,7 @@ fn read_what_can_be_read(file: &dyn DiskFile, bytes: &mut [u8], position: u64) {
     }
 }
 
-/// Writes the index of a sealed segment whose store is in `from`.
+/// Writes the index of a sealed segment. `from` is the directory that contains the segment's store.
 fn index(disk: &dyn Disk, from: &Path, target: &Path, state: &State, id: u64) -> Result<Option<PutIn>> {
     let Some((segment, seal)) = state.segments.get(&id).and_then(|s| Some((s, s.seal?))) else {
         return Ok(None);

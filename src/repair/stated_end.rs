@@ -17,7 +17,7 @@ pub(super) fn room_for_records(survey: &Survey) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-/// Returns an error if the intact records contradict the stated end of the log.
+/// Returns an error if the intact records show that the log cannot end at offset `end`.
 ///
 /// `reach` is the offset at which the existing records end. `limit` is the highest end offset that
 /// is possible, given the file sizes. Without `limit`, a typo in `end` could mark a huge range of
@@ -58,8 +58,8 @@ pub(super) fn check_stated_end(
              Choose {whole}, {last}, or a higher offset"
         ));
     }
-    // Reject an `end` inside a gap of missing records, because the repair would drop the intact
-    // records after the gap.
+    // Reject `end` if it is inside a gap of missing records. Otherwise, the repair would drop the
+    // intact records after the gap.
     let within = runs().any(|(start, _, last)| start <= end && end <= last);
     match runs().map(|(start, ..)| start).filter(|start| *start > end && !within).min() {
         Some(next) => refused(format!(
@@ -69,7 +69,7 @@ pub(super) fn check_stated_end(
     }
 }
 
-/// Returns a copy of `findings` that describes the log as closed at `end`.
+/// Returns a copy of `findings`, changed as if the log had been closed at offset `end`.
 pub(super) fn with_end(findings: &Findings, before: &Assessment, end: u64) -> Findings {
     let mut findings = findings.clone();
     let Reading::Whole { state, .. } = &mut findings.manifest else { return findings };

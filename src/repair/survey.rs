@@ -1,9 +1,9 @@
 //! A survey reads every byte of a log, and finds out what a repair must do. If the MANIFEST is
 //! damaged, the survey rebuilds the list of segments from the stores.
 //!
-//! The survey lists the stores that must be rewritten ([`Mend`]). A store with intact frames counts
-//! as intact, because a rewrite can fix a damaged head. The survey changes no files.
-//! [`plan`](super::plan()) decides what to do.
+//! The survey lists the stores that must be rewritten ([`Mend`]). If only the head of a store is
+//! damaged, the store counts as intact, because a rewrite can fix the head. The survey changes no
+//! files. [`plan`](super::plan()) decides what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -93,8 +93,8 @@ impl Mend {
     }
 }
 
-/// Describes why the log's own MANIFEST was not used. The state of the log comes from its stores
-/// instead, or from a misnamed or misplaced MANIFEST.
+/// Describes why the log's own MANIFEST was not used. Instead, the survey gets the log's state from
+/// the stores, or from a MANIFEST found at another path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rebuilt {
@@ -124,25 +124,26 @@ impl Rebuilt {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Survey {
-    /// The results of the inspection. They show the stores in `mends` as already repaired. If the
-    /// survey rebuilt the log's state, `findings.manifest` contains the rebuilt state.
+    /// The results of the inspection. The inspection treats the stores in `mends` as if they were
+    /// already repaired. If the survey rebuilt the log's state, `findings.manifest` contains the
+    /// rebuilt state.
     pub findings: Findings,
     /// The stores that must be written again.
     pub mends: Vec<Mend>,
     /// Why the survey did not use the log's own MANIFEST. `None` if the survey used it.
     pub rebuilt: Option<Rebuilt>,
-    /// Whether the end of the log is unknown. For example, the last bytes of an unsealed store are
-    /// unreadable, or some records have unknown offsets. The end is also unknown if the old
-    /// MANIFEST lists more records than the stores contain.
+    /// Whether the end of the log is unknown. This can happen if the last bytes of an unsealed
+    /// store are unreadable, or if some records have unknown offsets. The end is also unknown if
+    /// the old MANIFEST lists more records than the stores contain.
     pub open_end: bool,
     /// Whether the survey found any damage, even damage that the repair can fix without loss. By
     /// default, a damaged log cannot be opened.
     pub was_damaged: bool,
     /// The files that could not be searched for missing records.
     pub skipped: Vec<Skipped>,
-    /// Copies of the log that contain different records.
+    /// Copies of the log whose records differ from the log's own records.
     pub forks: Vec<Fork>,
-    /// The uuids of other logs in the directory, each with one file of that log.
+    /// The other logs in the directory. Maps each log's uuid to one of its files.
     pub other_logs: BTreeMap<[u8; 16], FileAt>,
     /// The misnamed, misplaced, and restored stores.
     pub(super) arranged: Arrangement,
@@ -153,7 +154,7 @@ pub struct Survey {
     pub(super) scanned: Vec<SegmentFindings>,
     /// The segments in which the first scan found damage.
     pub(super) hit: BTreeSet<u64>,
-    /// The segments whose store is misplaced, and whose usual path is occupied by another file.
+    /// The ids of misplaced stores whose correct path is taken by another file.
     pub(super) shadowed: Vec<u64>,
     /// Segments that contain records with unknown offsets.
     pub(super) unplaced: Vec<u64>,
@@ -171,8 +172,8 @@ impl Survey {
         self.mends.iter().map(|mend| mend.id).chain(damage.map(|damage| damage.id)).collect()
     }
 
-    /// Whether segment `id` lacks a record that was intact in the survey `before`. Restoring a
-    /// store must never lose an intact record.
+    /// Whether segment `id` now lacks a record that was intact in the earlier survey (`before`).
+    /// Restoring a store must never lose an intact record.
     fn has_lost_records(&self, before: &Survey, id: u64) -> bool {
         let Some((old, new)) = before.segment(id).zip(self.segment(id)) else { return false };
         let count = new.state.seal.zip(new.base).map(|(seal, base)| seal.next_offset.saturating_sub(base));
@@ -188,7 +189,7 @@ impl Survey {
         segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?)
     }
 
-    /// Adds to the survey the stores that the repair must move or rewrite.
+    /// Marks the stores that the repair must move or rewrite.
     fn arrange(&mut self, arranged: Arrangement, restored: BTreeMap<u64, Vec<Back>>, files: BTreeSet<u64>) {
         for (id, path) in &arranged.misnamed {
             if let Some(mend) = self.write_again(*id) {
@@ -207,7 +208,7 @@ impl Survey {
         (self.arranged, self.files) = (arranged, files);
     }
 
-    /// Returns the `Mend` for segment `id`. Adds one to `mends` if necessary.
+    /// Returns the `Mend` for segment `id`. Creates the `Mend` if it is not in `mends` yet.
     fn write_again(&mut self, id: u64) -> Option<&mut Mend> {
         if !self.mends.iter().any(|mend| mend.id == id) {
             let segment = self.segment(id)?;
@@ -219,9 +220,9 @@ impl Survey {
         self.mends.iter_mut().find(|mend| mend.id == id)
     }
 
-    /// Whether more segments existed after the last known record. Without a MANIFEST, the only
-    /// evidence is a leftover index file, or a segment whose offsets are unknown. `unplaced` is the
-    /// id of the last segment with unknown offsets.
+    /// Whether the log had segments that come after its last known record. Without a MANIFEST, the
+    /// only evidence is a leftover index file, or a segment whose offsets are unknown. `unplaced`
+    /// is the id of the last segment with unknown offsets.
     fn ends_before(&self, unplaced: Option<&u64>) -> bool {
         let Findings { listing, segments, .. } = &self.findings;
         let last = segments.iter().rfind(|segment| segment.base.is_some()).map(|segment| &segment.id);
@@ -236,7 +237,8 @@ impl Survey {
             let scan = self.segment(*id).and_then(|segment| segment.scan.as_ref());
             scan.is_some_and(|scan| scan.runs.iter().any(|run| !run.ordinals.is_empty()))
         };
-        // In an undamaged log, such a store is a normal result of a power cut.
+        // Skip the assessment if the log is undamaged. In that case, an unknown first offset is a
+        // normal result of a power cut.
         let damaged = self.findings.assessment.iter().filter(|it| it.verdict == Verdict::Damage);
         let listed = damaged.flat_map(|it| it.unplaced.iter().copied()).filter(has_records);
         for id in listed.chain(self.unplaced.iter().copied()) {
@@ -259,9 +261,9 @@ impl Survey {
 /// function changes no files.
 ///
 /// # Errors
-/// Returns an error if the directory or the MANIFEST cannot be read. A file from a newer version of
-/// Stonelog is also an error. Returns [`Error::Damaged`](crate::Error::Damaged) if no file contains
-/// the log's uuid.
+/// Returns an error if the directory or the MANIFEST cannot be read. Also returns an error if a
+/// newer version of Stonelog wrote one of the files. Returns
+/// [`Error::Damaged`](crate::Error::Damaged) if no file contains the log's uuid.
 pub fn survey(disk: &dyn Disk, directory: &Path, basis: Basis) -> Result<Survey> {
     survey_with(disk, directory, basis, &Places::default())
 }
@@ -307,8 +309,8 @@ pub fn survey_seen(
         && findings.listing.stores.is_empty()
         && restored.patched.is_empty()
     {
-        // No store was found. Survey again without the uuid, so that the repair does not create an
-        // empty log.
+        // No store was found. With a known uuid, the repair would create an empty log. So repeat
+        // the survey without the uuid.
         return survey_as_named(&view, directory, &Known { uuid: None, ..known }, basis, &before);
     }
     (arranged.patched, known.is_outdated) = (restored.patched, restored.is_outdated);
@@ -341,7 +343,7 @@ pub fn survey_seen(
     Ok(survey)
 }
 
-/// Surveys a disk on which every store has the right name.
+/// Surveys the log. Assumes that every store on `disk` has the correct file name.
 fn survey_as_named(
     disk: &dyn Disk,
     directory: &Path,
@@ -438,8 +440,8 @@ fn rebuild(
     Ok(survey)
 }
 
-/// Returns the store's length in bytes for the seal: the position after its last intact record.
-/// Ignores records with `ordinal >= records`.
+/// Returns the value for `Seal::length`: the position after the store's last intact record. Ignores
+/// records with `ordinal >= records`.
 fn sealed_length(disk: &dyn Disk, directory: &Path, segment: &SegmentFindings, records: u64) -> Result<u64> {
     let file = segment.store.length().unwrap_or(0);
     let Some(scan) = &segment.scan else { return Ok(FIRST_FRAME.min(file)) };
@@ -459,8 +461,9 @@ fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
         return Ok(findings);
     };
     let mut told = false;
-    // Work backwards from the next segment. For example, the next segment begins at offset 100, and
-    // this segment is complete with 30 records. So this segment begins at 70.
+    // Subtract this segment's record count from the next segment's first offset. For example, the
+    // next segment begins at offset 100, and this segment is complete with 30 records. So this
+    // segment begins at 70.
     let mut next: Option<u64> = None;
     for segment in findings.segments.iter().rev() {
         if segment.base.is_none()
@@ -493,8 +496,8 @@ fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
     inspect_as(disk, &directory, listing, manifest, Depth::Everything)
 }
 
-/// Lists the stores that a rewrite can fix, for example stores with a damaged head. Then assesses
-/// the log as if these stores were already rewritten.
+/// Lists the stores that can be fixed by rewriting them, for example stores with a damaged head.
+/// Then assesses the log as if these stores were already rewritten.
 fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Result<Survey> {
     let mut findings = with_bases(disk, findings)?;
     let mut survey = Survey {

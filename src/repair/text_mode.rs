@@ -9,7 +9,8 @@ use std::sync::Arc;
 use super::read_only::{Content, ReadOnly};
 use crate::disk::{self, DiskFile};
 
-/// The file is converted in blocks of this size. `Original` keeps 8 bytes in memory per block.
+/// The file is converted in blocks of this size. For each block, the struct `Original` keeps one
+/// 8-byte position in memory.
 const BLOCK: usize = 16 << 10;
 /// The maximum number of bytes to convert. Every store fits within this limit, even after a text
 /// conversion has enlarged it.
@@ -26,7 +27,7 @@ pub(super) fn first_bytes(file: &dyn DiskFile) -> Vec<u8> {
     first
 }
 
-/// How a program changed a file by treating it as text.
+/// A text conversion that was wrongly applied to a binary file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Conversion {
     /// Every LF became CRLF.
@@ -38,7 +39,7 @@ pub(super) enum Conversion {
 }
 
 impl Conversion {
-    /// Recognises a converted store by its first bytes.
+    /// Uses the first bytes of a store to detect which conversion was applied, if any.
     pub(super) fn of(first: &[u8]) -> Option<Conversion> {
         let is_utf8 = || std::str::from_utf8(first).err().is_none_or(|error| error.error_len().is_none());
         let is_crlf = || first.windows(2).all(|pair| !pair.ends_with(b"\n") || pair == b"\r\n");
@@ -53,8 +54,8 @@ impl Conversion {
         }
     }
 
-    /// Undoes the conversion of `bytes`. The last byte of `bytes` is lookahead, and produces no
-    /// output of its own.
+    /// Undoes the conversion of `bytes`. The last input byte is used only as lookahead, to decode
+    /// the byte before it.
     pub(super) fn undo(self, bytes: &[u8]) -> Vec<u8> {
         if self == Conversion::ByteOrder {
             return bytes.as_chunks().0.iter().flat_map(|[one, other]| [*other, *one]).collect();
@@ -68,7 +69,7 @@ impl Conversion {
     }
 }
 
-/// A view of a converted file that shows the file's original content.
+/// Wraps a converted file. Reads return the file's original content.
 #[derive(Debug)]
 pub(super) struct Original {
     copy: Arc<dyn DiskFile>,
@@ -79,8 +80,8 @@ pub(super) struct Original {
 }
 
 impl Original {
-    /// Opens a view of `copy` that undoes `conversion`. Reads the whole file once to compute
-    /// `starts`.
+    /// Opens a view that shows the file `copy` as it was before the conversion. Reads the whole
+    /// file once to compute `starts`.
     pub(super) fn open(copy: Arc<dyn DiskFile>, conversion: Conversion) -> io::Result<Arc<dyn DiskFile>> {
         let blocks = copy.length()?.min(MOST_BYTES).div_ceil(BLOCK as u64);
         let mut original = Original { copy, conversion, starts: Vec::new(), length: 0 };

@@ -1,5 +1,5 @@
-//! Finds the uuid of a log when the MANIFEST and all store heads are damaged or missing. The stores
-//! may still exist, for example inside an archive or a disk image.
+//! Finds the uuid of a log when the MANIFEST and all store heads are damaged or missing. A missing
+//! store may still exist inside another file, such as an archive or a disk image.
 //!
 //! Invariant: if the files belong to several logs, this module chooses none of them.
 
@@ -22,7 +22,8 @@ pub struct Traces {
     pub file: Option<PathBuf>,
     /// The uuid of each log, and its highest segment id.
     logs: BTreeMap<[u8; 16], u64>,
-    /// The checksum seeds of the frames that were found. Only files with a store's file name count.
+    /// The checksum seeds of the frames that were found. The seeds come only from files named
+    /// `<id>.store`.
     seeds: Vec<Seed>,
 }
 

@@ -1,5 +1,6 @@
-//! The search can find segments that are unlisted, because the MANIFEST is missing or outdated.
-//! This module decides which of them belong to the log. All functions are pure.
+//! If the MANIFEST is missing or outdated, the search may find *unlisted* segments: segments
+//! without a MANIFEST entry. This module decides which of them belong to the log. All functions are
+//! pure.
 //!
 //! Invariant: an unlisted segment is accepted only if it adds records to the log. The segment must
 //! fill a gap, or extend the log at its start or end.
@@ -14,11 +15,12 @@ use crate::format::frame::Seed;
 use crate::manifest::State;
 use crate::recovery::Findings;
 
-/// A segment without a head is accepted only if its id is within `NEAR` of a known id. This check
-/// rejects frames from other logs: an id computed from their checksum seed is random.
+/// If a segment has no head sector, its id must differ from a known id by at most `NEAR`. The id is
+/// computed from the checksum seed of the frames. Frames from another log give a random id, so this
+/// check rejects them.
 const NEAR: u64 = 16;
 
-/// The found segments that the MANIFEST does not list.
+/// Segments that the search found, but that are not in the MANIFEST.
 #[derive(Debug, Default)]
 pub(super) struct Unlisted {
     pub(super) accepted: Vec<Lacking>,
@@ -77,7 +79,7 @@ pub(super) fn choose(
 }
 
 /// Returns the log's latest epoch. A segment may extend the end of the log only if it has this
-/// epoch. A segment with another epoch could come from a copy of the log.
+/// epoch. A segment with another epoch could belong to a diverged copy of the log.
 fn last_epoch(findings: &Findings, state: &State, has_manifest: bool) -> Option<u64> {
     let of_store = findings.segments.iter().rev().find_map(|segment| segment.store.epoch());
     if has_manifest { Some(state.history.current().id) } else { of_store }

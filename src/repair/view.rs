@@ -69,7 +69,7 @@ pub(super) struct View<'a> {
     directory: PathBuf,
     places: &'a Places,
     arranged: &'a Arrangement,
-    /// The ids of the segments whose file name is taken by another store.
+    /// The wrong segment ids that appear in the file names of misnamed stores.
     taken: BTreeSet<u64>,
 }
 
@@ -99,8 +99,7 @@ impl<'a> View<'a> {
     fn real(&self, id: u64) -> Option<PathBuf> {
         match self.arranged.misnamed.get(&id) {
             Some(path) => Some(self.directory.join(path)),
-            // The file named after segment `id` contains another segment's store. So segment `id`
-            // has no file.
+            // The file `<id>.store` contains another segment's store. So segment `id` has no file.
             None if self.taken.contains(&id) => None,
             None => Some(self.directory.join(names::store(id))),
         }
@@ -224,8 +223,8 @@ impl fmt::Debug for PatchedFile {
 }
 
 impl PatchedFile {
-    /// Returns the patch at `position`, or `Err` if there is none. The `Err` value is the end of
-    /// the unpatched range.
+    /// Returns the patch at `position`, or `Err` if there is none. `Err` contains the start of the
+    /// next patch, or the file's length if no patch follows.
     fn patch(&self, position: u64) -> Result<&Patch, u64> {
         let patches = &self.patched.patches;
         match patches.get(patches.partition_point(|patch| patch.at.end <= position)) {

@@ -1,15 +1,16 @@
-//! Skips bytes that cannot begin a frame or a sector. All functions are pure.
+//! Skips positions where no frame, head sector, or base sector can start. All functions are pure.
 //!
-//! Most bytes of a disk image belong to no log, so this filter decides the speed of a search. The
-//! filter has no branches, so that the compiler can use vector instructions.
+//! Most bytes of a disk image are not log data, so the speed of a search depends on this filter.
+//! The filter has no branches, so that the compiler can use vector instructions.
 
 use crate::format::frame::HEADER_LENGTH;
 
 /// The filter tests this many positions at a time.
 const LANES: usize = 32;
 
-/// Returns how many bytes at the start of `bytes` the search can skip. `limit` is an exclusive
-/// upper bound for the most significant byte of a frame's ordinal and lag.
+/// Returns how many bytes at the start of `bytes` the search can skip. The most significant byte of
+/// a frame's ordinal must be less than `limit`. If the frame's lag is known, the same rule applies
+/// to the lag.
 pub(super) fn skippable(bytes: &[u8], limit: u8) -> usize {
     let mut skipped = 0;
     while let Some(chunk) = bytes.get(skipped..).and_then(<[u8]>::first_chunk::<{ LANES + HEADER_LENGTH }>) {

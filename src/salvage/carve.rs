@@ -8,9 +8,9 @@
 //! [`LONE_REACH`]).
 //!
 //! The search tests every eighth byte position, and returns one [`CarvedRun`] for each fragment of
-//! a store. It misses a frame that is split between two fragments. It also skips the payload of
-//! each intact frame. A payload could contain a copy of an old store, which would produce false
-//! matches.
+//! a store. The search cannot find a frame that is split between two fragments. It also skips the
+//! payload of each intact frame. A payload could contain a copy of an old store, which would
+//! produce false matches.
 //!
 //! The search uses bounded time and memory, even on malicious input. It hashes at most
 //! [`MOST_HASHED`] bytes per input byte, and stops after [`MOST_FOUND`] results.
@@ -31,14 +31,15 @@ pub const MOST_FOUND: usize = 1 << 17;
 /// The search accepts an isolated frame only near another frame or head with the same seed.
 /// `LONE_REACH` is the maximum distance, in bytes.
 pub const LONE_REACH: u64 = 64 << 20;
-/// The maximum number of bytes hashed per input byte, even on malicious input.
+/// For each input byte, the search hashes at most this many bytes, even if the input is malicious.
 pub const MOST_HASHED: u64 = 160;
 
 /// The size of a block of input. The limit on hashed bytes applies to each block separately.
 const BLOCK_BYTES: u64 = 64 << 20;
-/// The maximum size of a frame plus the next header.
+/// Enough bytes for the largest possible frame and the header of the next frame.
 const FRAME_REACH: u64 = (1 << 28) + 64;
-/// The search tracks the next expected frame for at most this many segments at a time.
+/// The maximum number of segments that the search tracks at a time. For each one, the search
+/// remembers which frame should come next.
 const MOST_ACTIVE: usize = 16;
 /// A store of 1 GiB can contain at most this many records. The search accepts a higher ordinal only
 /// if the source has space for that many records.
@@ -109,7 +110,7 @@ pub struct Wanted {
     ordinals: BTreeMap<u32, Vec<Range<u32>>>,
     /// The range from the lowest to the highest ordinal in `ordinals`.
     all: Range<u32>,
-    /// The highest ordinal at which a range in `ordinals` begins.
+    /// The highest `start` of all ranges in `ordinals`.
     highest_start: u32,
 }
 
@@ -144,8 +145,8 @@ pub fn carve(source: &(impl Source + ?Sized), range: Range<u64>) -> Carved {
     search(source, range, &Wanted::default(), frame::ALIGNMENT, most_ordinals)
 }
 
-/// Like [`carve`], but tries every byte position, and also finds isolated frames of `wanted`.
-/// Hostile input can make this search eight times slower than [`carve`].
+/// Like [`carve`], but tries every byte position. Finds the records in `wanted` even if no other
+/// frame is nearby. Hostile input can make this search eight times slower than [`carve`].
 pub fn carve_for(source: &(impl Source + ?Sized), range: Range<u64>, wanted: &Wanted) -> Carved {
     search(source, range, wanted, 1, LIKELY_ORDINALS + u64::from(wanted.highest_start))
 }
@@ -197,7 +198,7 @@ struct Carver<'a, S: Source + ?Sized> {
     end: u64,
     /// The distance between two positions that the search tries.
     step: u64,
-    /// The work that was spent on unlikely candidates, in hashed bytes.
+    /// How much of the hashing budget was spent on unlikely candidates, in bytes.
     guessed: u64,
     most_ordinals: u64,
     active: VecDeque<Active>,
@@ -268,7 +269,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
     }
 
     /// Checks `position` for a head, a base sector, or the start of a MANIFEST. Adds any match to
-    /// the results. Returns `true` for a head, which tells the caller to skip the sector.
+    /// the results. Returns `true` if the sector is a head. The caller then skips the sector.
     fn look_for_sector(&mut self, position: u64) -> bool {
         let length = (SECTOR as u64).min(self.end - position);
         let Some(sector) = self.window.bytes(position, usize::try_from(length).unwrap_or(SECTOR)) else {
@@ -290,15 +291,16 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         false
     }
 
-    /// Whether the header's ordinal and lag are possible in a source of this size. Most random
-    /// bytes fail this check.
+    /// Whether the header's ordinal and lag are plausible: both must be below `most_ordinals`. Most
+    /// random bytes fail this check.
     fn is_likely(&self, header: &Header) -> bool {
         u64::from(header.ordinal) < self.most_ordinals
             && header.lag.records().is_none_or(|lag| u64::from(lag) < self.most_ordinals)
     }
 
     /// Returns the seed of a candidate frame, or `None` if nothing confirms the seed. The seed is
-    /// confirmed if it also appears in the next frame, in `active`, or in `wanted`.
+    /// confirmed if the next frame has the same seed, or if the seed is in `self.active` or
+    /// `self.wanted`.
     fn prove(
         &mut self,
         position: u64,
@@ -310,8 +312,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         let is_aligned = |start: u64| position.abs_diff(start).is_multiple_of(frame::ALIGNMENT);
         let expected =
             self.active.iter().any(|it| is_aligned(it.position) && it.may_have(header.ordinal, position));
-        // Distrust a header that combines a huge length with a huge ordinal or lag. Random bytes
-        // usually decode to such values.
+        // A header is suspicious if its length is huge, and its ordinal or lag is huge too. Random
+        // bytes usually decode to such values.
         let is_odd = header.length.min(header.ordinal.max(header.lag.records().unwrap_or(0))) >= 1 << 20;
         // Distrust lengths of 16 MiB or more in a byte-by-byte search. Small integers in binary
         // files often decode to such lengths.
@@ -385,7 +387,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
     fn charge(&mut self, position: u64, bytes: u64) {
         self.credit = self.credit.saturating_sub(bytes);
         if self.credit == 0 && self.prefixes.is_none() {
-            // The last frame of a block can end in a later block.
+            // A frame that starts in this block can end in a later block.
             let end = self.block_end.saturating_add(2 * FRAME_REACH).min(self.end);
             self.found.hashed_bytes += end - position;
             self.prefixes = Prefixes::build(&mut self.probe, position..end);
@@ -445,7 +447,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         CarvedRun { seed, run, watermark }
     }
 
-    /// Returns the header at `position` if the frame is valid, has `ordinal`, and fits before `end`.
+    /// Returns the header at `position` if the frame is valid, has the given `ordinal`, and does
+    /// not extend past `end`.
     fn next_frame(&mut self, position: u64, ordinal: u32, seed: Seed, end: u64) -> Option<Header> {
         let fits = |header: &Header| header.ordinal == ordinal && header.positions(position).end <= end;
         let (bytes, header, payload) = match self.window.held_frame(position) {
@@ -520,8 +523,9 @@ impl<S: Source + ?Sized> Carver<'_, S> {
 }
 
 impl Active {
-    /// Whether the record `ordinal` of this segment can be at `position`. All skipped records must
-    /// fit between `self.position` and `position`. Each one needs at least 16 bytes.
+    /// Whether the record `ordinal` of this segment can be at `position`. The records
+    /// `self.next..ordinal` must fit between `self.position` and `position`. Each one needs at
+    /// least 16 bytes.
     fn may_have(&self, ordinal: u32, position: u64) -> bool {
         let room = position.checked_sub(self.position).map(|bytes| bytes / HEADER_BYTES);
         match (ordinal.checked_sub(self.next), room) {

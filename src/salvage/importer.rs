@@ -257,7 +257,7 @@ impl Importer {
             self.state.lost.insert(self.next..end);
             // Seal an empty segment at `end`, so that the MANIFEST remembers where the log ends.
             // Without this segment, the log could reuse the lost offsets after a crash. The `Close`
-            // edit also stores the end, but only until the log is opened.
+            // edit also contains the end offset, but opening the log discards that edit.
             self.current = Some(self.begin_segment(end)?);
             self.seal_current()?;
             self.next = end;

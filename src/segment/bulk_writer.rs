@@ -44,7 +44,8 @@ impl SegmentWriter {
         }
     }
 
-    /// Sets the timestamp that the first record gets if [`SegmentWriter::push`] passes none.
+    /// Sets a default timestamp for the first record. A timestamp passed to [`SegmentWriter::push`]
+    /// overrides the default.
     pub(crate) fn begin_at(&mut self, nanos: Option<u64>) {
         self.first_nanos = nanos;
     }
@@ -92,8 +93,8 @@ impl SegmentWriter {
             .ok_or_else(|| Error::internal(self.store.path(), "a position does not fit into the index"))
     }
 
-    /// Skips the ordinals of `count` missing records, and writes 16 zero bytes for each. Scans need
-    /// this padding, because they assume at least 16 bytes per record.
+    /// Skips the ordinals of `count` missing records, and writes 16 bytes of zeros per record.
+    /// Scans need this padding, because they assume at least 16 bytes per record.
     pub(crate) fn skip(&mut self, count: u32) -> Result<()> {
         for _ in 0..count {
             self.add_to_index(index::NO_FRAME)?;

@@ -5,9 +5,9 @@
 //! index file. This module does no I/O. An index entry can be wrong. So the reader checks the
 //! ordinal in each frame, and rebuilds the index on a mismatch.
 //!
-//! A *unit* is a position divided by 8. The index contains units, because they fit into a `u32`:
-//! all positions are multiples of 8 below 2^35. Unit 0 means "no intact frame". No real frame has
-//! unit 0, because a store begins with its head sector.
+//! A *unit* is a position divided by 8. Every position is a multiple of 8 and is less than 2^35. So
+//! the index can store each position as a unit in a `u32`. Unit 0 means "no intact frame". No real
+//! frame has unit 0, because a store begins with its head sector.
 //!
 //! All entries in one index have the same size, so a lookup can compute where an entry is. A lookup
 //! needs at most two reads. In most logs, an entry takes at most two bytes.
@@ -109,10 +109,10 @@ pub(crate) enum IndexDefect {
     Count {
         /// The number of records in the segment.
         expected: u32,
-        /// The record count that the header states.
+        /// The record count in the index header.
         found: u32,
     },
-    /// The index header states a length for the store, and the store has a different length.
+    /// The store's length differs from the value in the index header.
     #[error("the index belongs to a store of {found} bytes, not {expected}")]
     StoreLength {
         /// The store's length in bytes.
@@ -120,7 +120,7 @@ pub(crate) enum IndexDefect {
         /// The length in the header.
         found: u64,
     },
-    /// The length of the body differs from the length in the header.
+    /// The body does not have the length that the header specifies.
     #[error("the index body has {found} bytes instead of {expected}")]
     BodyLength {
         /// The length of the body according to the header, in bytes.
@@ -175,11 +175,11 @@ fn bases_bytes(count: u32) -> u64 {
     4 * u64::from(count.div_ceil(BLOCK_RECORDS))
 }
 
-/// Describes which encodings can represent a segment's positions. The encoder chooses the most
-/// compact of these encodings.
+/// Describes which encodings can store the positions of a segment's records. The encoder chooses
+/// the most compact of these encodings.
 struct Survey {
-    /// The first record's unit, and the distance between records. `None` if the records are not
-    /// evenly spaced.
+    /// The first record's position and the distance between records, both in units of 8 bytes.
+    /// `None` if the records are not evenly spaced.
     fixed: Option<(u32, u32)>,
     /// Whether `Form::Blocked` is possible: within each block, the units must differ by at most
     /// `u16::MAX`.
@@ -224,8 +224,8 @@ impl Survey {
 
 /// Encodes an index file. Chooses the `Form` that gives the smallest file.
 ///
-/// `positions` should yield the position of each record, in order, for `count` records. Pass
-/// [`NO_FRAME`] for a damaged record. Missing or invalid positions are encoded as `NO_FRAME` too.
+/// `positions` should yield the positions of all `count` records, in order. Pass [`NO_FRAME`] for a
+/// damaged record. Missing or invalid positions are encoded as `NO_FRAME` too.
 ///
 /// To save memory, the function iterates over `positions` up to three times instead of collecting
 /// them.
@@ -284,7 +284,7 @@ pub(crate) fn encode(
     file
 }
 
-/// Returns the lowest unit of each block.
+/// Returns the lowest unit (position divided by 8) in each block of records.
 fn bases_of(units: impl Iterator<Item = u32>) -> Vec<u32> {
     let mut bases: Vec<u32> = Vec::new();
     for (ordinal, unit) in (0u32..).zip(units) {
@@ -301,10 +301,10 @@ fn bases_of(units: impl Iterator<Item = u32>) -> Vec<u32> {
 enum Location {
     /// The unit itself, computed from the header.
     Unit(u64),
-    /// The value is a byte position in the body. The `u32` at that position is the unit.
+    /// The value is a byte position in the body. The record's unit is stored there as a `u32`.
     Entry(u64),
-    /// `base` and `above` are byte positions in the body. The unit is the `u32` at `base` plus the
-    /// `u16` at `above`.
+    /// `base` and `above` are byte positions in the body. To get the unit, read a `u32` at position
+    /// `base` and a `u16` at position `above`, and add them.
     Sum { base: u64, above: u64 },
 }
 
@@ -322,8 +322,8 @@ pub(crate) struct IndexHeader {
 }
 
 impl IndexHeader {
-    /// Reads the header from the first [`INDEX_HEADER_BYTES`] bytes of `bytes`. `bytes` may be
-    /// longer.
+    /// Parses the header at the start of `bytes`. Ignores everything after the first
+    /// [`INDEX_HEADER_BYTES`] bytes.
     ///
     /// # Errors
     /// Fails if the header is invalid. To check that the index belongs to the segment, use
@@ -388,11 +388,11 @@ impl IndexHeader {
         bytes
     }
 
-    /// Checks that the index belongs to the given segment. The caller must take the expected number
-    /// of records and the store's length from the MANIFEST.
+    /// Checks that the index belongs to the given segment. The expected values `count` and
+    /// `store_length` must come from the MANIFEST.
     ///
     /// # Errors
-    /// Returns the first difference between the header and the expected values.
+    /// Returns an error for the first header field that does not have the expected value.
     pub(crate) fn matches(
         &self,
         segment_id: u64,
@@ -467,8 +467,9 @@ impl IndexHeader {
         self.position_of(unit)
     }
 
-    /// Like [`IndexHeader::lookup_in`], but for a body that is not in memory. `read` fills a buffer
-    /// with the bytes at a position of the index file. This function calls `read` at most twice.
+    /// Like [`IndexHeader::lookup_in`], but for a body that is not in memory. `read(buffer,
+    /// position)` must fill `buffer` from the index file, starting at `position`. This function
+    /// calls `read` at most twice.
     ///
     /// # Errors
     /// Returns the errors of `read`.
@@ -497,8 +498,8 @@ impl IndexHeader {
     }
 
     /// Returns the positions of up to `count` records, beginning with the ordinal `start`. Needs at
-    /// most two reads. `start` must be a multiple of 64. The position of a record without an intact
-    /// frame is [`NO_FRAME`].
+    /// most two reads. `start` must be a multiple of 64. If a record has no intact frame, its
+    /// position is [`NO_FRAME`].
     ///
     /// # Errors
     /// Returns the errors of `read`.

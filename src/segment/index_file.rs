@@ -150,8 +150,8 @@ pub(super) fn open_index(
     Ok((header, file))
 }
 
-/// Loads the index of the active segment into memory. The index file was written when the log was
-/// closed. If the file cannot be used, rebuilds the index from the store.
+/// Loads the index of the active segment into memory. Uses the index file that the log wrote during
+/// its last close. If the file cannot be used, rebuilds the index from the store.
 pub(crate) fn reopen_active_index(
     place: &Place,
     store: &Store,

@@ -59,8 +59,8 @@ impl Place {
         Error::internal(&self.directory, "a position does not fit into the index")
     }
 
-    /// Deletes the files of dropped segments. If a deletion fails, the log deletes that file the
-    /// next time it opens.
+    /// Deletes the files of dropped segments. If a deletion fails, the next `Log::open` deletes
+    /// that file.
     pub(crate) fn remove_files(&self, ids: &[u64]) {
         for id in ids {
             for name in [names::store(*id), names::index(*id)] {
@@ -162,9 +162,10 @@ impl Segment {
         }
     }
 
-    /// If nobody has read the segment since the last call, returns a copy that has no open files.
-    /// The caller closes the files by replacing the segment with this copy. Returns `None` if the
-    /// segment was read. Also returns `None` if the files are already closed or must stay open.
+    /// If nobody has read this `Segment` since the last call, this function returns a copy of it
+    /// without open files. When the caller replaces the original segment with this copy, the
+    /// original's files are closed. Returns `None` if the segment was read. Also returns `None` if
+    /// the files are already closed or must stay open.
     pub(crate) fn closed_if_unread(&self) -> Option<Segment> {
         let SegmentIndex::File { rebuilt, .. } = &self.index else { return None };
         let end = self.sealed.filter(|_| self.store.get().is_some() && rebuilt.get().is_none())?;
@@ -186,7 +187,7 @@ impl Segment {
         }
     }
 
-    /// Returns the index of an active segment, which is in memory.
+    /// Returns the in-memory index of an active segment.
     pub(crate) fn memory_index(&self) -> Option<&MemoryIndex> {
         match &self.index {
             SegmentIndex::Memory(index) => Some(index),
@@ -250,7 +251,7 @@ impl Segment {
         .into()
     }
 
-    /// Returns the position of a record's frame from the index.
+    /// Uses the index to find the position of a record's frame.
     #[inline]
     fn position(&self, ordinal: u32) -> Result<Option<u64>> {
         match &self.index {
@@ -312,8 +313,8 @@ impl Segment {
                 "the index or the record is damaged, so the log builds a new index"
             );
             self.rebuild_index(rebuilt)?;
-            // The rebuilt index may lack the record. In that case, `failed` keeps the error of the
-            // first read, for the error message.
+            // The rebuilt index may lack the record. In that case, leave `failed` unchanged, so
+            // that the error message describes the first read.
             if let Some(position) = self.position(ordinal)? {
                 match store.read(position, ordinal, verify, self.place.use_maps) {
                     Ok((payload, header)) => {
@@ -491,7 +492,7 @@ impl Segment {
     }
 }
 
-/// Returns the error for a position that the disk could not read during a scan.
+/// Builds the error to report when a scan could not read the bytes at `position`.
 fn unreadable_at(store: &Store, position: u64) -> Error {
     let again = Source::read(store, position, &mut [0]).err();
     let error = again.unwrap_or_else(|| std::io::Error::other("a scan could not read these bytes"));

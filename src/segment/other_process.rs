@@ -1,8 +1,8 @@
 //! Reads an unsealed segment while another process is appending to it.
 //!
 //! The newest frames may be incomplete, and the writer may replace them after a failed write. So a
-//! record enters the index only when a later frame proves that the record is durable. Once a record
-//! is in the index, it never changes.
+//! record enters the index only when a later frame proves that the record is durable. A record
+//! never changes after it has entered the index.
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use crate::segment::store::{self, FIRST_FRAME, Store};
 
 /// A segment to which another process appends. See the module's documentation.
 pub(crate) struct Growing {
-    /// The segment that readers use. It contains a record only after a later frame proves that the
-    /// record is durable.
+    /// The segment that readers use. Readers cannot see a record until a later frame proves that
+    /// the record is durable.
     pub(crate) segment: Arc<Segment>,
     store: Arc<Store>,
     /// The position at which the next record is expected.
@@ -39,7 +39,7 @@ struct Unproven {
     ends_batch: bool,
 }
 
-/// Opens a store to which another process may write.
+/// Opens a store for reading. Another process may still be writing to the store.
 pub(crate) fn open_store(place: &Place, id: u64) -> Result<Arc<Store>> {
     let (disk, directory) = (place.disk.as_ref(), &place.directory);
     Store::open(disk, directory, &place.uuid, id, OpenMode::Read, FIRST_FRAME, 0).map(Arc::new)
@@ -79,7 +79,7 @@ impl Growing {
         self.segment.base.saturating_add(u64::from(self.next_ordinal()))
     }
 
-    /// Returns the offset and the position after the last complete batch. This batch may not be
+    /// Returns the end of the last complete batch, as `(offset, position)`. This batch may not be
     /// durable yet.
     pub(crate) fn written_end(&self) -> (u64, u64) {
         let whole = self.unproven.iter().rposition(|record| record.ends_batch).map_or(0, |last| last + 1);
@@ -112,7 +112,7 @@ impl Growing {
         Ok(())
     }
 
-    /// Reads the frames that begin at `position`, and returns whether there were any.
+    /// Reads the frames from `position` onwards. Returns whether it found any.
     fn read_on(&mut self) -> Result<bool> {
         let next = self.header_at(self.position)?;
         if next.is_none() || next == self.mark {
@@ -172,8 +172,8 @@ pub(crate) fn base_of(store: &Store) -> Result<Option<u64>> {
     Ok(store::parse_base(&sector, store.seed()).map(|base| base.offset))
 }
 
-/// Lets a scan read a store while another process is writing to it. The last bytes may not be
-/// durable.
+/// Allows the scanner to read a store while another process is writing to it. The last bytes may
+/// not be durable.
 struct Written<'a>(&'a Store, u64);
 
 impl Source for Written<'_> {

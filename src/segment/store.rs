@@ -1,8 +1,9 @@
 //! A store: the file that contains the frames of a segment.
 //!
 //! A store contains a head sector, a base sector, and then the frames. The head is written when the
-//! file is created. The base sector holds the offset of the first record, which is still unknown at
-//! that time. So the base sector is written later, together with the first frames.
+//! file is created. The base sector holds the offset of the first record. This offset is not known
+//! yet when the file is created. So the base sector is written later, together with the first
+//! frames.
 //!
 //! Readers may read up to a position called the *published end*. Invariant: the bytes before the
 //! published end are never changed or truncated. This invariant makes memory-mapped reads safe.
@@ -231,8 +232,8 @@ impl Store {
     }
 
     /// Preallocates the file up to at least `end`. The file usually doubles in size, but grows by
-    /// at most `LARGEST_RESERVE` bytes. If that growth is too small, the file grows to exactly
-    /// `end`.
+    /// at most `LARGEST_RESERVE` bytes. If the file would still be shorter than `end`, it grows to
+    /// exactly `end`.
     pub(crate) fn reserve(&self, end: u64, most: u64) -> Result<()> {
         let _growing = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = self.reserved();
@@ -311,7 +312,7 @@ impl Store {
             .map_err(|error| Error::io("committing to", &self.path, None, error))
     }
 
-    /// Overwrites bytes after the published end with zeros, and syncs the file. The file keeps its
+    /// Overwrites a range of unpublished bytes with zeros, and syncs the file. The file keeps its
     /// length and its preallocated space.
     pub(crate) fn cut(&self, disk: &dyn Disk, position: u64, length: usize) -> Result<()> {
         for start in (0..length).step_by(ZEROS.len()) {
@@ -340,8 +341,8 @@ impl Store {
             .map_err(|error| Error::io("measuring", &self.path, None, error))
     }
 
-    /// Reads bytes that another process has written, even if they are not published yet. Returns
-    /// how many bytes were read.
+    /// Reads bytes that another process has written, even if they are beyond the published end.
+    /// Returns how many bytes were read.
     pub(crate) fn read_now(&self, buffer: &mut [u8], position: u64) -> Result<usize> {
         disk::read_up_to(self.file.as_ref(), buffer, position)
             .map_err(|error| Error::io("reading", &self.path, Some(position), error))
@@ -383,7 +384,7 @@ impl Store {
     }
 
     /// Returns a memory map that reaches `end`, when the store's first map is too short. A large
-    /// batch can extend the store beyond its first map.
+    /// batch can make the store longer than its first map.
     #[cold]
     fn mapped_larger(&self, end: u64) -> Option<Arc<Map>> {
         let mut larger = self.larger_map.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,8 +1,8 @@
 //! Finds out when the records of a segment were written.
 //!
-//! Only some frames contain a timestamp. The first record of each write has a timestamp. So does
-//! every record whose ordinal is a multiple of [`TIMED_EVERY`]. Invariant: a search by time treats
-//! a record with an unknown time as a possible match.
+//! Only some frames contain a timestamp. The first record of each write has a timestamp. A record
+//! also has a timestamp if its ordinal is a multiple of [`TIMED_EVERY`]. Invariant: if a record's
+//! timestamp is unknown, a time-based search assumes that the record may match.
 
 use std::sync::atomic::Ordering;
 

@@ -123,7 +123,7 @@ pub const GROUPS: &[Group] = &[
         ],
     },
     Group {
-        title: "Delay from a durable append to a reader in another thread",
+        title: "Time until a reader in another thread sees a durable append",
         beside: Beside::Audit,
         rows: &[row("lag, p50", "lag", "p50", Unit::Seconds), row("lag, p99", "lag", "p99", Unit::Seconds)],
     },
@@ -152,7 +152,7 @@ pub const GROUPS: &[Group] = &[
         ],
     },
     Group {
-        title: "Peak memory with mapped files (VmHWM) while opening a log",
+        title: "Peak memory (VmHWM, includes mapped files) while opening a log",
         beside: Beside::Audit,
         rows: &[
             row("closed, 0.25 GiB", "reopen-256m", "high_water", Unit::Bytes),

@@ -1,5 +1,5 @@
-//! Reads and writes small files next to the logs. One example is the checkpoint of a log. Each
-//! write replaces the whole file.
+//! Reads and writes the small files that a node stores in addition to its logs. One example is the
+//! checkpoint of a log. Each write replaces the whole file.
 //!
 //! Invariant: after any crash, the file contains either all of the old bytes or all of the new
 //! bytes.
@@ -41,8 +41,8 @@ impl Sidecar {
     }
 
     /// Replaces the file's content with the result of `contents`. When this function returns, the
-    /// new content is durable. `contents` runs under the `saving` lock, so a concurrent call cannot
-    /// overwrite new data with stale data.
+    /// new content is durable. The closure `contents` runs with `self.saving` locked, so a
+    /// concurrent call cannot overwrite new data with stale data.
     pub(crate) fn save_newest<B: AsRef<[u8]>>(&self, contents: impl FnOnce() -> B) -> io::Result<()> {
         let _saving = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
         let contents = contents();

@@ -1,6 +1,6 @@
 //! Checks whether this node's disk has space for new records.
 //!
-//! To remove records, a node must write a new Raft entry, even if its disk is full. Each node
+//! Even removing records needs disk space, because the node must write a new Raft entry. Each node
 //! therefore keeps two reserves of equal size: free disk space, and a file named `reserve`. After a
 //! "disk full" error, the node deletes that file and restarts the failed log. Invariant: the node
 //! accepts records only while both reserves have their full size.
@@ -83,8 +83,8 @@ impl Space {
             free = free.saturating_sub(self.bytes);
             self.held.store(held, Ordering::Relaxed);
         }
-        // A full disk counts as full until its free space is 25% above `self.bytes`. Without this
-        // margin, `is_full` could change with every record.
+        // Once `is_full` is true, it stays true until the free space reaches 125% of `self.bytes`.
+        // Without this margin, `is_full` could change with every record.
         let wanted = if self.is_full() { self.bytes.saturating_add(self.bytes / 4) } else { self.bytes };
         self.set_full(!held || free < wanted);
     }

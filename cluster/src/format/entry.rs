@@ -118,7 +118,7 @@ impl Operations {
         Ok(self.split()?.0)
     }
 
-    /// The user records that the operations append.
+    /// Returns the application's records in these operations.
     pub(crate) fn payloads(&self) -> Result<Vec<Bytes>, Malformed> {
         let (_, mut reader) = self.split()?;
         let count = self.records as usize;

@@ -1,4 +1,4 @@
-//! What nodes write to their disks and send to each other.
+//! The data formats that nodes use on disk and on the network.
 //!
 //! Everything here is pure: no disk, no network, no clock. `codec` reads and writes numbers and
 //! bytes. `operation` and `entry` define the replicated data, and `state` is the result of applying

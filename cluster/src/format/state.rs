@@ -41,7 +41,7 @@ pub(crate) enum Outcome {
     Refused(String),
 }
 
-/// What the state knows about a producer. The leader uses this data to deduplicate retries.
+/// The replicated state of one producer. The leader uses this data to deduplicate retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Producer {
     /// The Raft index of the producer's last write.
@@ -70,7 +70,7 @@ pub(crate) struct Catalogue {
     /// cluster exists.
     pub(crate) size: u32,
     pub(crate) members: BTreeMap<u64, Member>,
-    /// The raft ids of former members, which cannot join again.
+    /// The raft ids of former members. No node can join with one of these ids.
     pub(crate) gone: BTreeSet<u64>,
     /// Maps each log name to the raft ids of the log's initial members.
     pub(crate) logs: BTreeMap<String, BTreeSet<u64>>,
@@ -303,8 +303,8 @@ impl Catalogue {
                 }
                 self.members.insert(member, Member { raft, address, level });
                 if self.members.len() >= self.size as usize {
-                    // All initial members have joined. From now on, one member is enough to create
-                    // a log.
+                    // All initial members have joined. From now on, logs can be created even if the
+                    // cluster shrinks to one member.
                     self.size = 1;
                 }
                 Outcome::Done

@@ -83,7 +83,7 @@ impl Hello {
 
 /// The rejection message that a stopping node sends to new connections.
 pub(crate) const STOPPING: &str = "this node is stopping";
-/// If a peer rejects a connection with this text, the node knows that the cluster has removed it.
+/// The rejection message that tells a node that it was removed from the cluster.
 pub(crate) const REMOVED: &str = "was removed from this cluster";
 
 /// A request to another node.
@@ -279,8 +279,8 @@ impl Request {
     }
 }
 
-/// Decodes the entries of a request. openraft needs consecutive entries that begin right after
-/// `previous`. This function rejects any other sequence.
+/// Decodes the entries of a request. The `openraft` crate needs consecutive entries that begin
+/// right after `previous`. This function rejects any other sequence.
 fn entries(reader: &mut Reader, previous: Option<&LogId>) -> Result<Vec<Entry>, Malformed> {
     let count = reader.count(crate::format::entry::HEADER_BYTES)?;
     if count == 0 {

@@ -82,7 +82,7 @@ impl Host {
         self.stop();
     }
 
-    /// Ends all tasks at once, and releases the data directory.
+    /// Aborts all tasks immediately, and unlocks the data directory.
     pub(crate) fn stop(&self) {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
         self.logs.send_modify(BTreeMap::clear);
@@ -119,7 +119,7 @@ impl Host {
         }
     }
 
-    /// Waits until the log runs on this node, and returns it.
+    /// Waits until the log is running on this node. Returns the log's `Group`.
     pub(crate) async fn group(&self, name: &str, deadline: Instant) -> Result<Arc<Group>> {
         if let Some(Serving::Running(group)) = self.logs.borrow().get(name) {
             return Ok(group.clone());

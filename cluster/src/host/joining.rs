@@ -30,8 +30,8 @@ const SILENCE: Duration = Duration::from_secs(5);
 const ANYBODY: u64 = 0;
 
 impl Host {
-    /// Finds the cluster that this node belongs to. Returns the initial members if this node
-    /// creates the cluster.
+    /// Finds the cluster that this node belongs to. If this node creates the cluster, the result
+    /// contains the initial members.
     pub(crate) async fn enter(self: Arc<Self>) -> Result<Option<BTreeSet<u64>>> {
         let identity = self.shared.peers.identity();
         let founder = || Some(BTreeSet::from([identity.raft]));
@@ -66,9 +66,9 @@ impl Host {
         }
     }
 
-    /// Sends this node's start counter to the peers, which remember it. The counter lets them
-    /// detect an outdated copy of this node's directory. A node that starts from that copy sends a
-    /// stale counter, and the peers reject the node.
+    /// Tells the peers how many times this node has started. They remember this counter, so that
+    /// they can detect an outdated copy of this node's directory. A node that starts from that copy
+    /// sends a stale counter, and the peers reject the node.
     async fn announce(&self) -> Result<()> {
         let mut addresses = self.shared.peers.addresses();
         addresses.extend(self.shared.config.peers.iter().cloned());
@@ -178,7 +178,7 @@ impl Host {
         let size = usize::try_from(identity.founding).unwrap_or(usize::MAX);
         let mut seen = None;
         loop {
-            // The catalogue log may restart while this node waits.
+            // Wait with `reach`, which works even if the catalogue log restarts.
             let changed = self.reach(CATALOGUE, Instant::now() + SILENCE, |now| Some(now.end) != seen);
             let (group, now) = match changed.await {
                 Ok(changed) => changed,

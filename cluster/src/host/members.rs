@@ -63,9 +63,9 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
     if done(&wanted) {
         return Ok(());
     }
-    // Keep replicating the catalogue to a removed member until it has left all other logs. The
-    // member may still be the leader of one of those logs. It resigns only after it reads about its
-    // removal in the catalogue.
+    // Keep replicating the catalogue to a removed member until the member has left all other logs.
+    // The member may still be the leader of one of those logs. It steps down only after it learns
+    // from the catalogue that it was removed.
     let is_catalogue = &*group.name == CATALOGUE;
     let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
     let logs = node.catalogue().logs;
@@ -99,7 +99,8 @@ impl Host {
         Ok(self.latest(CATALOGUE, deadline).await?.0.applied.state().catalogue.clone())
     }
 
-    /// Removes a member from the catalogue, and waits until it has left every log.
+    /// Removes a member from the catalogue, and waits until that node is no longer a member of any
+    /// log.
     pub(crate) async fn remove_member(&self, id: u64, deadline: Instant) -> Result<()> {
         let is_own = id == self.shared.config.id;
         let removed = async {

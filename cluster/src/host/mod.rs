@@ -1,8 +1,8 @@
 //! One node of a cluster: its logs, and its membership.
 //!
-//! `core` is the shared data. `supervisor` starts the logs, and `service` answers other nodes.
-//! `router` finds the leader of a log. `joining` makes this node a member of a cluster, and
-//! `members` updates the members of each log.
+//! The `core` module holds the state that the node's tasks share. `supervisor` starts the logs, and
+//! `service` answers other nodes. `router` finds the leader of a log. `joining` makes this node a
+//! member of a cluster, and `members` updates the members of each log.
 
 pub(crate) mod core;
 pub(crate) mod joining;

@@ -58,8 +58,8 @@ impl Service for Requests {
                 }
                 group.answer(request).await
             }),
-            // Report the full disk even though the log is not running. The leader needs this report
-            // before it sends more entries.
+            // Report that the disk is full, even though the log is not running. The leader needs
+            // this report before it sends more entries.
             _ if node.shared.space.is_full() => Box::pin(async { Reply::NoSpace }),
             _ => Box::pin(async { Reply::Failed("the log does not run here yet".to_string()) }),
         }

@@ -1,8 +1,8 @@
 //! Starts the logs of this node, and restarts them after temporary failures.
 //!
 //! The catalogue is a special replicated log that lists all logs of the cluster. Every member runs
-//! the listed logs. Invariant: a damaged log never restarts. It may have lost entries, so Raft must
-//! not count its vote.
+//! a replica of each of these logs. Invariant: a damaged log never restarts. It may have lost
+//! entries, so Raft must not count its vote.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

@@ -42,7 +42,7 @@ struct Requests {
 /// An open connection to another node.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// The greeting of the other node.
+    /// The `Hello` message that the other node sent.
     pub(crate) peer: Hello,
     frames: mpsc::Sender<(u64, Vec<u8>)>,
     waiting: Waiting,
@@ -66,7 +66,7 @@ impl Pending {
 }
 
 impl Drop for Pending {
-    /// Unregisters the request, because the caller may have cancelled it.
+    /// Unregisters the request, so that a cancelled request does not stay in `answers`.
     fn drop(&mut self) {
         if let Some(requests) = lock(&self.waiting).as_mut() {
             requests.answers.remove(&self.number);
@@ -79,7 +79,7 @@ fn closed() -> io::Error {
 }
 
 impl Link {
-    /// Exchanges greetings with the other node.
+    /// Exchanges `Hello` messages with the other node.
     ///
     /// # Errors
     /// Returns `PermissionDenied` if the peer rejects this node. The error contains the reason.

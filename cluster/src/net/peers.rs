@@ -4,8 +4,9 @@
 //! removed members and members of other clusters. It also rejects a peer that started from an
 //! outdated copy of its data directory.
 //!
-//! All logs share two connections to each node. `Lane::Data` carries entries and append requests.
-//! `Lane::Control` carries votes and heartbeats, so that large messages cannot delay them.
+//! This node opens two connections to each peer, and all logs share them. `Lane::Data` carries
+//! entries and append requests. `Lane::Control` carries votes and heartbeats, so that large
+//! messages cannot delay them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -374,8 +375,8 @@ impl Peers {
         };
     }
 
-    /// Whether a node recently reported a full disk. A report expires after `REACHABLE`, so that an
-    /// unresponsive node cannot block the cluster.
+    /// Whether a node recently reported a full disk. A report expires after the duration
+    /// `REACHABLE`. Otherwise, an old report from an unresponsive node could block appends forever.
     pub(crate) fn is_full(&self, raft: u64) -> bool {
         lock(&self.full).get(&raft).is_some_and(|reported| reported.elapsed() < REACHABLE)
     }

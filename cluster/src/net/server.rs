@@ -156,12 +156,12 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
     Ok(())
 }
 
-/// The request id, the reply, and the request's memory permit.
+/// The request id, the reply, and the semaphore permit for the memory that the request uses.
 type Answered = (u64, Reply, OwnedSemaphorePermit);
 
-/// Writes the replies. A request keeps its memory permit until its reply is written. This rule
-/// creates backpressure: if a peer stops reading replies, this node eventually stops reading the
-/// peer's requests.
+/// Writes the replies. A request counts toward the connection's memory limit until its reply is
+/// written. This rule creates backpressure: if a peer stops reading replies, this node eventually
+/// stops reading the peer's requests.
 async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::UnboundedReceiver<Answered>) {
     let mut socket = BufWriter::with_capacity(64 << 10, socket);
     while let Some((number, reply, _permit)) = queue.recv().await {

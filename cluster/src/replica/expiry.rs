@@ -1,9 +1,9 @@
-//! Finds the records that exceed the limits for retention.
+//! Finds the records that exceed the retention limits.
 //!
 //! The leader checks the retention limits every few seconds. To delete expired records on all
-//! nodes, its proposer task appends an ordinary `TruncateFront` entry. Invariant: the proposer
-//! waits until all existing entries are applied, and only then reads the consumers' positions. So
-//! it sees every position that was committed before the truncation.
+//! nodes, the leader's proposer task appends an ordinary `TruncateFront` entry. Invariant: the
+//! proposer waits until all existing entries are applied, and only then reads the consumers'
+//! positions. So it sees every position that was committed before the truncation.
 
 use std::io;
 use std::sync::Arc;
@@ -43,15 +43,15 @@ impl Expired {
 /// A segment of the leader's log.
 #[derive(Debug, Clone, Copy)]
 struct Segment {
-    /// The index after the segment's last entry.
+    /// The Raft index of the segment's last entry, plus 1.
     end: u64,
     bytes: u64,
     /// Whether the segment is sealed. Only sealed segments can be deleted.
     complete: bool,
 }
 
-/// Returns the index of the first entry to keep. The result excludes just enough of the oldest
-/// segments to fit the log into `most` bytes. Unsealed segments are always kept.
+/// Returns the index of the first entry to keep. Skips the oldest segments until the rest of the
+/// log fits within the byte limit `most`. Unsealed segments are always kept.
 fn first_within(most: u64, segments: &[Segment]) -> u64 {
     let mut bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
     let mut first = 0;
@@ -84,8 +84,8 @@ fn first_to_keep(limits: &Limits, store: &Store, clock: Duration, now: Progress)
         None => 0,
     };
     let by_records = limits.records.map_or(0, |most| now.next_offset.saturating_sub(most));
-    // The index may point to an uncommitted entry at the end of the log. In that case, use the
-    // offset after the last applied record.
+    // `by_bytes` and `by_age` are Raft indexes, and may point to an uncommitted entry. In that
+    // case, use the offset after the last applied record.
     let first = match by_bytes.max(by_age) {
         index if index >= now.end => now.next_offset,
         index if index <= store.indexes().start => now.first_offset,
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn no_more_segments_are_deleted_than_the_limit_needs() {
-        // Each case has four segments of 0 to 2 bytes. The first `complete` segments are sealed.
+        // Each case has four segments of 0 to 2 bytes. `complete` is the number of sealed segments.
         for case in 0..81_u64 {
             for complete in 0..=4 {
                 let segment = |place: u64| Segment {

@@ -1,4 +1,5 @@
-//! One replicated log that runs on this node: storage, state machine, consensus, and proposer.
+//! Runs one replicated log on this node. The log has four parts: storage, state machine, consensus,
+//! and proposer.
 //!
 //! Invariant: nothing writes to the directory after [`Group::close`] returns. So the log can be
 //! reopened safely.
@@ -117,8 +118,8 @@ impl Group {
 
     /// Waits until this node learns that another node has replaced `leader`.
     pub(crate) async fn replaced(&self, leader: u64) {
-        // Do not mistake `known` for the replacement. `known` may be older than `leader`, because
-        // the caller may have learned `leader` from another node.
+        // Do not mistake `known` for the replacement. The caller may have received `leader` from
+        // another node, while this node still has an earlier leader in `known`.
         let known = self.leader();
         let mut changes = self.raft.server_metrics();
         while changes.changed().await.is_ok() {
@@ -147,7 +148,7 @@ impl Group {
 
     /// Passes an operation to the proposer. If this node is not the leader, the answer is
     /// `NotLeader`. Sets `sent` to `true` when the operation enters the queue. From that moment,
-    /// the caller must assume that the operation may be appended.
+    /// the caller must assume that the operation might reach the log.
     pub(crate) async fn propose(&self, proposed: Proposed, sent: &AtomicBool) -> Answer {
         let (answer, outcome) = oneshot::channel();
         let wait = proposed.wait;
@@ -220,8 +221,8 @@ impl Group {
         Ok(Reply::Transferred)
     }
 
-    /// Transfers the leadership to the most up-to-date follower. Does nothing unless this node is
-    /// the leader. Waits at most two seconds for the new leader.
+    /// Transfers the leadership to the most up-to-date follower. If this node is not the leader,
+    /// does nothing. Waits at most two seconds for the new leader.
     pub(crate) async fn hand_over(&self) {
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {
@@ -280,9 +281,9 @@ fn open(config: &Config, name: &str, io: Io) -> io::Result<(Arc<Store>, Machine)
     Ok((store, machine))
 }
 
-/// Purges entries that contain only truncated records. openraft purges an entry only if a snapshot
-/// covers it, so this function requests a snapshot before the purge. While openraft is sending a
-/// snapshot to a follower, it does not purge, so this function retries.
+/// Purges entries that contain only truncated records. This function first requests a snapshot,
+/// because openraft purges an entry only if a snapshot covers it. openraft does not purge while it
+/// is sending a snapshot to a follower. So this function retries the purge.
 async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) {
     let mut progress = applied.progress();
     let mut done = 0;

@@ -3,8 +3,8 @@
 //! The *checkpoint* file holds a recent state, so a restart replays only the entries after that
 //! state. The *snapshot* file holds the state just before the oldest retained entry. New members
 //! start from the snapshot. Invariant: a checkpoint covers only entries that are already on disk.
-//! Invariant: a snapshot covers only entries whose records were truncated, because openraft deletes
-//! every covered entry.
+//! Invariant: the snapshot never covers a retained entry, because openraft would then delete that
+//! entry.
 
 use std::io;
 use std::ops::Range;
@@ -128,7 +128,8 @@ impl Machine {
             None => State::default(),
         };
         // If the node crashed while it installed a snapshot, the log may still contain obsolete
-        // entries. openraft will purge them at startup, so tell the store where the snapshot ends.
+        // entries. At startup, openraft will purge them. Tell the store where the snapshot ends,
+        // because the log must begin there after the purge.
         if let Some(applied) = state.applied {
             store.installed(applied, state.next_offset);
         }

@@ -37,7 +37,7 @@ type RpcError = RPCError<Types>;
 /// The answer to one AppendEntries request.
 type Appended = Result<StreamAppendResult<Types>, RpcError>;
 
-/// Creates the connections of one log.
+/// Creates one log's connections to the other nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
     pub(crate) log: Arc<str>,

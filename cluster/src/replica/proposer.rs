@@ -3,7 +3,7 @@
 //! The proposer batches pending operations into one entry. It builds the next entry only after the
 //! previous entry is applied, so it always sees the current state. It uses that state to detect
 //! retries and to check expected offsets. Invariant: if the leader changes after these checks but
-//! before the append, openraft rejects the entry (`with_leader`).
+//! before the append, openraft's `with_leader` check rejects the entry.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -170,8 +170,8 @@ fn size(proposal: &Proposal) -> usize {
     32 + proposal.proposed.records.iter().map(|record| record.len() + 4).sum::<usize>()
 }
 
-/// One pair per waiting caller. The pair holds the operation's index in the entry and the caller's
-/// reply channel.
+/// One pair per waiting caller. The first element is the operation's index within the entry. The
+/// second is the caller's reply channel.
 type Writers = Vec<(usize, oneshot::Sender<Answer>)>;
 
 /// Restrictions on what the leader may append. They depend on the members' disk space and format

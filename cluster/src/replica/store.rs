@@ -1,10 +1,10 @@
 //! The Raft log storage, built on Stonelog.
 //!
-//! Each Raft entry is one Stonelog record, stored at the offset that equals its Raft index. User
-//! records are numbered separately: this module sets each entry's `first_offset`. Invariant: an
-//! entry is readable as soon as it is appended. Invariant: a vote is saved only after all
-//! previously appended entries are on disk. Invariant: if a crash interrupts a purge, the next
-//! `open` completes the purge.
+//! Each Raft entry is one Stonelog record, stored at the offset that equals its Raft index. The
+//! user records in an entry have their own offsets, which this module assigns by setting
+//! `first_offset`. Invariant: an entry is readable as soon as it is appended. Invariant: a vote is
+//! saved only after all previously appended entries are on disk. Invariant: if a crash interrupts a
+//! purge, the next `open` completes the purge.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -29,7 +29,7 @@ use crate::rules::{Rule, broken};
 /// The size limit for the cache of recent entries. The cache helps because the followers and the
 /// state machine usually read an entry soon after it is appended.
 const RECENT_BYTES: usize = 16 << 20;
-/// About how many bytes the leader reads at a time when it sends entries to a follower.
+/// To send entries to a follower, the leader reads them in chunks of about this many bytes.
 const PIECE_BYTES: usize = 1 << 20;
 
 const VOTE: &str = "raft.vote";
@@ -100,7 +100,7 @@ impl Tail {
         }
     }
 
-    /// Removes the entries outside of `kept` from memory.
+    /// Removes all entries from memory, except those in the range `kept`.
     fn retain(&mut self, kept: Range<u64>) {
         self.recent.retain(|entry| kept.contains(&entry.index()));
         self.recent_bytes = self.recent.iter().map(Entry::bytes).sum();
@@ -145,8 +145,8 @@ impl Store {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Saves a fatal error, so that `failure()` can return it later. openraft cannot provide the
-    /// error, because it keeps only the message text.
+    /// Saves a fatal error, so that `failure()` can return it later. The crate openraft keeps only
+    /// the error's message, not the error itself.
     pub(crate) fn failed(&self, error: io::Error) -> io::Error {
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         failure.get_or_insert_with(|| Failure::of(&error));
@@ -212,7 +212,7 @@ impl Store {
                 return Err(damaged(format!("entry {} came where entry {index} is next", entry.log_id)));
             }
             // The leader has already set `first_offset` in the entries that it sends. Reject an
-            // entry if this value differs from the local `next_offset`.
+            // entry if its `first_offset` differs from the local `next_offset`.
             if entry.first_offset != 0 && entry.first_offset != next_offset {
                 return Err(damaged(format!(
                     "entry {} begins at offset {} on the leader, and at {next_offset} here",
@@ -307,7 +307,7 @@ impl Store {
         entry.transpose()
     }
 
-    /// Returns the first entry to keep after the records below `offset` are truncated. The last
+    /// For a front truncation at `offset`, returns the index of the first entry to keep. The last
     /// applied entry, at index `end - 1`, is always kept.
     pub(crate) fn cut(&self, offset: u64, end: u64) -> io::Result<u64> {
         Ok(self.find(offset, end)?.min(end.saturating_sub(1)))
@@ -496,8 +496,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
         I::IntoIter: Send,
     {
         let mut entries = entries.into_iter().peekable();
-        // If `first_offset` is still 0 (not set), this node has just created the entries as the
-        // leader.
+        // If `first_offset` is still 0 (not set), this node is the leader and has just created
+        // these entries.
         let is_own = entries.peek().is_some_and(|entry| entry.first_offset == 0);
         let entries = self.number(entries).map_err(|error| self.failed(error))?;
         if entries.is_empty() {

@@ -12,7 +12,7 @@ use stonelog::disk::{Disk, OsDisk};
 use super::cluster::{Cluster, contents};
 use crate::{Error, Node, offline};
 
-/// Runs `log-repair` on the log "orders" of a node. Returns its exit code and its output.
+/// Runs `log-repair` on the log "orders" of a node. Returns the tool's exit code and output.
 fn log_repair(words: &[&str], directory: &Path) -> (u8, String) {
     #[derive(Clone, Default)]
     struct Output(Arc<Mutex<Vec<u8>>>);

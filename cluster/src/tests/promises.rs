@@ -295,8 +295,8 @@ async fn records_are_deleted_when_they_are_too_old() {
     assert_eq!(orders.append(b"c").await.unwrap(), 2);
 }
 
-/// In a two-member cluster, a majority means both members. So each log needs a member's own vote to
-/// remove that member.
+/// In a two-member cluster, a majority means both members. So the leaving member must vote for its
+/// own removal, in every log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_can_stop_as_soon_as_it_was_removed() {
     for (caller, leaving) in [(0, 0), (0, 1), (1, 0), (1, 1)] {

@@ -23,7 +23,7 @@ use crate::replica::machine::Machine;
 use crate::replica::store::Store;
 use crate::runtime::{random, seed};
 
-/// Opens the log in `directory` in the same way as a node.
+/// Opens the log in `directory`, just as a real node does.
 pub(super) fn open(disk: Arc<dyn Disk>, directory: &Path) -> std::io::Result<(Arc<Store>, Machine)> {
     let io = Io::of(&*disk);
     let log = Options::new()
@@ -62,7 +62,7 @@ struct Model {
     durable: usize,
     /// The indexes at which the log may start after a power cut. Each purge moves the start.
     starts: Vec<usize>,
-    /// The votes that the storage may contain.
+    /// After the storage is reopened, its vote must be one of these values.
     votes: Vec<Option<Vote>>,
 }
 

@@ -58,8 +58,8 @@ pub(crate) struct BackupArguments {
 
 /// Restores a log from a backup.
 ///
-/// Records that were appended after the backup are not restored. The restored log continues after
-/// the backup's last record.
+/// Records that were appended after the backup are not restored. In the restored log, new records
+/// follow the backup's last record.
 #[derive(Debug, clap::Args)]
 #[command(after_help = RESTORE_EXAMPLES)]
 pub(crate) struct RestoreArguments {

@@ -102,7 +102,8 @@ impl Builder {
 
     /// Opens the log, even after a crash.
     pub(super) fn open(&mut self, policy: DamagePolicy) -> Result<Log, Failure> {
-        // The disk is writable even after a simulated crash, because `crash` restores the power.
+        // The disk is writable even after a simulated power cut, because `Self::crash` turns the
+        // power back on.
         self.closed = false;
         let options = Options::new()
             .segment_bytes(MIN_SEGMENT_BYTES)
@@ -321,8 +322,8 @@ impl Builder {
         Ok(())
     }
 
-    /// Creates an unrelated log with `count` records. Then overwrites the file `name` in the
-    /// practice log with the unrelated log's version.
+    /// Creates an unrelated log with `count` records. Then copies the file `name` from that log
+    /// into the practice log, replacing the original.
     pub(super) fn take_from_another_log(&mut self, name: &str, count: u64) -> Result<(), Failure> {
         const ANOTHER: &str = "another";
         let mut other = Builder::new(&self.directory.join(ANOTHER), self.disk.random());

@@ -1,8 +1,9 @@
 //! A simulated disk for practice logs. If the seed is the same, `demo` always writes the same
 //! bytes.
 //!
-//! Random numbers come from the seed. The clock advances by a fixed step. Background jobs run in
-//! the calling thread. `cut_power` simulates a crash: every write after that call fails.
+//! Random numbers come from the seed. Each call of `now_millis` advances the clock by
+//! `STEP_MILLIS`. Background jobs run in the calling thread. `cut_power` simulates a crash: every
+//! write after that call fails.
 
 use std::io;
 use std::path::Path;
@@ -39,7 +40,7 @@ impl DemoDisk {
         self.dead.store(true, Ordering::Relaxed);
     }
 
-    /// Returns a copy of this disk that has power again.
+    /// Returns a copy of this disk. In the copy, the power is on again.
     pub(super) fn powered_again(&self) -> DemoDisk {
         DemoDisk { dead: Arc::new(AtomicBool::new(false)), ..self.clone() }
     }

@@ -166,8 +166,7 @@ fn torn_tail(builder: &mut Builder) -> Result<(), Failure> {
     let last = builder.find(RECORDS - 1)?;
     let bytes = last.bytes();
     let half = (bytes.start + (bytes.end - bytes.start) / 2).next_multiple_of(8);
-    // Zero 16 bytes beyond the record too, to erase the mark that follows it. A mark is a frame
-    // without a record.
+    // Also erase the 16-byte mark that follows the record. A mark is a frame without a record.
     let what = format!("the second half of record {} was not written", RECORDS - 1);
     builder.zero(&names::store(last.id), half..bytes.end + 16, Some(RECORDS - 1), &what)
 }

@@ -78,7 +78,7 @@ impl Printer<'_> {
             error => {
                 self.note(offset, &error)?;
                 // Jump to the next readable record. Trying each offset could be too slow, because a
-                // damaged file can lack very many records.
+                // huge number of records may be missing.
                 let next = log.readable_from(follower.offset()).min(end);
                 if next <= follower.offset() {
                     return Ok(follower);

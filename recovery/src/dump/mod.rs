@@ -39,8 +39,8 @@ pub(crate) struct Arguments {
     /// Stops printing before this offset.
     #[arg(long, default_value_t = u64::MAX, hide_default_value = true, value_name = "OFFSET")]
     to: u64,
-    /// Prints only records that were written at this time or later: `2026-01-31T12:00:00Z`,
-    /// `2026-01-31`, or `'2h ago'`. The default time zone is UTC.
+    /// Prints only records that were written at this time or later. Examples:
+    /// `2026-01-31T12:00:00Z`, `2026-01-31`, or `'2h ago'`. The default time zone is UTC.
     #[arg(long, value_name = "TIME", value_parser = time::parse, conflicts_with = "frames")]
     since: Option<SystemTime>,
     /// Prints only records that were written before this time.

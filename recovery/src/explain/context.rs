@@ -21,7 +21,7 @@ use crate::lock::{self, Holder};
 use crate::next_opening::NextOpening;
 use crate::read_only::{ReadOnlyDisk, StoreSource};
 
-/// The facts about the log that an explanation needs.
+/// What `explain` needs to know about the log.
 pub(super) struct Context {
     pub(super) disk: ReadOnlyDisk,
     pub(super) findings: Findings,

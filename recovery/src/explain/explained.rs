@@ -28,7 +28,7 @@ pub(super) struct Explained {
     pub(super) facts: Vec<Fact>,
     /// The bytes to print.
     pub(super) shown: Vec<Piece>,
-    /// The findings that `check` reports for the range `bytes`.
+    /// The findings that `check` reports for the byte range in `self.bytes`.
     pub(super) findings: Vec<Finding>,
     /// A command to try next.
     pub(super) next: String,

@@ -309,8 +309,8 @@ fn checksum(
     }
 }
 
-/// Adds facts to `told`: whether the record is part of the log, and whether the record was
-/// acknowledged.
+/// Explains whether the record is part of the log, and whether it was acknowledged. Adds these
+/// facts to `told`.
 pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option<u64>) {
     let (context, store) = (around.context, around.store);
     if store.apart {

@@ -75,7 +75,8 @@ macro_rules! codes {
                 }
             }
 
-            /// The default certainty of this code, and the reason for that certainty.
+            /// The default `Certainty` of findings with this `Code`, and the reason for that
+            /// certainty.
             pub(crate) const fn certainty(self) -> (Certainty, &'static str) {
                 match self {
                     $(Code::$variant => (Certainty::$certainty, $because),)*

@@ -87,7 +87,7 @@ impl Finding {
         self
     }
 
-    /// Overrides the default certainty, which comes from the finding's code.
+    /// Overrides the default certainty. The default depends on `self.code`.
     pub(crate) fn only(mut self, sure: Certainty, because: &'static str) -> Finding {
         (self.sure, self.because) = (sure, because);
         self
@@ -97,7 +97,7 @@ impl Finding {
         self.code.severity() == Severity::Damage
     }
 
-    /// Describes the effect on the data.
+    /// Describes how the problem affects the log's data.
     pub(crate) fn effect(&self) -> String {
         match &self.offsets {
             Some(offsets) if self.is_damage() => format!("{} cannot be read", output::records(offsets)),

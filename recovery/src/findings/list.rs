@@ -26,7 +26,7 @@ use crate::output::{self, records};
 pub(crate) struct Seen<'a> {
     /// The findings of the library.
     pub(crate) findings: &'a Findings,
-    /// This log's store files that were renamed, or moved into a subdirectory.
+    /// Store files that belong to this log, but were renamed or moved into a subdirectory.
     pub(crate) strays: &'a [Stray],
     /// The stores found in the directory. Used only when the MANIFEST is missing or damaged.
     pub(crate) orphans: &'a [OrphanStore],

@@ -14,9 +14,9 @@ use super::code::Code;
 use super::finding::Finding;
 use crate::output;
 
-/// Finds this log's store files that were renamed, or moved into a subdirectory. Skips the search
-/// if the directory looks normal. A normal directory has an intact MANIFEST, all listed stores, and
-/// no unknown files.
+/// Finds stores that belong to this log, but were renamed or moved into a subdirectory. Skips the
+/// search if the directory looks normal. A normal directory has an intact MANIFEST, all listed
+/// stores, and no unknown files.
 pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
     let listing = &findings.listing;
     let uuid = match &findings.manifest {
@@ -49,7 +49,8 @@ pub(crate) fn other_logs(survey: &Survey) -> Vec<Finding> {
         Finding::new(Code::Unnamed, "this file contains a store of another log", next)
             .in_file(output::escaped(file.path().as_os_str().as_encoded_bytes()))
     };
-    // `E-HEAD` already reports a file that has replaced one of this log's stores.
+    // Skip files that have replaced one of this log's stores. They are already reported as
+    // `E-HEAD`.
     let is_listed = |file: &FileAt| {
         let id = file.path().to_str().and_then(names::id_of_store);
         findings.segments.iter().any(|segment| Some(segment.id) == id)

@@ -31,7 +31,7 @@ const MOST_SPANS: usize = 2048;
 pub(crate) enum State {
     /// Reserved space, all zeros.
     Preallocated,
-    /// Truncated records whose bytes are still in the file.
+    /// Records that `truncate_front` removed from the log. Their bytes are still in the file.
     Truncated,
     /// Intact data.
     Clean,
@@ -115,7 +115,7 @@ pub(crate) struct Bar {
     /// The length of the bar in bytes. If the file is missing or too short, the bar has the file's
     /// expected length.
     pub(crate) length: u64,
-    /// The position where the segment ends, if the segment is sealed.
+    /// The position where the segment ends. `None` if the segment is not sealed.
     pub(crate) sealed_at: Option<u64>,
     pub(crate) worst: State,
     pub(crate) spans: Vec<Span>,
@@ -254,7 +254,7 @@ impl Painter<'_> {
         };
         let mut layers = self.sectors(&segment.store);
         if let Some(scan) = &segment.scan {
-            // Set `torn_from` only if the log will open normally. In a damaged log, `torn_from`
+            // Set `torn_from` only if `Log::open` would succeed. In a damaged log, `torn_from`
             // would wrongly mark the records after the damage as an interrupted write.
             let opens = matches!(self.report.opening, NextOpening::Opens(_));
             let limits = Limits {
@@ -355,7 +355,7 @@ impl Painter<'_> {
         cut.filter(|cut| cut.file == bar.file).map(|cut| (cut.positions.clone(), State::Torn, None))
     }
 
-    /// Adds the damage that `check` reported. Then creates the spans of the bar.
+    /// Adds the damage that `check` reported. Then merges all layers into `bar.spans`.
     fn finish(&self, mut bar: Bar, mut layers: Vec<Layer>, scan: Option<&Outcome>, base: Option<u64>) -> Bar {
         let painted: Vec<Layer> = bar
             .findings
@@ -426,8 +426,8 @@ fn holding(offsets: &Range<u64>, scan: Option<&Outcome>, base: Option<u64>, leng
     start..end.max(start.saturating_add(16))
 }
 
-/// Converts layers to spans that do not overlap. If several layers contain a byte, the byte gets
-/// the worst state.
+/// Converts layers to spans that do not overlap. Where layers overlap, the span gets the worst of
+/// their states.
 fn flatten(length: u64, mut layers: Vec<Layer>) -> Vec<Span> {
     layers.retain_mut(|(bytes, ..)| {
         bytes.end = bytes.end.min(length);

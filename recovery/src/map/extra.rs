@@ -1,5 +1,5 @@
-//! Collects extra facts for the map. Finds the position of the log's first record, and any leftover
-//! bytes after the end of each segment.
+//! Collects extra information for the `map` command. Finds the position of the log's first record,
+//! and any leftover bytes after the end of each segment.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -193,7 +193,7 @@ struct Map<'a> {
 }
 
 impl Map<'_> {
-    /// The offsets of the log, if the MANIFEST is intact.
+    /// Returns the log's offset range, or `None` if the MANIFEST is not intact.
     fn offsets(&self) -> Option<Span> {
         let Reading::Whole { state, .. } = &self.report.findings.manifest else { return None };
         let assessment = self.report.findings.assessment.as_ref()?;

@@ -13,7 +13,7 @@ use super::bars::{Bar, State, cells};
 use crate::findings::{Finding, Severity};
 use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 
-/// Above this number of segments, the map merges neighbouring clean segments into one line.
+/// If a log has more segments than this, the map merges neighbouring clean segments into one line.
 const FOLD_FROM: usize = 24;
 /// The minimum number of neighbouring clean segments to merge into one line.
 const LEAST_FOLD: usize = 3;
@@ -131,7 +131,7 @@ fn fold(bars: &[Bar]) -> Vec<Row<'_>> {
     rows
 }
 
-/// The text before a bar: id, state, offsets and size.
+/// The columns to the left of a segment's bar: id, state, offsets and size.
 fn describe(row: &Row<'_>) -> [String; 4] {
     let offsets = |from: Option<output::Span>, to: Option<output::Span>| match (from, to) {
         (Some(from), Some(to)) => format!("{}..{}", from.start, to.end),

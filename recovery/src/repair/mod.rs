@@ -154,8 +154,8 @@ impl<'a> Task<'a> {
     }
 
     fn progress(&self, output: &Output) -> Progress {
-        // The plan needs one pass over all files (three passes with `--from-stores`). The digest
-        // needs one more pass.
+        // The plan needs one pass over all files (three passes with `--from-stores`). Hashing the
+        // files for the digest needs one more pass.
         let passes = if self.choices.from_stores { 4 } else { 2 };
         Progress::of_directory(self.directory(), passes, !output.is_quiet())
     }
@@ -197,8 +197,8 @@ impl<'a> Task<'a> {
     }
 
     fn planned(&self, disk: &dyn Disk, survey: &Survey) -> Result<Planned, Failure> {
-        // If the end of the log is unknown, the operator sets it with `--accept-loss`. The log ends
-        // where the highest accepted range ends.
+        // If the end of the log is unknown, the operator sets it with `--accept-loss`. The end of
+        // the highest `--accept-loss` range becomes the end of the log.
         let stated_end = self.accepted.iter().map(|range| range.end).max();
         let plan = repair::plan(survey, stated_end)?;
         self.planned_as(plan, disk, survey)

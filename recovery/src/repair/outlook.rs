@@ -19,15 +19,15 @@ pub(crate) struct Outlook {
     pub(crate) other_logs: Vec<Finding>,
     /// The number of compressed or unreadable files that the search skipped.
     unsearched: u64,
-    /// All files that the search skipped. Unlike `unsearched`, this field includes them even when
-    /// the log seems complete.
+    /// All files that the search skipped. If the log seems complete, `unsearched` does not count
+    /// these files, but `skipped` still lists them.
     skipped: Vec<unsearched::Unsearched>,
 }
 
 impl Outlook {
-    /// Searches for all missing records of the log in `directory`, and plans a repair. `seen`
-    /// contains the results of the preceding check, which avoids reading intact stores again.
-    /// Returns `None` on any error. To see the error, the operator can run `log-repair plan`.
+    /// Searches for all missing records of the log in `directory`, and plans a repair. Uses the
+    /// results of the preceding check (`seen`) to avoid reading intact stores again. Returns `None`
+    /// on any error. To see the error, the operator can run `log-repair plan`.
     pub(crate) fn of(
         disk: &dyn Disk,
         directory: &Path,
@@ -81,8 +81,8 @@ impl Outlook {
         }
     }
 
-    /// Reports the records that only a repair would add to the log. Without a repair, the log ends
-    /// at offset `end`.
+    /// Reports the extra records that a repair would add to the log. `end` is the log's end offset
+    /// before the repair.
     pub(crate) fn later_records(&self, directory: &Path, end: Option<u64>) -> Vec<Finding> {
         let finding = |offsets: Range<u64>| {
             Finding::new(Code::TailMoved, Code::TailMoved.meaning(), see_the_plan(directory))

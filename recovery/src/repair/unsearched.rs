@@ -24,8 +24,8 @@ pub(crate) struct Unsearched {
 
 /// Describes the skipped files, except those that the operator has already unpacked.
 pub(super) fn list(directory: &Path, plan: &Plan, survey: &Survey) -> Vec<Unsearched> {
-    // If the end of the log is unknown, the last records can be lost unnoticed. A compressed file
-    // may contain them, so list compressed files even if the plan shows no loss.
+    // If the end of the log is unknown, the plan cannot tell whether the last records are missing.
+    // A compressed file may contain them, so list compressed files even if the plan shows no loss.
     let is_open = survey.state().is_none_or(|state| state.closed.is_none());
     let matters = |skipped: &&Skipped| {
         !plan.loss.is_nothing() || (is_open && !matches!(skipped.obstacle, Obstacle::Unreadable(_)))

@@ -1,4 +1,4 @@
-//! Describes for an operator what caused the damage, and how a repair restores records.
+//! Tells the operator what caused the damage, and how a repair restores records.
 
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! Finds every intact record in the directory of a log.
 //!
-//! This module decides which segment each file contains. If a store has a wrong head or file name,
-//! its frames identify the segment. Unreadable files are reported and skipped.
+//! This module finds out which segment each file belongs to. If a store has a wrong head or file
+//! name, its frames identify the segment. Unreadable files are reported and skipped.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -283,7 +283,8 @@ pub(super) fn add_carved(carved: &Carved, run: &carve::CarvedRun, piece: Piece, 
 }
 
 /// Whether a segment id is plausible. The caller computes the id from a checksum seed and a uuid.
-/// The uuid of another log usually gives a huge id, so this function rejects huge ids.
+/// If the uuid belongs to another log, the computed id is usually huge. So this function rejects
+/// huge ids.
 pub(super) fn is_likely_id(id: u64, found: &Found) -> bool {
     let named = found.manifest.state().map_or(0, |state| state.last_id);
     let highest = found.segments.last_key_value().map_or(0, |(id, _)| *id).max(named);

@@ -24,7 +24,7 @@ const MOST_DEPTH: usize = 16;
 /// The highest plausible MANIFEST generation.
 const MOST_GENERATIONS: u64 = 1 << 24;
 
-/// Searches a file, or all files in a directory.
+/// Searches for records in one file, or in all files of a directory.
 pub(super) fn files(disk: &dyn Disk, source: &Path, wanted: Option<[u8; 16]>) -> Result<Found, Failure> {
     let why = "with --carve, the MANIFEST is ignored".to_string();
     let mut found = Found::new(Manifest::Unusable { word: "not looked for", why });

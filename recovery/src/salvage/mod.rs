@@ -1,8 +1,8 @@
 //! `salvage`: copies every intact record of a damaged log into a new log.
 //!
-//! [`directory`] or [`image`] finds the records. [`place`] decides their offsets. [`write`] writes
-//! the new log. [`report`] prints the result. A salvage never changes the damaged log, so the
-//! operator can try again.
+//! The modules [`directory`] and [`image`] find the records. [`place`] decides their offsets.
+//! [`write`] writes the new log. [`report`] prints the result. A salvage never changes the damaged
+//! log, so the operator can try again.
 
 mod directory;
 mod found;
@@ -68,8 +68,8 @@ pub(crate) struct Arguments {
     /// records are missing between the two segments.
     #[arg(long)]
     guess_offsets: bool,
-    /// The uuid of the log to copy, if SRC contains several logs. The default is the log with the
-    /// most records.
+    /// If SRC contains several logs, this option selects the log to copy. The default is the log
+    /// with the most records.
     #[arg(long, value_name = "UUID")]
     uuid: Option<Uuid>,
     /// Prints JSON instead of text.

@@ -2,10 +2,10 @@
 //! pure.
 //!
 //! The first offset of a segment comes from the MANIFEST, the base sector, or the neighbouring
-//! segments. If that offset is unknown, the segment's records go into the unplaced log
-//! (`DEST-unplaced`). The MANIFEST says which records were removed from the log. Without a
-//! MANIFEST, a segment ends where a segment with a higher id begins. The report counts every record
-//! that the salvage skips.
+//! segments. If that offset is unknown, the segment's records go into a separate log,
+//! `DEST-unplaced`. The MANIFEST says which records were removed from the log. Without a MANIFEST,
+//! a segment ends where a segment with a higher id begins. The report counts every record that the
+//! salvage skips.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -35,7 +35,7 @@ pub(super) struct Placed {
     pub(super) piece: Piece,
     /// The first offset of the segment.
     pub(super) base: u64,
-    /// The offsets of the records that belong to the log.
+    /// The offsets of the records to copy from `piece` into the salvaged log.
     pub(super) offsets: Range<u64>,
 }
 
@@ -219,8 +219,8 @@ fn said_base(id: u64, state: &State) -> Option<u64> {
     segment.base
 }
 
-/// Whether the segment's Seal entry is plausible: can a store of `length` bytes hold the claimed
-/// number of records?
+/// Whether the segment's Seal entry is plausible. The segment's records must fit into `seal.length`
+/// bytes.
 fn is_possible(segment: &SegmentState) -> bool {
     let (Some(base), Some(seal)) = (segment.base, segment.seal) else { return true };
     let most = seal.length.saturating_sub(FIRST_FRAME) / HEADER_BYTES;
@@ -272,9 +272,9 @@ fn next_segment(id: u64, found: &Found) -> Option<u64> {
     }
 }
 
-/// Starts at segment `first`, and counts records to compute where each following segment begins.
-/// Stops at the next segment with a known first offset. If the computed offset differs from the
-/// known offset, the function discards all its results.
+/// Computes where each segment after `first` begins, by adding up the record counts. Stops at the
+/// next segment with a known first offset. If the computed offset differs from the known offset,
+/// the function discards all its results.
 fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement: &mut Placement) {
     let Some(mut end) = bases.get(&first).copied() else { return };
     let mut fits = Vec::new();
@@ -299,8 +299,8 @@ fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement:
 }
 
 /// Computes the first offset of segment `id` from one neighbour. Returns that offset and the
-/// neighbour's id. For two consecutive segments A and B, the computation has two requirements. A
-/// must look complete. B's watermark must prove that all records before B were durable.
+/// neighbour's id. The earlier of the two segments must look complete. The watermark of the later
+/// segment must prove that all records before that segment were durable.
 fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>, wishes: Wishes) -> Option<(u64, u64)> {
     // `--guess-offsets` assumes that a segment ends with its last intact record.
     let end = |segment: &Segment| {
@@ -348,7 +348,7 @@ fn chain_end(segment: &Segment) -> Option<u32> {
 }
 
 /// Returns the offset where the salvage stops copying this segment, and the reason for stopping.
-/// Returns `None` if all the segment's records belong to the log.
+/// Returns `None` if the salvage can copy the whole segment.
 fn limit(
     id: u64,
     segment: &Segment,
@@ -366,8 +366,8 @@ fn limit(
             return Some((seal.next_offset, BEYOND_SEAL));
         }
         let active = state.unsealed().next().is_some_and(|(first, _)| first == id);
-        // Ignore the Close entry if the MANIFEST has lost entries after it. The log may have been
-        // reopened after that Close.
+        // Ignore the Close entry if later entries are missing from the MANIFEST. The log may have
+        // been reopened after that Close.
         let close = state.closed.filter(|close| active && close.length > 0 && !lacks_an_edit(found, state));
         return close.map(|close| (close.next_offset, BEYOND_SEAL));
     }
@@ -377,13 +377,15 @@ fn limit(
     later_base(id, bases).map(|base| (base, LATER_SEGMENT))
 }
 
-/// The lowest first offset among the segments after segment `id`.
+/// Looks at the segments after segment `id`, and returns the lowest offset at which one of them
+/// begins.
 fn later_base(id: u64, bases: &BTreeMap<u64, u64>) -> Option<u64> {
     bases.range(id.saturating_add(1)..).map(|(_, base)| *base).min()
 }
 
-/// Whether the MANIFEST has lost an entry. A non-empty store with an id above `last_id` proves the
-/// loss. Stores with `Origin::Copy` do not count, because they may be unfinished.
+/// Whether the MANIFEST has lost an entry. If a non-empty store has an id above `last_id`, the
+/// entry for that store was lost. Stores with `Origin::Copy` do not count, because they may be
+/// unfinished.
 pub(super) fn lacks_an_edit(found: &Found, state: &State) -> bool {
     let later = found.segments.range(state.last_id.saturating_add(1)..);
     later.into_iter().any(|(_, segment)| segment.origin != Some(Origin::Copy) && !segment.pieces.is_empty())

@@ -1,8 +1,8 @@
 //! Prints the result of a salvage as text or as JSON.
 //!
 //! The report lists missing records, skipped records, conflicts, and anything that the salvage
-//! could not determine. The salvage skips some records on purpose, such as truncated records. It
-//! still counts as complete in that case.
+//! could not determine. The salvage skips some records on purpose, such as truncated records.
+//! Skipping these records does not make the salvage incomplete.
 
 use std::io;
 use std::path::Path;
@@ -284,7 +284,8 @@ impl Report {
         list(output, BAD, "unreadable", unreadable, MOST_SHOWN)
     }
 
-    /// Prints the deliberately skipped records, and the guessed or computed offsets.
+    /// Prints which records were skipped on purpose. Also prints each first offset that was
+    /// computed from another segment.
     fn show_leftovers(&self, output: &mut Output) -> io::Result<()> {
         let plain = Style::new();
         let left_out = self.left_out.iter().map(|left| {

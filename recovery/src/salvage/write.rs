@@ -1,5 +1,5 @@
-//! Writes two new logs. The salvaged log gets the records with known offsets. The unplaced log gets
-//! all other records.
+//! Writes two new logs. The salvaged log gets the records with known offsets. The second log,
+//! called the *unplaced* log, gets the records with unknown offsets.
 //!
 //! This module writes each record once, even if the source has several copies. If the copies
 //! differ, the copy from the newest segment wins, and the report lists a conflict. This module
@@ -23,7 +23,7 @@ use super::records::Records;
 use crate::Failure;
 use crate::output::{self, SCHEMA_VERSION, Span};
 
-/// The report lists at most this many conflicts, but its total includes all conflicts.
+/// The maximum number of conflicts that the report lists. The report still counts all conflicts.
 const MOST_LISTED: usize = 1000;
 
 /// Two different records with the same offset.
@@ -140,7 +140,7 @@ struct Merge<'a> {
 }
 
 impl<'a> Merge<'a> {
-    /// Opens a file at the first record to copy.
+    /// Opens a file, and skips to the first record that must be copied.
     fn open(&mut self, placed: &'a Placed) -> Option<Cursor<'a>> {
         let file = self.found.files.get(placed.piece.file)?;
         let opened = Records::open(self.disk, file, &placed.piece).and_then(|mut records| {
@@ -235,7 +235,8 @@ struct UnplacedRun<'a> {
     segment: Option<u64>,
 }
 
-/// The unplaced log and its `.jsonl` file. The file says where the records were found.
+/// A separate log for the records with unknown offsets. A `.jsonl` file says where these records
+/// were found.
 #[derive(Debug)]
 pub(super) struct Unplaced {
     pub(super) directory: PathBuf,
@@ -245,16 +246,16 @@ pub(super) struct Unplaced {
     pub(super) failed: Vec<String>,
 }
 
-/// Appends `suffix` to `destination`. The result is the path of the unplaced log or of its `.jsonl`
-/// file.
+/// Appends `suffix` to `destination`. Used to name the log for records with unknown offsets
+/// (`DEST-unplaced`), and its `.jsonl` file.
 pub(super) fn unplaced_path(destination: &Path, suffix: &str) -> PathBuf {
     let mut name = destination.file_name().unwrap_or_default().to_os_string();
     name.push(suffix);
     destination.with_file_name(name)
 }
 
-/// Writes the records with unknown offsets to the unplaced log. The records are sorted by file and
-/// position, and get new offsets.
+/// Creates the log `DEST-unplaced` for the records whose offsets are unknown. The records are
+/// sorted by file and position, and get new offsets.
 pub(super) fn unplaced(
     disk: &dyn Disk,
     found: &Found,

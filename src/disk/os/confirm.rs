@@ -2,13 +2,14 @@
 //!
 //! On ext4 and xfs, `fdatasync` can report success although the data is lost. Data in preallocated
 //! blocks is durable only after the filesystem's journal marks these blocks as written. If a cache
-//! flush fails during another thread's journal commit, the filesystem aborts the journal. Our
-//! blocks stay unmarked, but our `fdatasync` reports no error. The abort is still detectable,
-//! because it makes all further metadata changes fail.
+//! flush fails during another thread's journal commit, the filesystem aborts the journal. The log's
+//! blocks are then never marked as written, but the log's `fdatasync` reports no error. The abort
+//! is still detectable, because it makes all further metadata changes fail.
 //!
-//! To detect an aborted journal, the log attempts a metadata change after each sync. It tries to
-//! remove a nonexistent extended attribute from the LOCK file, which is always open. On a healthy
-//! filesystem, this attempt has no effect. With an aborted journal, it returns a disk error.
+//! To detect an aborted journal, the log attempts a metadata change after each sync. It uses the
+//! LOCK file, which is always open. The log tries to remove an extended attribute that this file
+//! does not have. On a healthy filesystem, this attempt has no effect. With an aborted journal, it
+//! returns a disk error.
 //!
 //! Invariant: only `EIO` and `EROFS` count as a disk failure, because other errors can occur on a
 //! healthy disk. After any other error, the log emits a warning and stops checking its syncs.
@@ -61,7 +62,7 @@ impl Confirmation {
     }
 }
 
-/// Detects an aborted journal, without changing any data.
+/// Checks whether the filesystem has aborted its journal. The check changes no data.
 fn change_nothing(lock: &File) -> Result<(), Errno> {
     match rustix::fs::fremovexattr(lock, c"user.stonelog.none") {
         Ok(()) | Err(Errno::NODATA) => Ok(()),
@@ -89,8 +90,8 @@ fn is_needed(lock: &OsFile) -> bool {
     const UNAFFECTED: [u32; 2] = [0x9123_683e, 0x0102_1994];
     // The `statfs` magic numbers of network filesystems and FUSE. The log does not confirm syncs on
     // these filesystems, because their disks are usually remote. The check would cost a round trip,
-    // and could not detect lost data. The order is NFS, SMB (three entries), AFS (two entries),
-    // Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
+    // and could not detect lost data. In order, the numbers stand for NFS, SMB (three entries), AFS
+    // (two entries), Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
     const REMOTE: [u32; 13] = [
         0x6969,
         0x517b,

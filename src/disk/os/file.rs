@@ -65,7 +65,7 @@ impl DiskFile for OsFile {
         self.file.seek_read(buffer, position)
     }
 
-    /// Uses `O_DIRECT`, so that these bytes do not fill the page cache. A direct read never returns
+    /// Uses `O_DIRECT`, so that the read does not fill the page cache. A direct read never returns
     /// stale data, because the kernel flushes dirty pages before the read.
     #[cfg(target_os = "linux")]
     fn read_past_cache_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
@@ -77,7 +77,8 @@ impl DiskFile for OsFile {
 
     #[cfg(target_os = "linux")]
     fn next_data(&self, position: u64) -> io::Result<u64> {
-        // `seek` moves the file's cursor, but no code uses the cursor.
+        // Moving the file's cursor is harmless, because every read and write specifies its own
+        // position.
         match rustix::fs::seek(&self.file, rustix::fs::SeekFrom::Data(position)) {
             Ok(data) => Ok(data),
             // There is no more data, only a hole up to the end of the file.

@@ -1,4 +1,4 @@
-//! Limits for open files and maps. All logs of a process share these limits.
+//! Limits for open files and memory maps. All logs of a process share these limits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -49,7 +49,8 @@ impl OsDisk {
     /// limit. At twice the limit, the logs stop creating maps and use normal reads instead.
     ///
     /// If the operating system refuses to create a map, the log uses normal reads for that file.
-    /// The logs also close half of their maps, to free address space for the rest of the program.
+    /// In that case, all logs also close half of their maps, to free address space for the rest of
+    /// the program.
     pub fn set_max_maps(maps: usize) {
         maps::set_limit(maps);
     }

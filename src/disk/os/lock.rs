@@ -117,8 +117,8 @@ fn is_contended(error: &io::Error) -> bool {
     error.kind() == contended.kind() || error.raw_os_error() == contended.raw_os_error()
 }
 
-/// Whether LOCK is the file's only name. If LOCK is a hard link to an unrelated file, writing the
-/// process id would damage that file.
+/// Whether the `LOCK` file has no other hard links. If LOCK is a hard link to an unrelated file,
+/// writing the process id would damage that file.
 fn is_only_lock(file: &OsFile) -> bool {
     #[cfg(unix)]
     return file.file.metadata().is_ok_and(|status| std::os::unix::fs::MetadataExt::nlink(&status) <= 1);
@@ -134,8 +134,8 @@ fn leave_process_id(file: &OsFile) -> io::Result<()> {
     file.set_length(line.len() as u64)
 }
 
-/// Returns the process id in the lock file, or `None`. Parses only the first line, because digits
-/// of the previous holder's id may follow it.
+/// Returns the process id in the lock file, or `None`. Parses only the first line, because the rest
+/// of the file may contain leftover digits of an older process id.
 fn read_process_id(file: &OsFile) -> Option<u32> {
     let mut text = [0; 16];
     let length = read_up_to(file, &mut text, 0).ok()?;

@@ -31,7 +31,7 @@ use crate::disk::{Background, Closing, DirectoryEntry, Disk, DiskFile, Entered, 
 
 /// The flags for opening a directory. Syncing and listing need read access.
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
-/// In a system call, this name means the directory itself.
+/// The relative path of the directory itself, for use in system calls.
 const ITSELF: &str = ".";
 
 #[derive(Debug)]
@@ -52,8 +52,8 @@ pub(super) struct Directory {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Creation {
     pub(super) permissions: Permissions,
-    /// The owner of new files. `None` means the current user. For example, when root repairs a
-    /// service's log, the new files must belong to the service's user.
+    /// The owner of new files. `None` means the current user. A different owner is needed, for
+    /// example, when root repairs another user's log.
     pub(super) owner: Option<(Uid, Gid)>,
 }
 

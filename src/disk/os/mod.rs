@@ -43,14 +43,14 @@ use self::file::OsFile;
 use self::permissions::Permissions;
 use super::{Background, DirectoryEntry, Disk, DiskFile, Entered, Identity, LockAttempt, OpenMode};
 
-/// The operating system's disk, clock and process.
+/// Gives access to the real filesystem, clock and process id.
 #[derive(Debug, Clone, Copy)]
 pub struct OsDisk {
     permissions: Permissions,
 }
 
-/// The operating system's disk. By default, only the user of this process can access new files. See
-/// [`Options::file_mode`](crate::Options::file_mode).
+/// The operating system's disk. By default, only the user who runs this process can access new
+/// files. See [`Options::file_mode`](crate::Options::file_mode).
 #[allow(non_upper_case_globals, reason = "used like the value of a unit struct")]
 pub const OsDisk: OsDisk = OsDisk { permissions: Permissions::OWNER_ONLY };
 
@@ -135,8 +135,8 @@ impl Disk for OsDisk {
         Ok(())
     }
 
-    /// This disk cannot check syncs, because the check needs the lock file of an open log
-    /// directory.
+    /// Always returns `Ok`. Confirming a sync requires the LOCK file of an open log, and `OsDisk`
+    /// does not have that file.
     fn confirm_sync(&self) -> io::Result<()> {
         Ok(())
     }

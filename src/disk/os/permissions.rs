@@ -1,4 +1,4 @@
-//! The modes of new files and directories.
+//! The Unix permissions (modes) of new files and directories.
 //!
 //! Invariant: by default, only the log's owner can access the log. Even read access is a risk. A
 //! user who can read LOCK or the directory can take the lock and block all writers.
@@ -23,7 +23,7 @@ impl Permissions {
         self.file_mode
     }
 
-    /// Users who can read the files can also list and enter directories.
+    /// The mode of new directories: the file mode, plus an execute bit for each read bit.
     pub(super) const fn directory(self) -> u32 {
         self.file_mode | (self.file_mode & 0o444) >> 2
     }

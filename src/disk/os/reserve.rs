@@ -1,7 +1,7 @@
 //! Reserves space in a file, so that later writes cannot run out of space.
 //!
 //! Invariant: reserving space never writes to the existing part of the file, because other threads
-//! may be writing there. glibc's `posix_fallocate` breaks this rule if the filesystem lacks
+//! may be writing there. In glibc, `posix_fallocate` breaks this rule if the filesystem lacks
 //! `fallocate` (ext2, ext3, NFS, some FUSE filesystems). In that case, glibc reads one byte of
 //! every block and writes it back. If another thread writes a record between these two steps, glibc
 //! overwrites one byte of that record.
@@ -15,14 +15,14 @@ use std::io;
 
 use crate::disk::{DiskFile, write_all_at};
 
-/// The number of zeros in one write.
+/// Zeros are written in chunks of this many bytes.
 const ZERO_BYTES: usize = 64 * 1024;
 
 /// Makes the file at least `length` bytes long, and reserves space for all these bytes.
 ///
 /// During the call, other threads may write to the existing part of the file. They must not change
-/// the file's length. If the call fails, it restores the original length. Blocks that it has
-/// already allocated within that length stay allocated.
+/// the file's length. If the call fails, it restores the original length. But it does not free
+/// newly allocated blocks in the original part of the file.
 pub(super) fn reserve(handle: &File, file: &dyn DiskFile, length: u64) -> io::Result<()> {
     if length == 0 {
         return Ok(());
@@ -60,9 +60,9 @@ fn allocate(handle: &File, length: u64) -> io::Result<()> {
     fs2::FileExt::allocate(handle, length).map_err(|_| io::ErrorKind::Unsupported.into())
 }
 
-/// Writes zeros from `old` to `length`. Does not fill holes before `old`, because another thread
-/// may be writing records there. These holes stay unallocated, so writing to them can fail on a
-/// full disk. The log handles that error.
+/// Fills the byte range `old..length` with zeros. Does not fill holes before `old`, because another
+/// thread may be writing records there. These holes stay unallocated, so writing to them can fail
+/// on a full disk. The log handles that error.
 fn extend_with_zeros(file: &dyn DiskFile, old: u64, length: u64) -> io::Result<()> {
     if length <= old {
         return Ok(());

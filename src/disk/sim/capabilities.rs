@@ -1,7 +1,7 @@
 //! The guarantees of the simulated device and its filesystem.
 //!
 //! Invariant: the defaults model the worst behavior of real disks. The exception is
-//! `unwritten_bytes`: by default, appended bytes read as zeros if they are lost in a power failure.
+//! `unwritten_bytes`: if appended bytes are lost in a power failure, reads return zeros by default.
 //! Most filesystems behave this way. Do not change that default, because tests with saved seeds
 //! depend on it.
 
@@ -48,7 +48,7 @@ impl Default for Capabilities {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum UnwrittenBytes {
-    /// If appended bytes are lost in a power failure, the file ends before those bytes. This
+    /// If a file loses appended bytes in a power failure, its length shrinks to exclude them. This
     /// setting models ext4 with `data=ordered`.
     Never,
     /// After a power failure, a file may keep its increased length but lose the appended bytes.

@@ -35,7 +35,7 @@ impl Chance {
     }
 }
 
-/// Returns a word in which every bit depends on all bits of `word`.
+/// Hashes `word`. Every output bit depends on all input bits.
 pub(super) const fn scramble(word: u64) -> u64 {
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -57,7 +57,8 @@ impl Digest {
         self.state = scramble(self.state.rotate_left(5) ^ word);
     }
 
-    /// Adds the bytes and their length, so that "ab","c" and "a","bc" have different hashes.
+    /// Hashes both the length and the bytes, so that `["ab", "c"]` and `["a", "bc"]` have different
+    /// hashes.
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
         self.word(bytes.len() as u64);
         // Four independent hashes, which the processor computes in parallel.

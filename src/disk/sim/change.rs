@@ -1,7 +1,8 @@
 //! A pending change: it is in the cache, but it is not durable yet.
 //!
 //! Invariant: each directory change contains all the information that is needed to apply it. For
-//! example, a rename contains the file's id, so applying it needs no lookup of the old name.
+//! example, a pending rename includes the file's id, so the disk does not have to look up the old
+//! name.
 
 use std::sync::Arc;
 
@@ -68,7 +69,7 @@ impl Change {
         one.into_iter().chain(other)
     }
 
-    /// Returns the target directory of a rename across directories.
+    /// If this change is a rename into another directory, returns that directory.
     pub(super) fn moves_into(&self) -> Option<u64> {
         match self {
             Self::Rename { from, to, .. } if from.0 != to.0 => Some(to.0),

@@ -123,8 +123,8 @@ impl Content {
         self.extend(length);
     }
 
-    /// Returns all bytes of the file, or `None` if they do not fit into memory. A sparse file can
-    /// be larger than the memory.
+    /// Returns all bytes of the file, or `None` if they do not fit into memory. The length of a
+    /// sparse file can exceed the available memory.
     pub(super) fn to_vec(&self) -> Option<Vec<u8>> {
         let length = usize::try_from(self.length).ok()?;
         let mut bytes = Vec::new();
@@ -153,7 +153,7 @@ fn offset_in_page(position: u64) -> usize {
     usize::try_from(position % PAGE).unwrap_or(0)
 }
 
-/// Copies the first bytes of `from`, as many as fit into `into`.
+/// Copies the slice `from` to the slice `into`. Stops at the end of the shorter slice.
 fn copy(into: &mut [u8], from: &[u8]) {
     let count = into.len().min(from.len());
     if let (Some(into), Some(from)) = (into.get_mut(..count), from.get(..count)) {

@@ -1,4 +1,4 @@
-//! Damage to a disk that is not in use: flipped bits, blank sectors, files copied by mistake.
+//! Simulates damage on an idle disk: flipped bits, blank sectors, and files copied by mistake.
 //!
 //! Invariant: the damage is durable. Each function syncs the whole disk before it damages a file,
 //! so no pending write can overwrite the damage.
@@ -12,9 +12,9 @@ use super::change::Entry;
 use super::content::Content;
 use super::medium::Medium;
 
-/// These methods read and damage files while no program uses the disk. They do not count as steps,
-/// and injected faults do not affect them. Each method that changes a file syncs the whole disk
-/// before and after the change.
+/// These methods read and damage files while no program uses the disk. `SimDisk::steps` does not
+/// count them, and injected faults do not affect them. Each method that changes a file syncs the
+/// whole disk before and after the change.
 impl SimDisk {
     /// Returns the bytes of a file, including unsynced changes. Returns `None` if the file does not
     /// exist.

@@ -1,9 +1,9 @@
 //! Faults of a running disk: errors, interruptions, short writes, and syncs that return success but
 //! lose data.
 //!
-//! This module decides which call fails. `medium` decides what happens to the file. Invariant: the
-//! countdown to a fault includes only one kind of call. For example, `write_error(3)` makes the
-//! third write fail, regardless of any reads or syncs.
+//! This module decides which call fails. The module `medium` decides what happens to the file.
+//! Invariant: each fault has a counter that counts only one kind of call. For example,
+//! `write_error(3)` makes the third write fail, regardless of any reads or syncs.
 
 use std::io;
 
@@ -23,7 +23,7 @@ pub enum Fault {
     Error {
         /// The operation to count.
         operation: Operation,
-        /// Which call fails. 1 is the next call.
+        /// Selects the call that fails. The value 1 means the next call.
         nth: u64,
         /// The error to return.
         error: FaultError,
@@ -33,10 +33,10 @@ pub enum Fault {
     /// time. After this fault, every [`Operation::ConfirmSync`] fails until the next boot or
     /// [`SimDisk::clear_faults`](super::SimDisk::clear_faults).
     FalseSync {
-        /// The number of the affected sync. The value 1 means the next sync.
+        /// Which sync is affected. The value 1 means the next sync.
         nth: u64,
     },
-    /// The n-th write accepts only a part of its bytes.
+    /// The n-th write call writes fewer bytes than requested.
     ShortWrite {
         /// Which write is affected. 1 is the next write.
         nth: u64,
@@ -44,8 +44,8 @@ pub enum Fault {
     /// While this fault is active, each write has a 50% chance of accepting only some of its bytes.
     ShortWrites,
     /// The n-th write reports success, but its bytes stay in the cache, even after a sync. They are
-    /// readable until the next power loss. The file's length changes as for a normal write. Writing
-    /// to an affected sector again repairs that sector.
+    /// readable until the next power loss. The file's length changes as for a normal write. An
+    /// affected sector is repaired when it is written again.
     ///
     /// The disk reports no error, so only a checksum can detect the lost write.
     LostWrite {
@@ -100,7 +100,7 @@ impl Fault {
     }
 }
 
-/// The error of an injected fault.
+/// The error that a call returns when an injected fault makes it fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FaultError {
@@ -126,7 +126,7 @@ impl FaultError {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Fate {
     Proceed,
-    /// A write accepts only a part of its bytes.
+    /// A short write: only some of the bytes are written.
     Short,
     /// A sync loses data, but returns success.
     False,

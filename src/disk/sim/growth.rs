@@ -30,8 +30,8 @@ pub(super) fn apply(durable: &mut Content, change: &Change) {
     }
 }
 
-/// Copies whole sectors into the durable bytes. The durable file does not grow beyond `length`,
-/// which is the file's length in the cache.
+/// Writes whole sectors to the durable version of a file. The durable file does not grow beyond
+/// `length`, which is the file's length in the cache.
 pub(super) fn lay(durable: &mut Content, position: u64, image: &[u8], length: u64) {
     let end = position.saturating_add(image.len() as u64).min(durable.length().max(length));
     let count = usize::try_from(end.saturating_sub(position)).unwrap_or(usize::MAX);
@@ -72,8 +72,8 @@ pub(super) struct Growth {
 /// Tracks one file's surviving changes during a simulated power loss.
 #[derive(Debug)]
 struct Grown {
-    /// The file's durable length before the power loss. If a pending truncation reaches the disk,
-    /// this value is capped at the truncated length.
+    /// The file's durable length before the power loss. A pending truncation can lower this value,
+    /// but only if the truncation reaches the disk.
     from: u64,
     /// The byte ranges that reached the disk before the power loss.
     written: Vec<(u64, u64)>,
@@ -140,15 +140,15 @@ impl Growth {
         }
     }
 
-    /// Returns the highest position at which a write can start and still survive the power loss.
-    /// The limit applies only to `UnwrittenBytes::Never`, where a lost append must not leave a gap
-    /// in the file.
+    /// Returns a limit for the start position of a write. A write that starts beyond this limit
+    /// does not survive the power loss. This limit applies only with the setting
+    /// `UnwrittenBytes::Never`. With that setting, a lost append must not leave a gap in the file.
     fn reach(durable: &Content, position: u64, before: u64) -> u64 {
         if durable.length() >= before { durable.length().max(position) } else { durable.length() }
     }
 
-    /// Returns the files that may get stale bytes. The list is always empty for settings other than
-    /// `UnwrittenBytes::Stale`.
+    /// Returns the files that may get stale bytes. If `self.unwritten` is not
+    /// `UnwrittenBytes::Stale`, the list is empty.
     pub(super) fn stale_files(&self) -> Vec<u64> {
         if self.unwritten == UnwrittenBytes::Stale {
             self.files.keys().copied().collect()
@@ -163,8 +163,8 @@ impl Growth {
         let Some(grown) = self.files.get(&file) else { return };
         let mut chance = Chance::new(scramble(self.seed ^ scramble(file)));
         // `way` selects the source of the stale bytes. With 0, the bytes stay zero. With 1, all
-        // bytes come from the same positions in one deleted file. With 2 or 3, each sector gets a
-        // random source.
+        // bytes are copied from one deleted file, and keep their positions. With 2 or 3, the source
+        // is chosen at random for each sector.
         let way = chance.below(4);
         let whole = if way == 1 { recycled.any(&mut chance) } else { None };
         let mut at = grown.from.div_ceil(self.sector).saturating_mul(self.sector);

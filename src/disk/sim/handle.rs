@@ -1,4 +1,4 @@
-//! Open files and held locks of the simulated disk.
+//! The file handles and lock handles of the simulated disk.
 //!
 //! Invariant: if a handle was opened before the last crash, all its calls fail.
 
@@ -118,7 +118,8 @@ impl DiskFile for SimFile {
     }
 
     /// The identity includes the boot counter, so it changes at each crash. A log reopens a file
-    /// only if the identity is unchanged. So a log from before the crash cannot reopen its files.
+    /// only if the identity is unchanged. So a `Log` handle that was created before the crash
+    /// cannot reopen its files.
     fn identity(&self) -> io::Result<Option<FileIdentity>> {
         Ok(Some(FileIdentity { device: u64::from(self.boot), inode: self.file }))
     }

@@ -22,15 +22,16 @@ pub enum Loss {
     Everything,
     /// Keeps the first n changes.
     Prefix(usize),
-    /// Loses change n and the directory changes that depend on it. All other changes survive the
-    /// power loss.
+    /// Loses the change at index n, and any directory change that depends on it. All other changes
+    /// survive the power loss.
     DropOne(usize),
     /// Keeps only some sectors of change n. Keeps all other changes. If change n is not a write,
     /// acts like `DropOne`.
     TearOne(usize),
     /// Uses this seed to keep or lose each change at random. A write may be torn: some sectors
-    /// survive, and others are lost. If a directory change survives, its dependencies survive too.
-    /// [`UnwrittenBytes`](super::UnwrittenBytes) decides what a file contains after a lost append.
+    /// survive, and others are lost. A directory change, such as a rename, survives only together
+    /// with the changes that it depends on. [`UnwrittenBytes`](super::UnwrittenBytes) decides what
+    /// a file contains after a lost append.
     Seeded(u64),
 }
 
@@ -78,9 +79,9 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
         .map(|change| match (change, chance.below(4)) {
             (_, 0) => Keep::No,
             (_, 1) => Keep::Whole,
-            // Half of the writes get a separate decision for each sector. The other half are kept
-            // or lost completely. With only per-sector decisions, a large write would almost always
-            // be torn.
+            // In half of the writes, each sector is kept or lost independently. The other writes
+            // are kept or lost completely. If every sector got its own decision, a large write
+            // would almost always be torn.
             (Change::Write { .. }, _) => Keep::Sectors { seed: chance.next(), spoilt: false },
             (_, 2) => Keep::No,
             _ => Keep::Whole,
@@ -100,7 +101,7 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
     decisions
 }
 
-/// If a change is marked in `kept`, marks the changes that it depends on. For example, a file's
+/// Updates `kept`, so that the dependencies of each kept change are kept too. For example, a file's
 /// rename depends on the file's creation.
 pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabilities: Capabilities) {
     let mut names = BTreeSet::new();

@@ -381,7 +381,7 @@ impl Medium {
         self.bury();
     }
 
-    /// The number of pages that all files together use. A file counts if it has a name or an open
+    /// The total number of pages used by all files. A file counts if it has a name or an open
     /// handle.
     pub(super) fn used_pages(&self) -> u64 {
         let alive = self.files.values().filter(|file| file.names > 0 || file.handles > 0);
@@ -409,8 +409,8 @@ impl Medium {
 
     // ---- durability --------------------------------------------------------------------------
 
-    /// Makes the changes marked in `kept` durable. Includes the directory changes that they depend
-    /// on.
+    /// Makes the changes marked in `kept` durable. If a marked change depends on a directory
+    /// change, both become durable.
     fn persist_marked(&mut self, mut kept: Vec<bool>) {
         keep_foundations(&self.pending, &mut kept, self.capabilities);
         let mut rest = Vec::new();
@@ -521,7 +521,8 @@ impl Medium {
         });
     }
 
-    /// Returns all files and directories that can be reached through durable names.
+    /// Returns all files and directories that are reachable from the root through durable directory
+    /// entries.
     fn durably_named(&self) -> (BTreeSet<u64>, BTreeSet<u64>) {
         let (mut files, mut directories) = (BTreeSet::new(), BTreeSet::from([ROOT]));
         let mut way = vec![ROOT];
@@ -569,8 +570,8 @@ impl Medium {
 
     // ---- digests -----------------------------------------------------------------------------
 
-    /// Hashes all names and bytes. `durable` selects the durable version instead of the cached
-    /// version.
+    /// Hashes all names and bytes. If `durable` is true, hashes the durable state instead of the
+    /// cached state.
     pub(super) fn digest(&self, durable: bool) -> u64 {
         let mut digest = Digest::new();
         self.digest_directory(ROOT, durable, &mut digest);
@@ -578,8 +579,8 @@ impl Medium {
     }
 
     fn digest_directory(&self, directory: u64, durable: bool, digest: &mut Digest) {
-        // The longest path passed to `create_dir` limits the depth of this recursion. The tree
-        // cannot get deeper, because directories cannot be moved.
+        // This recursion is never deeper than the longest path that was passed to `create_dir`. The
+        // tree cannot get deeper, because directories cannot be moved.
         let Some(directory) = self.directories.get(&directory) else { return };
         let entries = if durable { &directory.durable } else { &directory.cache };
         digest.word(entries.len() as u64);

@@ -40,7 +40,7 @@ impl State {
         self.keep_moment(mutation, false, |_| {});
     }
 
-    /// Keeps a copy of the disk in the middle of a write.
+    /// Saves a copy of the disk. In the copy, this write stops after a random number of bytes.
     pub(super) fn note_mid_write(&mut self, file: u64, bytes: &[u8], position: u64) {
         let mutation = self.mutations;
         self.keep_moment(mutation, true, |state| {

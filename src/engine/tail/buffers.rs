@@ -6,8 +6,8 @@ use crate::error::{Error, Result};
 use crate::segment::store::{FIRST_FRAME, Store};
 
 /// `Tail` and `WriteStage` each keep up to this many empty buffers for reuse. Reusing buffers needs
-/// less memory than freeing and reallocating them. The reason is that allocators keep freed memory
-/// in a separate cache for each thread.
+/// less memory than freeing and reallocating them. Allocators keep freed memory in per-thread
+/// caches, where other threads cannot reuse it.
 const MOST_RECYCLED: usize = 2;
 /// The maximum capacity of a reusable buffer.
 const MOST_RECYCLED_BYTES: usize = 2 << 20;
@@ -45,9 +45,9 @@ impl Buffers {
     }
 }
 
-/// Reserves `more` additional bytes in `buffer`. Up to `MOST_RECYCLED_BYTES`, rounds the capacity
-/// up to a power of two. The default growth of `Vec` could exceed that limit, and make the buffer
-/// too large for reuse.
+/// Reserves extra space in `buffer`. `more` is the number of bytes. If the needed capacity is at
+/// most `MOST_RECYCLED_BYTES`, this function rounds it up to a power of two. The default growth of
+/// `Vec` could exceed that limit, and make the buffer too large for reuse.
 #[inline]
 pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
     let more = usize::try_from(more).unwrap_or(usize::MAX);
@@ -59,9 +59,9 @@ pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
 }
 
 /// Loads the next part of the buffer into this CPU's cache, by filling that part with zeros. A
-/// reused buffer may still be in the cache of the CPU that wrote it to the file. Loading many cache
-/// lines at once is faster than loading them one by one. This step makes appending a small record
-/// twice as fast.
+/// reused buffer may still be in another CPU's cache, because that CPU wrote the buffer to the
+/// file. Loading many cache lines at once is faster than loading them one by one. This step makes
+/// appending a small record twice as fast.
 #[inline]
 pub(super) fn touch_ahead(buffer: &mut Vec<u8>, more: u64) {
     const STEP: usize = 16 << 10;

@@ -28,7 +28,7 @@ pub(crate) struct Chunk {
 pub(super) struct FrameAt {
     pub(super) at: usize,
     pub(super) header: Header,
-    /// The checksum of the payload. After `stamp`, the checksum covers the timestamp too.
+    /// The checksum of the payload. After a call to `stamp`, the checksum covers the timestamp too.
     pub(super) checksum: PayloadChecksum,
 }
 
@@ -55,8 +55,8 @@ impl Chunk {
         }
     }
 
-    /// Updates the header of the last frame with `durable_end`. Call `stamp` before this function,
-    /// because the header's checksum covers the timestamp.
+    /// Uses `durable_end` to recompute the lag in the last frame's header. Call `stamp` before this
+    /// function, because the header's checksum covers the timestamp.
     pub(crate) fn restamp(&mut self, durable_end: u64) {
         let Some(FrameAt { at, header, checksum }) = &self.last else { return };
         let offset = self.segment.base + u64::from(header.ordinal);

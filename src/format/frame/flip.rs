@@ -1,9 +1,9 @@
 //! Finds the flipped bit in a damaged frame. The search works only if exactly one bit was flipped.
 //!
 //! Flipping one input bit changes a CRC-32 by a fixed XOR pattern. The pattern depends only on the
-//! bit's distance from the end of the input. Each distance has its own pattern. So the XOR of the
-//! stored and the computed checksum identifies the bit. The search needs one table lookup per byte
-//! of the frame.
+//! bit's distance from the end of the input. Each distance has its own pattern. So `stored_checksum
+//! ^ computed_checksum` identifies the bit. The search needs one table lookup per byte of the
+//! frame.
 //!
 //! By chance, damage to several bits can look like one flipped bit. [`odds`] tells how often that
 //! happens.
@@ -46,7 +46,7 @@ const fn undo() -> [(u32, u32); 256] {
     table
 }
 
-/// Runs the CRC backwards by one byte on `difference`, which is the XOR of two checksums.
+/// Runs the CRC backwards by one byte. The input `difference` is the XOR of two checksums.
 fn earlier(difference: u32) -> u32 {
     let (byte, entry) = UNDO.get((difference >> 24) as usize).copied().unwrap_or((0, 0));
     ((difference ^ entry) << 8) | byte
@@ -57,8 +57,8 @@ fn bit(difference: u32) -> Option<u8> {
     u8::try_from(difference).ok().filter(|mask| mask.is_power_of_two())
 }
 
-/// Finds the single flipped bit that caused a frame's checksum mismatch. `payload` is the checksum
-/// of the payload. The length of the payload is taken from the header.
+/// Finds the single flipped bit that caused a frame's checksum mismatch. The argument `payload` is
+/// the payload's checksum, not its bytes. The length of the payload is taken from the header.
 ///
 /// This function cannot find a flipped bit in the length field. With a wrong length, the caller
 /// hashes too many or too few payload bytes.
@@ -83,7 +83,7 @@ pub(crate) fn flipped_bit(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum,
     None
 }
 
-/// Tells how often damage to several bits looks like one flipped bit. A result of 1000 means once
+/// Estimates how often a multi-bit error looks like a single-bit error. A result of 1000 means once
 /// in 1000 cases. `length` is the payload length in bytes.
 pub(crate) fn odds(length: u32) -> u64 {
     (1 << 32) / (8 * frame_bytes(length))

@@ -42,7 +42,7 @@ impl Shifts {
         table
     }
 
-    /// One step in combining two checksums. `Shifts` gives the formula.
+    /// A helper for combining two checksums. `Shifts` gives the formula.
     fn shifted(&self, checksum: u32, length: u32) -> u32 {
         let mut checksum = checksum;
         for (power, [a, b, c, d]) in self.powers.iter().enumerate() {
@@ -59,7 +59,7 @@ impl Shifts {
 /// The tables are the same for every file.
 static SHIFTS: LazyLock<Shifts> = LazyLock::new(Shifts::new);
 
-/// One step in combining two checksums. `Shifts` gives the formula.
+/// A helper for combining two checksums. `Shifts` gives the formula.
 pub(crate) fn shifted(checksum: u32, length: u32) -> u32 {
     SHIFTS.shifted(checksum, length)
 }

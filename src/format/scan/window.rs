@@ -19,7 +19,7 @@ pub(crate) enum Ahead {
     No,
 }
 
-/// A part of the source in memory.
+/// A buffer that holds a part of a `Source`.
 pub(crate) struct Window<'a, S: Source + ?Sized> {
     source: &'a S,
     pub(crate) end: u64,
@@ -162,7 +162,7 @@ impl<'a, S: Source + ?Sized> Window<'a, S> {
         self.checksum_from(0, start, length).map(PayloadChecksum::from_value)
     }
 
-    /// Updates `checksum` with the `length` bytes at `start`. Reads them in chunks.
+    /// Updates `checksum` with the bytes in `start..start + length`. Reads them in chunks.
     pub(crate) fn checksum_from(&mut self, checksum: u32, start: u64, length: u64) -> Option<u32> {
         let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
         let mut done = 0;

@@ -11,7 +11,7 @@
 //!   stride, so it needs no memory per record.
 //! - *Narrow*: uses a `u32` for each block of 64 records, and a `u16` for each record.
 //! - *Wide*: uses a `u32` for each record. This encoding is needed if a frame is damaged, or if a
-//!   block of 64 records spans over 512 KiB.
+//!   block of 64 records is larger than 512 KiB.
 
 mod chunks;
 
@@ -21,8 +21,8 @@ use super::{NO_FRAME, UNIT_BYTES, unit_of};
 use crate::sync;
 use chunks::Chunks;
 
-/// The field `fixed` or `narrow` has this value until the index switches from that encoding to the
-/// next. The value is never a valid ordinal.
+/// The initial value of the fields `fixed` and `narrow`. Each field gets a real count when the
+/// index switches to the next encoding. No record has the ordinal `u32::MAX`.
 const ENDLESS: u32 = u32::MAX;
 const BLOCK: usize = super::BLOCK_RECORDS as usize;
 
@@ -35,14 +35,15 @@ const BLOCK: usize = super::BLOCK_RECORDS as usize;
 /// whose ordinal is below `count`. Only [`MemoryIndex::truncate`] removes entries.
 #[derive(Debug)]
 pub(crate) struct MemoryIndex {
-    /// The unit of the first record in the segment.
+    /// The unit (position divided by 8) of the first record in the segment.
     first: AtomicU32,
-    /// The distance from one unit to the next, modulo 2^32.
+    /// The distance between the starts of consecutive frames, in 8-byte units (modulo 2^32).
     stride: AtomicU32,
-    /// The number of records in the fixed encoding. The next record is the first entry in `blocks`.
+    /// The number of records that use the fixed encoding (`first` and `stride`). `blocks` starts
+    /// after these records.
     fixed: AtomicU32,
     blocks: Chunks<Block, BLOCK>,
-    /// The number of records in `blocks`. The next record is the first entry in `wide`.
+    /// The number of records in `blocks`. All later records are in `wide`.
     narrow: AtomicU32,
     wide: Chunks<AtomicU32, 1>,
     /// The total record count. New records become visible when this number increases.
@@ -52,9 +53,9 @@ pub(crate) struct MemoryIndex {
 /// The units of 64 consecutive records.
 #[derive(Debug)]
 struct Block {
-    /// The unit of the first record in the block.
+    /// The unit (position divided by 8) of the first record in the block.
     base: AtomicU32,
-    /// The distance of each record's unit from `base`.
+    /// Stores `unit - base` for each record. A unit is a position divided by 8.
     above: [AtomicU16; BLOCK],
 }
 
@@ -106,7 +107,7 @@ impl MemoryIndex {
         Some(ordinal)
     }
 
-    /// Handles a record whose unit cannot be computed from `first` and `stride`. Record 0
+    /// Handles a record whose position cannot be computed from `first` and `stride`. Record 0
     /// initializes `first`, and record 1 initializes `stride`. For any other record, the index
     /// switches to the narrow encoding.
     #[cold]

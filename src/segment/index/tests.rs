@@ -100,7 +100,7 @@ fn the_smallest_form_is_chosen() {
     assert_eq!(round_trip(&positions, 1 << 20), Form::Blocked);
     positions[63] += 8;
     assert_eq!(round_trip(&positions, 1 << 20), Form::Wide);
-    // The distance limit applies only within a block, not between blocks.
+    // The limit of 65535 units applies only within a block, not between blocks.
     positions[63] = 1024 + 64 * 8;
     positions.push((1 << 35) - 8);
     assert_eq!(round_trip(&positions, 1 << 35), Form::Blocked);
@@ -203,8 +203,8 @@ fn a_header_with_a_right_checksum_is_still_not_believed() {
         let file = patched(&fixed, at, bytes);
         assert_eq!(IndexHeader::parse(&file), Err(IndexDefect::Contradiction), "{at}: {bytes:?}");
     }
-    // This header claims `u32::MAX` records with a stride of two units. The unit of the last record
-    // would not fit into 32 bits.
+    // This header claims `u32::MAX` records with a stride of two units. The last record's position,
+    // in 8-byte units, would not fit into 32 bits.
     let file = patched(&patched(&fixed, 28, &[255; 4]), 32, &[255; 8]);
     assert_eq!(IndexHeader::parse(&file), Err(IndexDefect::Contradiction));
 }

@@ -89,7 +89,7 @@ async fn look(log: ReplicatedLog, history: Arc<History>, node: usize) {
         if let Ok(position) = log.position().await {
             history.pass_on(position, last);
         }
-        // Call `catch_up` with a token from another client, which may run on another node.
+        // Call `catch_up` with a position from another client, which may run on another node.
         // Afterwards, check that this node has everything that the other client has seen.
         if let Some((position, seen)) = history.passed_on()
             && log.catch_up(position).await.is_ok()

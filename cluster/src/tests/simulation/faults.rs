@@ -32,8 +32,8 @@ pub(super) enum Fault {
     CutOff,
     /// The network splits into two halves.
     Split,
-    /// The leader loses its connection to the other nodes. The other nodes elect a new leader, and
-    /// then lose power.
+    /// The leader loses its connection to the other nodes. The other nodes elect a new leader. Then
+    /// a power cut stops those nodes.
     Deposed,
     /// Messages are slow.
     Slow,
@@ -121,8 +121,8 @@ impl World {
                 disk.set_capacity(Some(disk.used_bytes() + random() % (64 << 10)));
                 sleep(between(500, 3000)).await;
             }
-            // Some node is not a voter yet. If the test destroyed a disk now, only a minority of
-            // the nodes might still have the data. Simulate a power cut instead.
+            // At least one node is not a voter yet. Destroying a disk now could leave the data on
+            // only a minority of the nodes. Simulate a power cut instead.
             LostDisk | Leave if !self.all_vote() => self.crash(id, true),
             LostDisk => self.replace_disk(id),
             Leave => {

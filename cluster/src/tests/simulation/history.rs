@@ -118,7 +118,7 @@ impl History {
         state.check(next == to, || format!("the consumer moved from {from:?} to {next}, and also to {to}"));
     }
 
-    /// Notes in the history that `node` returned `record` at `offset`.
+    /// Remembers that `node` returned `record` at `offset`.
     pub(super) fn read(&self, node: usize, offset: u64, record: &str) {
         let mut state = self.state();
         let known = state.log.entry(offset).or_insert_with(|| record.to_string()).clone();
@@ -153,7 +153,7 @@ impl History {
         })
     }
 
-    /// Remembers that a client truncates the front of the log at this offset.
+    /// Remembers that a client is about to call `truncate_front(offset)`.
     pub(super) fn truncating(&self, offset: u64) {
         let mut state = self.state();
         state.truncated = state.truncated.max(offset);
@@ -200,8 +200,8 @@ impl History {
         for append in &state.appends {
             if let Some(range) = place(append, &offsets, end)? {
                 inside.extend(range.start + 1..range.end);
-                // An unanswered append may take effect at any later time, so treat the call as
-                // never ending.
+                // An unanswered append may take effect at any later time, so use `u64::MAX` as its
+                // end time.
                 let end = if append.outcome == Outcome::Unknown { u64::MAX } else { append.end };
                 calls.push(Call { start: append.start, end, before: range.start, after: range.end });
             }
@@ -227,8 +227,8 @@ fn offsets(log: &BTreeMap<u64, String>, end: u64) -> Result<BTreeMap<&str, u64>,
     Ok(offsets)
 }
 
-/// Returns the offsets of the records of `append`, or `None` if they are not in the log. Fails if
-/// the log contradicts the outcome that the client saw.
+/// Looks up the records of `append` in the log. Returns their offsets, or `None` if the records are
+/// missing. Fails if the log contradicts the outcome that the client saw.
 fn place(
     append: &Append,
     offsets: &BTreeMap<&str, u64>,
@@ -240,7 +240,7 @@ fn place(
     let range = first.map(|first| first..first + found.len() as u64);
     let whole = range.clone().is_none_or(|range| found.iter().copied().eq(range.map(Some)));
     let matches = match append.outcome {
-        // This append happened after the test's final read, so that read cannot have returned its
+        // This append happened after the test's final read. So the read must not contain these
         // records.
         Outcome::Appended(first) if first >= end => range.is_none(),
         Outcome::Appended(offset) => first == Some(offset),

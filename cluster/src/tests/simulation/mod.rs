@@ -96,7 +96,7 @@ fn simulate(number: u64, plan: Plan) -> Result<Report, String> {
     outcome.map_err(|why| format!("seed {number} of {plan:?}: {why}"))
 }
 
-/// `STONELOG_CLUSTER_SEEDS=first..last` chooses other seeds. See docs/TESTING.md.
+/// `STONELOG_CLUSTER_SEEDS=first..last` overrides the default seeds. See docs/TESTING.md.
 fn seeds(usual: Range<u64>) -> Range<u64> {
     let chosen = std::env::var("STONELOG_CLUSTER_SEEDS").ok();
     match chosen.as_deref().map(|range| range.split_once("..").unwrap()) {

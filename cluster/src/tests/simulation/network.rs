@@ -33,8 +33,8 @@ struct State {
     blocked: BTreeSet<(usize, usize)>,
     /// The maximum delay of a message while the network is slow. `None` means normal speed.
     latency: Option<Duration>,
-    /// How many of every 1,000 messages are lost. A lost message breaks its connection, because a
-    /// TCP stream cannot have gaps.
+    /// The number of lost messages per 1,000 messages. A lost message breaks its connection,
+    /// because a TCP stream cannot have gaps.
     loss: u64,
 }
 
@@ -51,7 +51,8 @@ impl Network {
         self.state().loss = loss;
     }
 
-    /// Blocks all messages from node `from` to node `to`.
+    /// Blocks all messages in one direction: `from` is the sending node, and `to` is the receiving
+    /// node.
     pub(super) fn block(&self, from: usize, to: usize) {
         self.state().blocked.insert((from, to));
     }

@@ -57,7 +57,7 @@ impl Machine {
         self.disk = SimDisk::new(random());
     }
 
-    /// The node's Raft role and term in the log that the clients use.
+    /// The node's Raft role and Raft term for the test's log (`LOG`).
     fn role(&self) -> Option<(Role, u64)> {
         let status = self.node()?.status();
         let log = status.logs.iter().find(|log| log.name == LOG)?;
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// The node that leads the clients' log, if there is one.
+    /// The leader of the log that the clients use. `None` if there is no leader.
     pub(super) fn leader(&self) -> Option<usize> {
         let leaders = self.machines.iter().filter_map(|machine| match machine.role() {
             Some((Role::Leader, term)) => Some((term, machine.id)),
@@ -189,8 +189,8 @@ impl World {
         leaders.max().map(|(_, id)| id)
     }
 
-    /// Whether all nodes are voters in all logs, under their current Raft ids. The test may destroy
-    /// a disk only when this function returns `true`.
+    /// Whether every log lists each node's current Raft id as a voter. The test may destroy a disk
+    /// only when this function returns `true`.
     pub(super) fn all_vote(&self) -> bool {
         let nodes: Vec<Arc<Node>> = self.machines.iter().filter_map(Machine::node).collect();
         let wanted: BTreeSet<u64> = nodes.iter().map(|node| node.host.shared.peers.raft()).collect();

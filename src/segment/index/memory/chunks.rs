@@ -15,8 +15,8 @@ pub(super) const CHUNKS: usize = 89;
 /// Returns which chunk contains a record, and the record's index in that chunk.
 #[inline]
 pub(super) fn place_of(record: u32) -> (usize, usize) {
-    // Add the total capacity of the first four chunks. After this addition, the leading 1 bit and
-    // the next two bits identify the chunk.
+    // Increase `record` by the total capacity of the first four chunks. After this addition, the
+    // leading 1 bit and the next two bits identify the chunk.
     let number = u64::from(record) + (1 << (FIRST_CHUNK_BITS + CHUNKS_OF_A_LENGTH_BITS));
     let bits = number.ilog2() - CHUNKS_OF_A_LENGTH_BITS;
     // There are four chunks of each size. The two bits after the leading 1 in `number` select one
@@ -33,8 +33,8 @@ pub(super) fn records_of(chunk: usize) -> usize {
     1 << FIRST_CHUNK_BITS << (chunk >> CHUNKS_OF_A_LENGTH_BITS)
 }
 
-/// A chunked array of `T`. Each `T` has room for `RECORDS` records. An array with `n` records
-/// wastes space for at most `256 + n / 4` records.
+/// A chunked array of `T`. Each `T` has room for `RECORDS` records. If the array holds `n` records,
+/// its unused capacity is at most `256 + n / 4` records.
 #[derive(Debug)]
 pub(super) struct Chunks<T, const RECORDS: usize>(Box<[OnceLock<Box<[T]>>]>);
 

@@ -7,7 +7,7 @@ use super::chunks::{CHUNKS, place_of, records_of};
 use super::*;
 use crate::property;
 
-/// Converts a unit to a position in the store.
+/// Converts a position from 8-byte units to bytes.
 fn at(unit: u32) -> u64 {
     u64::from(unit) * UNIT_BYTES
 }
@@ -105,8 +105,8 @@ fn what_is_no_position_is_not_taken() {
 #[test]
 fn blocks_end_at_the_first_record_that_does_not_fit() {
     // The first two records use the fixed encoding. The next 200 use the narrow encoding. The last
-    // record is 65,535 units from the start of its block, which is the limit of the narrow
-    // encoding.
+    // record is 65,535 units from the start of its block. The narrow encoding allows no larger
+    // distance.
     let mut positions = regular(128, 4, 2);
     positions.extend(regular(200, 3, 192));
     positions.extend(regular(2000, 3, 7));
@@ -155,7 +155,8 @@ fn after_a_cut_what_fits_is_kept_as_before() {
     let index = filled(&regular(128, 4, 100));
     append(&index, &[at(9000), at(9003), at(9006), NO_FRAME]);
     assert_eq!(memory_of(&index), (256, 256));
-    // Truncate inside the narrow part of the index. New records use the narrow encoding again.
+    // Truncate at a record that uses the narrow encoding. New records use the narrow encoding
+    // again.
     index.truncate(102);
     let mut positions = [regular(128, 4, 100), regular(9000, 3, 1000)].concat();
     append(&index, &positions[102..]);
@@ -178,7 +179,7 @@ fn chunks_follow_one_another_without_a_gap() {
         let last = u32::try_from(start + length - 1).unwrap_or(u32::MAX);
         assert_eq!(place_of(u32::try_from(start).unwrap()), (chunk, 0));
         assert_eq!(place_of(last), (chunk, usize::try_from(u64::from(last) - start).unwrap()));
-        // An array with `n` records wastes space for at most `256 + n / 4` records.
+        // An array with `n` records has at most `256 + n / 4` unused slots.
         assert!(length <= start / 4 + 256);
         start += length;
     }
@@ -304,8 +305,8 @@ proptest! {
                 Step::Damaged => model.push(NO_FRAME),
                 Step::Anywhere(unit) => model.push(at(unit)),
                 Step::Cut(permille) => {
-                    // Sometimes remove most of the records, so that the index returns to the fixed
-                    // encoding.
+                    // Sometimes remove most of the records, so that the index switches back to the
+                    // `Fixed` encoding.
                     let kept = model.len() * permille as usize * permille as usize / 1_000_000;
                     model.truncate(kept);
                     index.truncate(u32::try_from(kept).unwrap());
