@@ -415,6 +415,7 @@ fn advice(error: &io::Error) -> &'static str {
         (Kind::StaleNetworkFileHandle, _) => {
             "The file server replaced or removed the file. First mount the filesystem again. Then open the log again"
         }
+        (Kind::NotADirectory, _) => "Check the path. A log is a directory, not a single file",
         (Kind::NotFound, _) => "Check the path. Find out whether somebody moved or removed files",
         _ => "Check that the disk works and is mounted. Then try again",
     }
@@ -512,9 +513,14 @@ mod tests {
     #[test]
     #[cfg(unix)]
     fn an_io_error_says_what_to_do_about_its_cause() {
-        for (code, advice) in
-            [(24, "ulimit -n"), (13, "which user"), (30, "dmesg"), (5, "dmesg"), (116, "mount")]
-        {
+        for (code, advice) in [
+            (24, "ulimit -n"),
+            (13, "which user"),
+            (20, "Check the path"),
+            (30, "dmesg"),
+            (5, "dmesg"),
+            (116, "mount"),
+        ] {
             if cfg!(target_os = "linux") || code < 100 {
                 let error = Error::io("opening", Path::new("log"), None, io::Error::from_raw_os_error(code));
                 assert!(error.to_string().contains(advice), "{error}");

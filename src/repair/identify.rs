@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use super::converted::{Conversion, first_bytes};
 use super::misplaced::{self, StrayManifest, Strays, Wanted};
 use super::places::Reach;
 use super::renamed;
-use super::text_mode::{Conversion, first_bytes};
 use super::traces::Traces;
 use super::view::Misnamed;
 use crate::disk::{Disk, OpenMode};

@@ -12,6 +12,7 @@
 mod action;
 mod assemble;
 mod cause;
+mod converted;
 mod fix_frame;
 mod forks;
 mod fragments;
@@ -35,7 +36,6 @@ mod skipped;
 mod stage;
 mod stated_end;
 mod survey;
-mod text_mode;
 mod traces;
 mod unlisted;
 mod view;

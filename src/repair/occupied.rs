@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use super::text_mode::first_bytes;
+use super::converted::first_bytes;
 use crate::disk::{self, Disk, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Result};
 use crate::format::names;

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::text_mode::{Conversion, Original};
+use super::converted::{Conversion, Original};
 use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::format::names;
 

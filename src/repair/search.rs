@@ -11,11 +11,11 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
+use super::converted::{Conversion, first_bytes};
 use super::fragments::{self, Gap};
 use super::missing::{Lacking, wanted};
 use super::places::{FileAt, Places, Reach};
 use super::skipped::{Obstacle, Skipped, packing};
-use super::text_mode::{Conversion, first_bytes};
 use crate::disk::Disk;
 use crate::format::frame::Seed;
 use crate::format::names;

@@ -3,8 +3,8 @@
 //! A skipped file may contain the missing records. Invariant: the operator sees the list of skipped
 //! files before accepting a loss.
 
+use super::converted::first_bytes;
 use super::places::FileAt;
-use super::text_mode::first_bytes;
 use crate::disk::{self, DiskFile};
 
 /// A file or a directory that was not searched.

@@ -394,9 +394,8 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
                 if !whole_so_far {
                     continue;
                 }
-                for frame in
-                    held.chain.iter().filter(|frame| frame.is_record() && frame.end() <= held.whole.1)
-                {
+                let records = held.chain.iter().filter(|frame| frame.is_record());
+                for frame in records.filter(|frame| frame.end() <= held.whole.1) {
                     found.add(base, frame, store);
                 }
                 valid = base + held.whole.0;

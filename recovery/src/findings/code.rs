@@ -103,7 +103,7 @@ codes! {
         "any unreadable records are listed separately"
         Certain "the MANIFEST says how long this store must be",
     Head "E-HEAD" "the first 512 bytes of a store are damaged, or belong to another store"
-        "these bytes contain no records. If records cannot be read, this report lists them separately"
+        "this error alone loses no records. Unreadable records are reported separately"
         Certain "these bytes are not a valid header for this store",
     Base "E-BASE" "bytes 512..1024 of a store are damaged"
         "no record is lost"
@@ -168,7 +168,7 @@ codes! {
     Quarantine "N-QUARANTINE" "Stonelog moved files out of the log, into quarantine/"
         "the files are not part of the log"
         Certain "the files exist",
-    Repaired "N-REPAIRED" "a repair saved the original files in the directory repair/"
+    Repaired "N-REPAIRED" "a repair saved the original files, so that you can undo it"
         "the saved files are not part of the log"
         Certain "the files exist",
     Strange "N-STRANGE" "a file does not belong to Stonelog"

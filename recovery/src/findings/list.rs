@@ -331,8 +331,8 @@ impl<'a> Lister<'a> {
                 }
                 _ => continue,
             };
-            let next = format!("test the disk, because it caused this damage. Then {}", self.see_the_plan());
-            let proof = "Stonelog wrote these bytes and the first record at the same time. That record was durable, so these bytes were durable too";
+            let next = format!("test the disk, because it may be failing. Then {}", self.see_the_plan());
+            let proof = "these bytes were written together with the store's first record. That record was durable, so these bytes were durable too";
             self.found.push(
                 Finding::new(Code::Base, what, next)
                     .in_store(segment.id)
@@ -564,7 +564,7 @@ impl<'a> Lister<'a> {
         }
         if !listing.repairs.is_empty() {
             let count = output::count(listing.repairs.len() as u64, "repair");
-            let what = format!("{count} saved the original files in this directory");
+            let what = format!("this directory contains the original files from {count}");
             let next = format!(
                 "nothing. Delete repair/ when you no longer need the saved files. To undo the last repair, \
                  run: log-repair undo {}",

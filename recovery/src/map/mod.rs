@@ -51,8 +51,8 @@ pub(crate) struct Arguments {
     /// page goes to stdout.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "all", "width", "ascii"])]
     html: Option<PathBuf>,
-    /// Shows every segment. By default, the map of a large log uses only one line for each series
-    /// of undamaged segments.
+    /// Shows every segment. Without this option, a large map combines undamaged segments to save
+    /// space.
     #[arg(long)]
     all: bool,
     /// The width in characters. The default is the terminal width, or 100 if that width is unknown.

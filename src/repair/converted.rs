@@ -1,7 +1,7 @@
-//! Reads a store that was treated as text, for example by FTP, Git, or an editor.
+//! Reads a store that another program has converted, for example FTP, Git, or an editor.
 //!
-//! These programs may convert the line endings or the encoding. [`Original`] undoes the conversion.
-//! The checksums of the frames prove whether the result is right.
+//! A conversion changes the line endings, the text encoding, or the byte order. [`Original`] undoes
+//! the conversion. The checksums of the frames show whether the result is correct.
 
 use std::io;
 use std::sync::Arc;

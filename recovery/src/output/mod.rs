@@ -1,0 +1,268 @@
+//! Prints all output of this tool. Handles streams, colours, line wrapping, and value formatting.
+//!
+//! Only this module writes to stdout and stderr. For safety, the module escapes bytes from a log
+//! before it prints them as text.
+
+mod layout;
+mod values;
+
+use std::fmt;
+use std::io::{self, IsTerminal, Write};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anstream::{AutoStream, ColorChoice};
+use anstyle::{AnsiColor, Style};
+use serde::Serialize;
+
+pub(crate) use layout::Columns;
+use layout::{LABEL_COLUMNS, NAME, RUN, TEXT_COLUMNS, broken, command_lines, message_lines, wrapped};
+use values::json;
+pub(crate) use values::{
+    Span, bytes, capital, count, durable, escaped, hex, hexdump, records, time, uuid, visible,
+};
+
+/// The schema version of all JSON output. The version increases when a field changes its meaning.
+pub(crate) const SCHEMA_VERSION: u32 = 1;
+
+pub(crate) const GOOD: Style = AnsiColor::Green.on_default().bold();
+pub(crate) const BAD: Style = AnsiColor::Red.on_default().bold();
+pub(crate) const ODD: Style = AnsiColor::Yellow.on_default().bold();
+pub(crate) const FAINT: Style = Style::new().dimmed();
+pub(crate) const STRONG: Style = Style::new().bold();
+
+/// Formats `text` with this style.
+pub(crate) fn styled<T: fmt::Display>(style: Style, text: T) -> String {
+    format!("{style}{text}{style:#}")
+}
+
+/// The output streams of a command.
+pub struct Streams {
+    stdout: Box<dyn Write + Send>,
+    stderr: Box<dyn Write + Send>,
+    /// The default colour settings of stdout and stderr.
+    choices: (ColorChoice, ColorChoice),
+    /// Whether stdout is a terminal.
+    terminal: bool,
+}
+
+impl Streams {
+    /// Lets a command finish even if a reader such as `head` closes the pipe.
+    pub(crate) fn ignoring_closed_pipe(self) -> Streams {
+        Streams { stdout: Box::new(IgnoreClosed(self.stdout)), ..self }
+    }
+
+    /// The streams of this process.
+    pub fn of_process() -> Streams {
+        Streams {
+            choices: (AutoStream::choice(&io::stdout()), AutoStream::choice(&io::stderr())),
+            terminal: io::stdout().is_terminal(),
+            stdout: Box::new(io::stdout()),
+            stderr: Box::new(io::stderr()),
+        }
+    }
+
+    /// Sends the output to the given writers. By default, the output has no colours.
+    pub fn to(stdout: impl Write + Send + 'static, stderr: impl Write + Send + 'static) -> Streams {
+        Streams {
+            choices: (ColorChoice::Never, ColorChoice::Never),
+            terminal: false,
+            stdout: Box::new(stdout),
+            stderr: Box::new(stderr),
+        }
+    }
+
+    /// Prints a usage error, or the help text that the user requested.
+    pub(crate) fn explain(self, error: &clap::Error) -> io::Result<()> {
+        let (to, choice) = match error.use_stderr() {
+            true => (self.stderr, self.choices.1),
+            false => (self.stdout, self.choices.0),
+        };
+        let mut stream = AutoStream::new(to, choice);
+        for line in error.render().ansi().to_string().lines() {
+            writeln!(stream, "{}", broken(line))?;
+        }
+        stream.flush()
+    }
+}
+
+/// A stream that discards its output after the reader has closed the pipe.
+struct IgnoreClosed(Box<dyn Write + Send>);
+
+impl Write for IgnoreClosed {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).or_else(|error| unless_closed(error).map(|()| bytes.len()))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush().or_else(unless_closed)
+    }
+}
+
+fn unless_closed(error: io::Error) -> io::Result<()> {
+    if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) }
+}
+
+impl fmt::Debug for Streams {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Streams").field("terminal", &self.terminal).finish_non_exhaustive()
+    }
+}
+
+/// A shared handle to stdout. Text goes through `AutoStream`, which may remove colour codes. Raw
+/// bytes go directly to this handle.
+#[derive(Clone)]
+struct Sink(Arc<Mutex<Box<dyn Write + Send>>>);
+
+impl Write for Sink {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).flush()
+    }
+}
+
+/// Prints results and messages.
+pub(crate) struct Output {
+    sink: Sink,
+    writer: io::BufWriter<AutoStream<Box<dyn Write + Send>>>,
+    complaints: AutoStream<Box<dyn Write + Send>>,
+    terminal: bool,
+    quiet: bool,
+}
+
+impl Output {
+    /// `choice` overrides the default colour setting. If `quiet` is true, only results and errors
+    /// are printed.
+    pub(crate) fn new(streams: Streams, choice: Option<ColorChoice>, quiet: bool) -> Output {
+        let sink = Sink(Arc::new(Mutex::new(streams.stdout)));
+        let stdout: Box<dyn Write + Send> = Box::new(sink.clone());
+        let stdout = AutoStream::new(stdout, choice.unwrap_or(streams.choices.0));
+        Output {
+            sink,
+            writer: io::BufWriter::with_capacity(64 << 10, stdout),
+            // `--color` affects only stdout, not stderr.
+            complaints: AutoStream::new(streams.stderr, streams.choices.1),
+            terminal: streams.terminal,
+            quiet,
+        }
+    }
+
+    /// Whether to print only results and errors.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.quiet
+    }
+
+    /// Whether stdout is a terminal.
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.terminal
+    }
+
+    /// The width of the terminal, if stdout is a terminal.
+    pub(crate) fn width(&self) -> Option<usize> {
+        let size = if self.terminal { terminal_size::terminal_size() } else { None };
+        size.map(|(width, _)| usize::from(width.0))
+    }
+
+    /// Prints one line.
+    pub(crate) fn line(&mut self, line: impl fmt::Display) -> io::Result<()> {
+        writeln!(self.writer, "{line}")
+    }
+
+    /// Prints a label, and then a text on the same line. Wraps long text.
+    pub(crate) fn field(&mut self, style: Style, label: &str, text: &str) -> io::Result<()> {
+        let width = self.text_columns().saturating_sub(LABEL_COLUMNS);
+        let (text, command) = text.split_at(text.find(RUN).map_or(text.len(), |at| at + RUN.len()));
+        let label = if label.is_empty() { String::new() } else { format!("{label}:") };
+        let mut label = styled(style, &label) + &" ".repeat(LABEL_COLUMNS.saturating_sub(label.len()));
+        for line in wrapped(text.trim_end(), width) {
+            self.line(format!("{label}{line}").trim_end())?;
+            label = " ".repeat(LABEL_COLUMNS);
+        }
+        if command.is_empty() { Ok(()) } else { self.command(&format!("{label}{command}")) }
+    }
+
+    /// Prints a list item that begins with `bullet`. Wraps long text.
+    pub(crate) fn item(&mut self, style: Style, bullet: &str, text: &str) -> io::Result<()> {
+        let indent = bullet.chars().count();
+        let lines = wrapped(text, self.text_columns().saturating_sub(indent));
+        for (number, line) in lines.into_iter().enumerate() {
+            match number {
+                0 => self.line(styled(style, bullet) + &line)?,
+                _ => self.line(format_args!("{:indent$}{line}", ""))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints a paragraph.
+    pub(crate) fn paragraph(&mut self, style: Style, text: &str) -> io::Result<()> {
+        wrapped(text, self.text_columns()).into_iter().try_for_each(|line| self.line(styled(style, line)))
+    }
+
+    /// Prints a command that an operator can copy. Wraps a long command, and ends each continued
+    /// line with a backslash.
+    pub(crate) fn command(&mut self, command: &str) -> io::Result<()> {
+        command_lines(command).into_iter().try_for_each(|line| self.line(line))
+    }
+
+    fn text_columns(&self) -> usize {
+        self.width().unwrap_or(TEXT_COLUMNS).clamp(4 * LABEL_COLUMNS, TEXT_COLUMNS)
+    }
+
+    /// Prints text without changes. The text can have several lines.
+    pub(crate) fn text(&mut self, text: &str) -> io::Result<()> {
+        self.writer.write_all(text.as_bytes())
+    }
+
+    /// Pretty-prints a JSON document.
+    pub(crate) fn document(&mut self, value: &impl Serialize) -> io::Result<()> {
+        self.line(json(&serde_json::to_string_pretty(value).map_err(io::Error::from)?))
+    }
+
+    /// Prints a JSON value on one line.
+    pub(crate) fn json_line(&mut self, value: &impl Serialize) -> io::Result<()> {
+        self.line(json(&serde_json::to_string(value).map_err(io::Error::from)?))
+    }
+
+    /// Returns stdout for binary data. The bytes are written unchanged, even if they look like
+    /// colour codes.
+    pub(crate) fn raw(&mut self) -> io::Result<Raw> {
+        self.writer.flush()?;
+        Ok(Raw(io::BufWriter::with_capacity(64 << 10, self.sink.clone())))
+    }
+
+    /// Flushes stdout.
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
+        self.writer.flush()
+    }
+
+    /// Prints a remark on stderr, unless `quiet` is set.
+    pub(crate) fn remark(&mut self, message: &str) {
+        if !self.quiet {
+            self.complain(message);
+        }
+    }
+
+    /// Prints an error on stderr.
+    pub(crate) fn complain(&mut self, message: &str) {
+        // Escape control characters, because the message can contain untrusted file names. If
+        // stderr is closed, the message is lost.
+        let text = message_lines(&visible(message)).join("\n").replacen(NAME, &styled(BAD, NAME), 1);
+        let _ = writeln!(self.complaints, "{text}");
+    }
+}
+
+/// Writes binary data to stdout.
+pub(crate) struct Raw(io::BufWriter<Sink>);
+
+impl Write for Raw {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}

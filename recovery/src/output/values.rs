@@ -1,0 +1,230 @@
+//! Formats numbers, times and bytes as text.
+//!
+//! Bytes from a log can contain terminal control codes. Always escape them before printing.
+
+use std::borrow::Cow;
+use std::fmt::Write as _;
+use std::ops::Range;
+
+use serde::Serialize;
+use stonelog::internals::names;
+
+/// A number with its noun, for example "1 record" or "3 records".
+pub(crate) fn count(number: u64, one: &str) -> String {
+    match (number, one.strip_suffix('y')) {
+        (1, _) => format!("1 {one}"),
+        (_, Some(stem)) => format!("{number} {stem}ies"),
+        (_, None) => format!("{number} {one}s"),
+    }
+}
+
+/// `text` with a capital first letter.
+pub(crate) fn capital(text: &str) -> String {
+    let mut letters = text.chars();
+    letters
+        .next()
+        .map(|first| first.to_uppercase().collect::<String>() + letters.as_str())
+        .unwrap_or_default()
+}
+
+/// Formats offsets as text: "record 5", or "records 5..9" for the records from 5 to 8.
+pub(crate) fn records(offsets: &Range<u64>) -> String {
+    if offsets.end.saturating_sub(offsets.start) == 1 {
+        format!("record {}", offsets.start)
+    } else {
+        format!("records {}..{}", offsets.start, offsets.end)
+    }
+}
+
+/// Returns the text "all records below offset `end` are durable, because `proof`". If `proof`
+/// already names those records, returns only `proof`.
+pub(crate) fn durable(end: u64, proof: &str) -> String {
+    let records = format!("all records below offset {end}");
+    if proof.contains(&records) {
+        proof.to_string()
+    } else {
+        format!("{records} are durable, because {proof}")
+    }
+}
+
+/// Formats a size, for example "512 B" or "1.5 MiB".
+pub(crate) fn bytes(number: u64) -> String {
+    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    if number < 1024 {
+        return format!("{number} B");
+    }
+    let mut tenths = u128::from(number) * 10 / 1024;
+    let mut units = UNITS.iter();
+    let mut unit = units.next();
+    while tenths >= 10_240
+        && let Some(next) = units.next()
+    {
+        tenths /= 1024;
+        unit = Some(next);
+    }
+    format!("{}.{} {}", tenths / 10, tenths % 10, unit.unwrap_or(&"B"))
+}
+
+/// Formats a log's uuid in the standard form.
+pub(crate) fn uuid(bytes: &[u8; 16]) -> String {
+    let mut text = String::with_capacity(36);
+    for (index, byte) in bytes.iter().enumerate() {
+        if matches!(index, 4 | 6 | 8 | 10) {
+            text.push('-');
+        }
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
+}
+
+/// Formats a time as RFC 3339 in UTC. `millis` is the number of milliseconds since the Unix epoch.
+pub(crate) fn time(millis: u64) -> String {
+    let (days, rest) = (millis / 86_400_000, millis % 86_400_000);
+    // This calculation starts each year in March, so that 29 February falls at the end of the year.
+    // An `era` is 400 years.
+    let shifted = days + 719_468;
+    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
+    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let march_month = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
+    let month = if march_month < 10 { march_month + 3 } else { march_month - 9 };
+    let year = era * 400 + year_of_era + u64::from(month <= 2);
+    let (hour, minute) = (rest / 3_600_000, rest / 60_000 % 60);
+    let (second, milli) = (rest / 1_000 % 60, rest % 1_000);
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
+}
+
+/// Escapes the control characters in `text`.
+pub(crate) fn visible(text: &str) -> Cow<'_, str> {
+    if !text.chars().any(names::is_hidden) {
+        return Cow::Borrowed(text);
+    }
+    let escape = |character: char| match names::is_hidden(character) {
+        true => character.escape_default().to_string(),
+        false => character.to_string(),
+    };
+    Cow::Owned(text.chars().map(escape).collect())
+}
+
+/// Escapes the control characters above U+001F, which serde leaves unchanged. The result is still
+/// valid JSON, because these characters occur only inside strings.
+pub(super) fn json(text: &str) -> Cow<'_, str> {
+    let is_hidden = |character: char| character >= ' ' && names::is_hidden(character);
+    if !text.chars().any(is_hidden) {
+        return Cow::Borrowed(text);
+    }
+    let escape = |character: char| match is_hidden(character) {
+        true => format!("\\u{:04x}", u32::from(character)),
+        false => character.to_string(),
+    };
+    Cow::Owned(text.chars().map(escape).collect())
+}
+
+/// Converts bytes to one line of text. Escapes control characters and invalid UTF-8.
+pub(crate) fn escaped(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            // Skip `escape_debug` for quotes, because they need no escaping. Escape backslashes, so
+            // that literal data never looks like an escape sequence.
+            if matches!(character, '\'' | '"') {
+                text.push(character)
+            } else {
+                text.extend(character.escape_debug())
+            }
+        }
+        for byte in chunk.invalid() {
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    text
+}
+
+/// Formats bytes as hexadecimal digits.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
+}
+
+/// Formats bytes in the same way as `hexdump -C`.
+pub(crate) fn hexdump(bytes: &[u8]) -> Vec<String> {
+    let lines = bytes.chunks(16).enumerate().map(|(number, row)| {
+        let mut line = format!("{:08x} ", number * 16);
+        for index in 0..16 {
+            if index % 8 == 0 {
+                line.push(' ');
+            }
+            let _ = match row.get(index) {
+                Some(byte) => write!(line, "{byte:02x} "),
+                None => write!(line, "   "),
+            };
+        }
+        let shown =
+            |byte: &u8| if byte.is_ascii_graphic() || *byte == b' ' { char::from(*byte) } else { '.' };
+        line.push_str(" |");
+        line.extend(row.iter().map(shown));
+        line.push('|');
+        line
+    });
+    lines.chain([format!("{:08x}", bytes.len())]).collect()
+}
+
+/// A range in JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(crate) struct Span {
+    pub(crate) start: u64,
+    pub(crate) end: u64,
+}
+
+impl From<&Range<u64>> for Span {
+    fn from(range: &Range<u64>) -> Span {
+        Span { start: range.start, end: range.end }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_follow_the_calendar() {
+        assert_eq!(time(0), "1970-01-01T00:00:00.000Z");
+        assert_eq!(time(951_782_400_000), "2000-02-29T00:00:00.000Z");
+        assert_eq!(time(1_709_251_199_999), "2024-02-29T23:59:59.999Z");
+        assert_eq!(time(4_107_542_400_000), "2100-03-01T00:00:00.000Z");
+        assert_eq!(time(1_735_689_599_000), "2024-12-31T23:59:59.000Z");
+        // A damaged file can contain any timestamp, so even `u64::MAX` must work.
+        assert!(time(u64::MAX).starts_with("584556019-"));
+    }
+
+    #[test]
+    fn sizes_are_short() {
+        assert_eq!(bytes(1023), "1023 B");
+        assert_eq!(bytes(1024), "1.0 KiB");
+        assert_eq!(bytes(1_572_864), "1.5 MiB");
+        assert_eq!(bytes(u64::MAX), "15.9 EiB");
+    }
+
+    #[test]
+    fn nothing_reaches_a_terminal_unescaped() {
+        assert_eq!(escaped("grün \"5\" \\\n\u{1b}[2J".as_bytes()), "grün \"5\" \\\\\\n\\u{1b}[2J");
+        assert_eq!(escaped(b"ab\xffc\x80"), "ab\\xffc\\x80");
+    }
+
+    #[test]
+    fn a_hexdump_looks_like_hexdump() {
+        let lines = hexdump(b"0123456789abcdef\x00!");
+        assert_eq!(
+            lines,
+            [
+                "00000000  30 31 32 33 34 35 36 37  38 39 61 62 63 64 65 66  |0123456789abcdef|",
+                "00000010  00 21                                             |.!|",
+                "00000012",
+            ]
+        );
+    }
+}
