@@ -144,7 +144,7 @@ pub enum Error {
     /// A named value differs from the value that a [`Change`](crate::Change) expected. The log
     /// rejected the change.
     #[error(
-        "the value of {key:?} is not the expected value. Nothing was changed. Read the value again, then decide"
+        "the value of {key:?} is not the expected value. Nothing was changed. Read the current value before you try again"
     )]
     UnexpectedValue {
         /// The value's name.
@@ -278,7 +278,7 @@ pub enum Error {
 
     /// The backup in this directory was interrupted and is not complete.
     #[error(
-        "the backup in {} is unfinished. To finish it, make the backup again. If the log is lost, run: \
+        "the backup in {} is unfinished. To finish it, make the backup again. If the original log is lost, run: \
          log-repair salvage {} --out DEST",
         shell(directory),
         shell(directory)

@@ -70,7 +70,7 @@ mod metrics;
 #[doc(hidden)]
 pub mod mutant;
 #[cfg(not(feature = "_mutants"))]
-#[allow(dead_code, unreachable_pub, reason = "only the tests, with the feature, use all of it")]
+#[allow(dead_code, unreachable_pub, reason = "some items are used only with the `_mutants` feature")]
 mod mutant;
 #[cfg(feature = "object-store")]
 mod objects;

@@ -6,7 +6,7 @@
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "durations are only reported, and nothing is decided by them"
+    reason = "durations are only reported, and never affect the log's behaviour"
 )]
 
 use std::ops::Range;

@@ -213,7 +213,7 @@ impl Options {
             return invalid("first_offset", format!("it is beyond the largest offset, {MAX_OFFSET}"));
         }
         if self.durability == Durability::Interval(Duration::ZERO) {
-            return invalid("durability", "an interval of zero: use Durability::Always".to_string());
+            return invalid("durability", "the interval is zero. Use Durability::Always instead".to_string());
         }
         self.retention.check()?;
         Ok(())

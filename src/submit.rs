@@ -26,7 +26,7 @@ use crate::ticket::{Ticket, poll_group};
 /// the log has room, it accepts the records during the `submit` call. Otherwise, the log accepts
 /// them only during your `.await` or `wait` call.
 #[derive(Debug)]
-#[must_use = "without waiting, records for which there was no room are not accepted"]
+#[must_use = "if the log has no room, it accepts the records only during `.await` or `wait`"]
 pub struct Submit {
     core: CoreRef,
     state: State,

@@ -21,7 +21,7 @@ use crate::sync::{Mutex, PoisonError};
 /// set a callback with [`Ticket::on_done`]. Polling a ticket never waits for the disk. Dropping a
 /// ticket does not cancel the operation.
 #[derive(Debug)]
-#[must_use = "a ticket says whether the work succeeded; dropping it leaves that unknown"]
+#[must_use = "wait for the ticket to find out whether the operation succeeded"]
 pub struct Ticket<T = Range<u64>> {
     pub(crate) core: CoreRef,
     pub(crate) group: Arc<Group>,

@@ -2,7 +2,7 @@
 //!
 //! The methods in this module are thin wrappers around the engine. The methods convert
 //! [`SystemTime`] to and from nanoseconds since the Unix epoch.
-#![expect(clippy::disallowed_types, reason = "the caller's times. The clock itself is `Disk::now_nanos`")]
+#![expect(clippy::disallowed_types, reason = "only converts times. `Disk::now_nanos` reads the clock")]
 
 use std::ops::{Bound, RangeBounds};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -67,7 +67,9 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
         }
         return checkpoint.map_or(Ok(()), |bytes| file(to, "checkpoint").save(&bytes));
     }
-    Err(io::Error::other(format!("log {log} kept removing entries while it was copied. Try again")))
+    Err(io::Error::other(format!(
+        "the node repeatedly removed entries from log {log} during the backup. Try again"
+    )))
 }
 
 /// Creates a directory and its missing parents, but does not sync them. They are synced later, when

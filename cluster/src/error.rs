@@ -17,7 +17,7 @@ pub enum Error {
     /// It is unknown whether the records were appended. The leader failed during the append, and no
     /// other leader answered in time.
     #[error(
-        "it is unknown whether the records were appended. Call retry() on the value in this error. It never \
+        "it is unknown whether the records were appended. Call retry() on the `Unresolved` value in this error. A retry never \
          appends a record twice"
     )]
     OutcomeUnknown(Unresolved),
@@ -61,7 +61,7 @@ pub enum Error {
 
     /// The log's next offset is not the expected offset. Nothing was appended.
     #[error(
-        "the next offset is {next}, not {expected}, so nothing was appended. Read the new records, then decide"
+        "the next offset is {next}, not {expected}, so nothing was appended. Read the new records, then decide whether to try again"
     )]
     UnexpectedOffset {
         /// The expected offset.

@@ -70,7 +70,7 @@ fn start_alone(disk: &Arc<dyn Disk>, directory: &str) -> Done {
     writeln!(output, "This node is now the only member. What may be missing:\n")?;
     for Position { log, committed_offset, next_offset, .. } in positions {
         if !log.starts_with('_') {
-            write!(output, "{log}: acknowledged records from offset {next_offset} on, if there were any")?;
+            write!(output, "{log}: any acknowledged records with offset {next_offset} or higher")?;
             if committed_offset < next_offset {
                 write!(
                     output,

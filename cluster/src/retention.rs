@@ -86,7 +86,8 @@ impl Retention {
         let is_less =
             held.bytes.is_some() && held.bytes < usual.bytes || held.age.is_some() && held.age < usual.age;
         if is_less {
-            let why = "retention: the limit for held records is lower than the usual one";
+            let why =
+                "retention: max_held_bytes is less than max_bytes, or max_held_age is less than max_age";
             return Err(Error::Config(why.to_string()));
         }
         Ok(())

@@ -40,7 +40,7 @@ const SEGMENT_BYTES: u64 = 128 << 10;
 
 const USAGE: &str = "usage: cargo run --example crash -- [--keep] [FILE]
 Appends FILE line by line (default: this repository's README, sources and docs), kills the writer,
-tears and damages the log, and checks what is left. --keep leaves the log directory in place.";
+damages the log, and checks what is left. --keep leaves the log directory in place.";
 
 fn main() -> ExitCode {
     let told = std::env::args_os().skip(1).collect::<Vec<_>>();
@@ -114,7 +114,7 @@ fn tell(arguments: &Arguments) -> Outcome<bool> {
 }
 
 fn tell_in(directory: &Path, input: &Input, screen: &mut Screen) -> Outcome<()> {
-    screen.title("Stonelog: kill a writer, tear its log, open the log again, and check every line");
+    screen.title("Stonelog: kill a writer, damage its log, open the log again, and check every line");
     let notes = kill_and_reopen(directory, input, screen)?;
     let flip = flip_and_repair(directory, input, &notes, screen)?;
 
@@ -154,7 +154,7 @@ fn kill_and_reopen(directory: &Path, input: &Input, screen: &mut Screen) -> Outc
     ));
 
     let tear = wound::leave_half_a_frame(directory, input)?;
-    screen.step("tear", "write half a record after the end, as a power cut would");
+    screen.step("tear", "write half a record at the log's end, to simulate a power failure");
     screen.more(&format!(
         "{} of {} bytes, at byte {} of {}",
         tear.left,
@@ -202,7 +202,7 @@ fn flip_and_repair(
         screen.more("cargo builds log-repair for the next steps; this happens only once");
     }
     let (healthy, _) = repair::run("check", directory, &[])?;
-    screen.check(healthy.succeeded(), &format!("before that, log-repair finds no damage: {healthy}"));
+    screen.check(healthy.succeeded(), &format!("before the flip, log-repair finds no damage: {healthy}"));
     flip.carry_out(directory)?;
     let log = options().open(directory)?;
     check_around(&log, &flip, input, notes, screen);
@@ -284,7 +284,7 @@ fn check_all(log: &Log, input: &Input, notes: &Notes, screen: &mut Screen) -> us
     screen.check(
         held,
         &format!(
-            "no gaps and no other records; {unasked} of {} unfinished appends survived too",
+            "no gaps and no unexpected records; {unasked} of {} unfinished appends survived too",
             notes.in_flight()
         ),
     );

@@ -129,6 +129,6 @@ pub(crate) fn choose_flip(directory: &Path, log: &Log, notes: &Notes) -> Outcome
 fn uuid(findings: &Findings) -> Outcome<[u8; 16]> {
     match &findings.manifest {
         Reading::Whole { state, .. } => Ok(state.uuid),
-        _ => Err("the log has no whole MANIFEST".into()),
+        _ => Err("the log has no intact MANIFEST".into()),
     }
 }

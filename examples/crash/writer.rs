@@ -27,7 +27,7 @@ const LONGEST_SECONDS: u64 = 4;
 
 /// The writer reads the lines from standard input and appends them until it is killed.
 pub(crate) fn run(directory: Option<&Path>) -> Outcome<()> {
-    let directory = directory.ok_or("the writer was not told a directory")?;
+    let directory = directory.ok_or("the writer needs a directory argument")?;
     let mut text = Vec::new();
     std::io::stdin().read_to_end(&mut text)?;
     let lines = input::split(&text);
@@ -148,7 +148,7 @@ pub(crate) fn run_and_kill(directory: &Path, input: &Input) -> Outcome<Notes> {
         return Err(format!("the writer ended by itself ({status}) before it was killed").into());
     }
     if notes.in_flight() == 0 {
-        return Err("the kill did not land in mid-write: run it again".into());
+        return Err("the kill did not interrupt any append: run the example again".into());
     }
     Ok(notes)
 }

@@ -75,7 +75,7 @@ struct Cli {
     /// When to use colours. `auto` uses colours on a terminal, unless NO_COLOR is set.
     #[arg(long, global = true, value_enum, default_value_t = Colour::Auto, value_name = "WHEN")]
     color: Colour,
-    /// Prints only damage and errors. Does not hide the output of `stat`, `dump` or --json.
+    /// Prints only damage and errors. The output of `stat`, `dump` and --json is still printed.
     #[arg(long, short, global = true)]
     quiet: bool,
     #[command(subcommand)]

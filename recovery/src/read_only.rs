@@ -70,7 +70,7 @@ impl std::fmt::Debug for ReadOnlyDisk {
 }
 
 fn refused<T>() -> io::Result<T> {
-    Err(io::Error::new(io::ErrorKind::PermissionDenied, "this command of log-repair changes nothing"))
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, "this log-repair command is read-only"))
 }
 
 impl Disk for ReadOnlyDisk {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a time without a time zone is in UTC. All output uses UTC too.
 
-#![expect(clippy::disallowed_types, reason = "a time on the command line is not a clock")]
+#![expect(clippy::disallowed_types, reason = "only parses times. `Disk::now_nanos` reads the clock")]
 
 use std::time::Duration;
 use std::time::SystemTime;

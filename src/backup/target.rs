@@ -196,7 +196,7 @@ fn unfit(earlier: &State, log: &State) -> Option<String> {
     } else if earlier.copied.is_none() {
         "it contains the log itself, or a backup that was opened for writing"
     } else if !log.history.may_know(earlier.history.current().id) {
-        "it is a backup of another copy of this log, and that copy has changed since"
+        "it is a backup of another copy of this log, and the two histories differ"
     } else {
         return None;
     };

@@ -203,7 +203,7 @@ impl Transfer<'_> {
             let [one, other] = samples;
             if one != other {
                 let why = format!(
-                    "its {} differs from that of the log. One of them is damaged, or was repaired. Check both, \
+                    "{} differs between the backup and the log. One copy is damaged, or was repaired. Check both, \
                      or choose a new directory",
                     names::store(self.part.id)
                 );

@@ -244,7 +244,7 @@ impl ClosingFile {
         } else {
             // The original file was deleted or renamed, and another file has its name now. Do not
             // use the new file.
-            Err(io::Error::new(io::ErrorKind::NotFound, "another file has taken the name of this one"))
+            Err(io::Error::new(io::ErrorKind::NotFound, "the file was replaced by another file"))
         }
     }
 

@@ -15,7 +15,7 @@
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "the time decides when a commit starts, not what it covers"
+    reason = "the clock only decides when a commit starts"
 )]
 
 use std::sync::PoisonError;

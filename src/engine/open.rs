@@ -59,7 +59,7 @@ pub(crate) fn open(options: &Options, directory: &Path) -> Result<Opened> {
         Planned::Begin => begin(options, directory)?,
         Planned::Proceed(plan) => recover(options, directory, &findings, *plan)?,
         Planned::ReadsOnly(damage) => {
-            tracing::error!(%damage, "the number of lost records is unknown, so the log can only be read");
+            tracing::error!(%damage, "the number of lost records is unknown, so the log is read-only");
             let why = "acknowledged records are missing, and their number is unknown. To copy the intact records, \
                        use log-repair salvage";
             read_only(options, directory, &findings, why)?

@@ -12,7 +12,7 @@
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "the one place where time decides: when a deadline has come, and whether a worker is stuck"
+    reason = "this module needs the clock to check deadlines and to detect stuck workers"
 )]
 
 use std::collections::{BTreeMap, VecDeque};

@@ -30,7 +30,7 @@ impl Core {
         if now.saturating_add(SMALL_STEP_NANOS) < last && !std::mem::replace(&mut stage.is_behind, true) {
             let seconds = (last - now) / 1_000_000_000;
             tracing::warn!(directory = %self.place.directory.display(), seconds,
-                "the clock went back. New records get the time of the last record until the clock has passed that \
+                "the clock went back. Until the clock catches up, new records reuse the last record's \
                  time");
         }
         stage.is_behind &= now < last;

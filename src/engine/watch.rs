@@ -61,7 +61,7 @@ impl Core {
                 Err(error) => {
                     failures += 1;
                     if failures == MOST_FAILURES {
-                        tracing::warn!(%error, "new records of the writing process cannot be read");
+                        tracing::warn!(%error, "new records from the writer process cannot be read");
                         *lock(&live.trouble) = Some(error);
                         self.wake_followers();
                     }

@@ -193,7 +193,7 @@ impl Defect {
             Defect::NoHeader => "the header of the record is damaged",
             Defect::LengthBeyondEnd => "the record is longer than the rest of the file",
             Defect::Checksum => "checksum mismatch",
-            Defect::WrongOrdinal => "there is another record here",
+            Defect::WrongOrdinal => "the record here is not the expected one",
             Defect::Unreadable => "the disk cannot read these bytes",
         }
     }

@@ -223,7 +223,7 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
         });
     }
     if (bytes.len() as u64) < head.length {
-        let what = format!("it has {} bytes, but once had {}", bytes.len(), head.length);
+        let what = format!("it has only {} bytes, but its header says {}", bytes.len(), head.length);
         return damaged(Some(bytes.len() as u64), &what, None);
     }
     let extent = Extent {
@@ -243,11 +243,11 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     if i64::from(whole) < proven {
         let proof = outcome.watermark.map(|mark| {
             format!(
-                "the entry at byte {} says that {} entries were durable, but only {whole} can be read",
+                "the entry at byte {} says that {} entries were durable, but reading stops after {whole} of them",
                 mark.position, mark.relative
             )
         });
-        return damaged(Some(length), "an acknowledged entry is damaged", proof);
+        return damaged(Some(length), "an entry was damaged after it became durable", proof);
     }
     let edits = match decode_edits(bytes, frames.iter().take_while(|frame| frame.position < length)) {
         Ok(edits) => edits,
@@ -256,7 +256,7 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     let state = match State::fold(edits) {
         Ok(state) if state.uuid == head.uuid => state,
         Ok(_) => {
-            return damaged(Some(SECTOR_BYTES), "its header and its first entry name different logs", None);
+            return damaged(Some(SECTOR_BYTES), "its header and first entry belong to different logs", None);
         }
         Err(contradiction) => {
             return damaged(

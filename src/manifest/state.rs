@@ -263,10 +263,10 @@ impl State {
     fn create(&mut self, id: u64, base: Option<u64>, born: Option<Born>) -> Result<(), &'static str> {
         // Each new id is higher than all earlier ids, so no id is used twice.
         if self.segments.last_key_value().is_some_and(|(last, _)| *last >= id) {
-            return Err("a Create whose id does not ascend");
+            return Err("a Create whose id is not higher than the last segment's id");
         }
         if born.is_some_and(|born| base.is_none_or(|base| born.durable_end < base)) {
-            return Err("a Create born without a base, or with an end below it");
+            return Err("a Create has `born`, but its `base` is missing or above `durable_end`");
         }
         let before = self.segments.last_key_value().and_then(|(_, before)| before.seal);
         if before.is_some_and(|before| base.is_some_and(|base| base < before.next_offset)) {
@@ -321,7 +321,7 @@ impl State {
         }
         let active = self.unsealed().next().filter(|_| close.length > 0);
         if active.and_then(|(_, active)| active.base).is_some_and(|base| close.next_offset < base) {
-            return Err("a Close below the segment that it ends");
+            return Err("a Close below the first offset of the active segment");
         }
         self.closed = Some(close);
         Ok(())
@@ -450,7 +450,7 @@ mod tests {
     #[test]
     fn contradictions_are_refused() {
         let cases: Vec<(Vec<Edit>, &str)> = vec![
-            (vec![create(2), create(2)], "a Create whose id does not ascend"),
+            (vec![create(2), create(2)], "a Create whose id is not higher than the last segment's id"),
             (
                 vec![create(1), create(2), Edit::Seal { id: 2, seal: seal(1, 9) }],
                 "a Seal before its predecessor's",
@@ -499,7 +499,7 @@ mod tests {
                     Edit::Create { id: 1, base: Some(5), born: None },
                     Edit::Close(Close { length: 2000, next_offset: 4 }),
                 ],
-                "a Close below the segment that it ends",
+                "a Close below the first offset of the active segment",
             ),
         ];
         for (edits, why) in cases {

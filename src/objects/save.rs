@@ -59,7 +59,7 @@ fn unfit(earlier: &Catalog, log: &Snapshot) -> Option<&'static str> {
     if earlier.state.uuid != log.state.uuid {
         Some("there are backups of another log. Choose a new prefix")
     } else if !log.state.history.may_know(earlier.state.history.current().id) {
-        Some("another copy of this log has made backups there since. Choose a new prefix")
+        Some("it contains backups of a copy of this log with a different history. Choose a new prefix")
     } else {
         None
     }

@@ -551,7 +551,7 @@ impl Planner<'_> {
             } else if self.has_frames_without_head(*id) {
                 plan.quarantine.push(Moved {
                     id: *id,
-                    why: "its head is damaged, so its records cannot be identified".to_string(),
+                    why: "its file header is damaged, so its records cannot be identified".to_string(),
                 });
                 plan.recovery.quarantined.push(names::store(*id));
             } else if self.is_anothers(*id) {

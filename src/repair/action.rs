@@ -79,7 +79,7 @@ impl fmt::Display for LossRefused {
             );
         }
         let add = if self.wanted.len() > MOST {
-            "--accept-loss-from FILE, with a JSON plan or one range on each line".to_string()
+            "--accept-loss-from FILE (FILE lists one range per line, or is a JSON plan)".to_string()
         } else {
             words(&self.wanted, "--accept-loss ")
         };
@@ -188,7 +188,7 @@ impl fmt::Display for Action {
                 write!(f, "write {} again, with {}", names::store(mend.id), what.join(" and "))
             }
             Action::Seal { id, next_offset, length } => {
-                write!(f, "end {} before offset {next_offset}, at byte {length}", names::store(*id))
+                write!(f, "set the end of {} to offset {next_offset} (byte {length})", names::store(*id))
             }
             Action::Copy { id, offsets, from } => {
                 let from: Vec<String> = from.iter().map(|id| names::store(*id)).collect();

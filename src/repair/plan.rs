@@ -595,7 +595,7 @@ impl Planner<'_> {
         } else if self.survey.unplaced.contains(&id) {
             "the offsets of its records are unknown"
         } else if self.segment(id).is_none() {
-            "it was removed from the log before"
+            "it was already removed from the log"
         } else {
             "it contains no record"
         }

@@ -363,23 +363,30 @@ pub(super) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
     let mut unknown = Vec::new();
     if hints.is_empty() {
         unknown.push(
-            "the newest records may be missing. Without the MANIFEST, the repair cannot check this"
+            "the newest records may be missing. Without the MANIFEST, the repair cannot check where the log ended"
                 .to_string(),
         );
         unknown.push("all named values (put_meta) are lost".to_string());
-        unknown.push("truncated records may reappear at the start or the end of the log".to_string());
+        unknown.push(
+            "records removed by truncation may reappear at the start or the end of the log".to_string(),
+        );
         if let Some(first) = settled.places.first().filter(|place| place.base > 0) {
             unknown.push(format!(
-                "the repaired log begins at offset {}. The repair assumes that all records below this offset were truncated",
+                "the repaired log begins at offset {}. The repair assumes that all earlier records were removed by truncation",
                 first.base
             ));
         }
-        unknown
-            .push("if an earlier repair marked records as lost, this plan may list them again".to_string());
+        unknown.push(
+            "this plan may also list records that an earlier repair already marked as lost".to_string(),
+        );
     } else {
-        unknown.push("recent changes to named values (put_meta) may be lost".to_string());
-        unknown
-            .push("recently truncated records may reappear at the start or the end of the log".to_string());
+        unknown.push(
+            "recent changes to named values (key-value pairs set with `put_meta`) may be lost".to_string(),
+        );
+        unknown.push(
+            "records removed by a recent truncation may reappear at the start or the end of the log"
+                .to_string(),
+        );
     }
     for (id, end) in &settled.cut_back {
         unknown.push(format!(

@@ -164,7 +164,7 @@ pub(super) fn check_untouched(
             None => return refused(format!("{} is missing", file.name)),
             Some(false) => {
                 return refused(format!(
-                    "{} has changed, because the log was opened for writing since then",
+                    "{} has changed, because the log was opened for writing after the repair",
                     file.name
                 ));
             }

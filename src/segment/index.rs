@@ -83,7 +83,7 @@ pub(crate) enum IndexDefect {
     #[error("the index has version {0}, which this program does not know")]
     Version(u32),
     /// The header's `form` field names an unknown encoding.
-    #[error("the index has form {0}, which this program does not know")]
+    #[error("the index has encoding {0}, which this program does not know")]
     Form(u32),
     /// The header's fields contradict each other.
     #[error("the values in the index header do not fit together")]

@@ -67,7 +67,7 @@ impl Place {
                 let path = self.path(&name);
                 if let Err(error) = disk::remove_if_present(self.disk.as_ref(), &path) {
                     tracing::warn!(file = %path.display(), %error,
-                        "the file of a deleted segment could not be deleted. Opening the log again deletes the file");
+                        "an old segment file could not be deleted. It will be deleted when the log is reopened");
                 }
             }
         }
@@ -233,7 +233,7 @@ impl Segment {
         match opened {
             Ok(store) => Ok(self.store.get_or_init(|| Arc::new(store))),
             Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
-                Err(self.damage(None, None, "the store is missing, though the manifest names it"))
+                Err(self.damage(None, None, "the store is missing, but the MANIFEST lists it"))
             }
             Err(error) => Err(error),
         }
@@ -442,7 +442,7 @@ impl Segment {
     #[cold]
     fn load_index(&self) -> Result<&FileIndex> {
         let SegmentIndex::File { loaded, rebuilt } = &self.index else {
-            return Err(self.damage(None, None, "an index in memory was taken for a file"));
+            return Err(self.damage(None, None, "expected an index file, but the index is in memory"));
         };
         let length = self.sealed.map_or(0, |sealed| sealed.length);
         let checked = self.index_checked.load(Ordering::Relaxed);

@@ -377,7 +377,7 @@ impl Store {
             Ok(map) => self.map.get_or_init(|| map.map(Arc::new)).as_ref(),
             Err(error) => {
                 tracing::debug!(file = %self.path.display(), %error,
-                    "the file could not be mapped into memory, so it is read instead");
+                    "the file could not be mapped into memory, so the log uses normal reads");
                 None
             }
         }

@@ -43,7 +43,7 @@ impl Judge {
         let Some(first) = self.logs.get(&1) else { return Err("node 1 showed no log".into()) };
         for id in 1..=3 {
             if self.logs.get(&id) != Some(first) {
-                return Err(format!("node {id} has other records than node 1").into());
+                return Err(format!("node {id} and node 1 have different records").into());
             }
         }
         let mut seen = HashSet::new();
@@ -62,7 +62,7 @@ impl Judge {
             }
         }
         Ok(format!(
-            "Checked: all {} acknowledged orders are on all three nodes, once, in the same order.",
+            "Checked: all {} acknowledged orders are on all three nodes, exactly once, at the same offsets.",
             self.acknowledged.len()
         ))
     }

@@ -78,7 +78,7 @@ fn play() -> Outcome<()> {
     let during = judge.acknowledged() - before;
     nodes.tell(follower, "heal")?;
     nodes.wait(&mut judge, |id, line| id == follower && line.starts_with("ack "))?;
-    clock.say("let back", &format!("node {follower}: the others took {during} orders meanwhile"));
+    clock.say("let back", &format!("node {follower}: meanwhile, the other nodes appended {during} orders"));
     nodes.listen(&mut judge, Duration::from_millis(500))?;
 
     nodes.tell_all("stop")?;

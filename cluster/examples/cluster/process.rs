@@ -156,7 +156,7 @@ impl Processes {
                 }
             }
             if self.take(judge, deadline, &|_, _| false)?.is_none() {
-                return Err("the nodes elect no leader".into());
+                return Err("the nodes did not elect a leader".into());
             }
         }
     }

@@ -90,7 +90,7 @@ impl Identity {
     pub(crate) fn decode(bytes: bytes::Bytes) -> Result<Identity, Malformed> {
         let mut reader = Reader::new(bytes);
         if reader.u8()? != 1 {
-            return Err(Malformed("file node: a newer version wrote it. Upgrade this node"));
+            return Err(Malformed("file `node`: a newer version of Stonelog wrote it. Upgrade this node"));
         }
         let joined = reader.flag()?;
         let cluster = reader.u128()?;

@@ -129,7 +129,7 @@ impl Reader {
     pub(crate) fn count(&mut self, least: usize) -> Result<usize, Malformed> {
         let count = self.u32()? as usize;
         if count.saturating_mul(least) > self.rest.len() {
-            return Err(Malformed("count: the message is too short for it"));
+            return Err(Malformed("count: the message is too short for this number of items"));
         }
         Ok(count)
     }

@@ -89,7 +89,7 @@ impl Entry {
     pub(crate) fn decode(index: u64, bytes: Bytes) -> Result<Entry, Malformed> {
         let mut reader = Reader::new(bytes);
         if reader.u8()? != VERSION {
-            return Err(Malformed("entry: a newer version wrote it. Upgrade this node"));
+            return Err(Malformed("entry: a newer version of Stonelog wrote it. Upgrade this node"));
         }
         let kind = reader.u8()?;
         let leader = leader(&mut reader)?;
@@ -142,7 +142,7 @@ impl Operations {
             operations.push(operation);
         }
         if records != u64::from(self.records) {
-            return Err(Malformed("entry: its operations and its header count different records"));
+            return Err(Malformed("entry: the record count in the header does not match the operations"));
         }
         Ok((operations, reader))
     }

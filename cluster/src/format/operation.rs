@@ -163,7 +163,7 @@ impl Operation {
             },
             LEAVE => Operation::Leave { raft: reader.u64()? },
             CREATE => Operation::Create { log: reader.string()? },
-            _ => return Err(Malformed("operation: a newer version wrote it. Upgrade this node")),
+            _ => return Err(Malformed("operation: a newer version of Stonelog wrote it. Upgrade this node")),
         })
     }
 }

@@ -176,7 +176,7 @@ impl State {
                 Outcome::Done
             }
             Operation::TruncateFront { offset } if offset > self.next_offset => Outcome::Refused(format!(
-                "there is no offset {offset} yet: the next record gets {}",
+                "there is no offset {offset} yet: the next record gets offset {}",
                 self.next_offset
             )),
             Operation::TruncateFront { offset } => {
@@ -237,7 +237,7 @@ impl State {
     pub(crate) fn decode(bytes: Bytes) -> Result<State, Malformed> {
         let mut reader = Reader::new(bytes);
         if reader.u8()? != VERSION {
-            return Err(Malformed("state: a newer version wrote it. Upgrade this node"));
+            return Err(Malformed("state: a newer version of Stonelog wrote it. Upgrade this node"));
         }
         let applied = log_id(&mut reader)?;
         let changed = log_id(&mut reader)?;
@@ -284,7 +284,7 @@ impl Catalogue {
             }
             Operation::Join { level, .. } if self.level().is_some_and(|lowest| level < lowest) => {
                 Outcome::Refused(
-                    "this node's version of Stonelog is too old for the cluster: install the version of the others"
+                    "this node's version of Stonelog is too old for the cluster: install the version that the other nodes use"
                         .to_string(),
                 )
             }
@@ -293,7 +293,7 @@ impl Catalogue {
                 match current {
                     Some(current) if current != raft && replaces != Some(current) => {
                         return Outcome::Refused(format!(
-                            "the cluster knows node {member} with another data directory"
+                            "node {member} already joined the cluster with a different data directory"
                         ));
                     }
                     Some(current) if current != raft => {
@@ -321,7 +321,7 @@ impl Catalogue {
                 let joined = self.members.len();
                 if !self.logs.contains_key(&log) && joined < self.size as usize {
                     return Outcome::Refused(format!(
-                        "{joined} of the first {} members have joined: start the others",
+                        "only {joined} of the {} initial members have joined: start the others",
                         self.size
                     ));
                 }

@@ -267,7 +267,7 @@ impl Request {
                 let records =
                     (0..reader.count(4)?).map(|_| reader.bytes()).collect::<Result<Vec<_>, Malformed>>()?;
                 if operation.records() as usize != records.len() {
-                    return Err(Malformed("proposal: its operation counts other records"));
+                    return Err(Malformed("proposal: the number of records does not match the operation"));
                 }
                 Request::Propose { log, proposal: Proposed { operation, records, expected, wait } }
             }
@@ -288,7 +288,7 @@ fn entries(reader: &mut Reader, previous: Option<&LogId>) -> Result<Vec<Entry>, 
     }
     let first = reader.u64()?;
     if first != previous.map_or(0, |previous| previous.index().saturating_add(1)) {
-        return Err(Malformed("entries: they do not follow the entry before them"));
+        return Err(Malformed("entries: the first entry has an unexpected index"));
     }
     (first..first.saturating_add(count as u64)).map(|index| Entry::decode(index, reader.bytes()?)).collect()
 }

@@ -98,7 +98,7 @@ impl Host {
                 Ok(link) if link.peer.run == own.run && link.peer.raft == own.raft => {}
                 Ok(link) if link.peer.member == own.member && link.peer.cluster.is_none() => {
                     return Err(Error::Config(format!(
-                        "{address} has the same id as this node, {}. Give each node its own id",
+                        "{address} has the same id as this node (id {}). Give each node its own id",
                         own.member
                     )));
                 }

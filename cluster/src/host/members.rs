@@ -87,7 +87,7 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
         tracing::info!(
             name: "stonelog.cluster.members",
             log = %group.name, members = wanted.len(),
-            "the voting members of the log change"
+            "changing the log's voting members"
         );
         group.raft.change_membership(wanted, is_catalogue).await?;
     }

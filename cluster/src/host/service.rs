@@ -54,14 +54,14 @@ impl Service for Requests {
         match serving {
             Some(Serving::Running(group)) => Box::pin(async move {
                 if connected.connected().await {
-                    return Reply::Failed("this node was cut off".to_string());
+                    return Reply::Failed("this node was disconnected from the network".to_string());
                 }
                 group.answer(request).await
             }),
             // Report that the disk is full, even though the log is not running. The leader needs
             // this report before it sends more entries.
             _ if node.shared.space.is_full() => Box::pin(async { Reply::NoSpace }),
-            _ => Box::pin(async { Reply::Failed("the log does not run here yet".to_string()) }),
+            _ => Box::pin(async { Reply::Failed("the log is not running on this node yet".to_string()) }),
         }
     }
 }

@@ -141,16 +141,17 @@ impl Peers {
         if peer.raft == identity.raft {
             return match peer.run == self.run {
                 true => Ok(()),
-                false => {
-                    Err(format!("another copy of node {}'s data directory is already running", peer.member))
-                }
+                false => Err(format!(
+                    "node {} is already running with another copy of the same data directory",
+                    peer.member
+                )),
             };
         }
         if let (Some(ours), Some(theirs)) = (identity.cluster, peer.cluster)
             && ours != theirs
         {
             return Err(format!(
-                "node {} belongs to cluster {theirs:032x}, node {} to cluster {ours:032x}",
+                "node {} belongs to cluster {theirs:032x}, but node {} belongs to cluster {ours:032x}",
                 peer.member, identity.member
             ));
         }
@@ -165,7 +166,7 @@ impl Peers {
             && (peer.starts < known.starts || (peer.starts == known.starts && peer.run != known.run))
         {
             return Err(format!(
-                "node {} runs on an old copy of its disk (this is start {}, but the other nodes have seen start \
+                "node {} runs on an old copy of its disk (its start count is {}, but the other nodes have already seen start count \
                  {}). Empty its data directory. Then start the node once with Config::replace_member",
                 peer.member, peer.starts, known.starts
             ));
@@ -284,7 +285,10 @@ impl Peers {
     /// rejects the peer.
     pub(crate) async fn dial(&self, address: &str) -> io::Result<Link> {
         if *self.cut.borrow() {
-            return Err(io::Error::new(io::ErrorKind::NotConnected, "this node is cut off"));
+            return Err(io::Error::new(
+                io::ErrorKind::NotConnected,
+                "this node is disconnected from the network",
+            ));
         }
         let connected = tokio::time::timeout(CONNECTING, async {
             let socket = self.transport.connect(address).await?;

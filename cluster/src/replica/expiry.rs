@@ -126,7 +126,9 @@ pub(crate) async fn watch(
                 }
             }
             Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "old records cannot be found, and stay for now"),
+            Err(error) => {
+                tracing::warn!(%error, "the search for expired records failed, so they are not removed yet")
+            }
         }
     }
 }

@@ -246,7 +246,7 @@ impl RaftStateMachine<Types> for Machine {
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf, snapshot: Bytes) -> io::Result<()> {
         let state = State::decode(snapshot.clone()).map_err(damaged)?;
         let (Some(applied), true) = (state.applied, state.applied == meta.last_log_id) else {
-            return Err(damaged("the snapshot's state and its description belong to different entries"));
+            return Err(damaged("the snapshot and its metadata disagree about the last applied entry"));
         };
         let files = self.files.clone();
         self.io

@@ -103,7 +103,7 @@ impl Proposer {
             tracing::warn!(
                 consumer,
                 removed_below = end,
-                "records are removed that a consumer still holds: they are beyond the limits for held records"
+                "removing records that a consumer still needs, because they exceed max_held_bytes or max_held_age"
             );
         }
         let (answer, _) = oneshot::channel();

@@ -128,7 +128,7 @@ impl Store {
         let offsets = log.offsets();
         if tail.purged.is_some() && offsets.start != tail.next_index() {
             return Err(damaged(format!(
-                "the log begins at entry {}, and the last entry that was removed is before {}",
+                "the log begins at entry {}, but should begin at entry {}, directly after the last removed entry",
                 offsets.start,
                 tail.next_index()
             )));
@@ -209,7 +209,7 @@ impl Store {
                 self.log.reset_to(index)?;
             }
             if entry.index() != index {
-                return Err(damaged(format!("entry {} came where entry {index} is next", entry.log_id)));
+                return Err(damaged(format!("received entry {}, but expected entry {index}", entry.log_id)));
             }
             // The leader has already set `first_offset` in the entries that it sends. Reject an
             // entry if its `first_offset` differs from the local `next_offset`.
@@ -385,7 +385,7 @@ impl Base {
     fn decode(bytes: Vec<u8>) -> Result<Base, Malformed> {
         let mut reader = Reader::new(bytes.into());
         if reader.u8()? != 1 {
-            return Err(Malformed("value raft.purged: a newer version wrote it"));
+            return Err(Malformed("value `raft.purged`: a newer version of Stonelog wrote it"));
         }
         let log_id = log_id(&mut reader)?.ok_or(Malformed("value raft.purged"))?;
         Ok(Base { log_id, next_offset: reader.u64()? })

@@ -27,7 +27,7 @@ Examples:
 The first run copies everything. Run the same command again to add new records. If a backup is interrupted, the \
 earlier backup can still be used.
 
-On the same filesystem, complete segments become hard links, which need no space. Hard links do not protect against disk failure, so also keep a backup on another disk.";
+If the backup is on the log's filesystem, it uses hard links for complete segments. These links need no extra space. Hard links do not protect against disk failure, so also keep a backup on another disk.";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:

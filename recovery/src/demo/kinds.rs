@@ -54,7 +54,7 @@ macro_rules! kinds {
 
 kinds! {
     Clean "clean" "no damage, closed cleanly" [],
-    Truncated "truncated" "no damage, but the oldest records were truncated" [],
+    Truncated "truncated" "no damage, but a truncation removed the oldest records" [],
     Killed "killed" "no damage, but the program was killed" ["N-UNCLEAN"],
     TornTail "torn-tail" "a crash interrupted the last append"
         ["W-TAIL-TORN", "N-UNCLEAN"],

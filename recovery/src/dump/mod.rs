@@ -6,7 +6,7 @@
 //!
 //! The module `follow` implements the option `--follow`.
 
-#![expect(clippy::disallowed_types, reason = "a time on the command line is not a clock")]
+#![expect(clippy::disallowed_types, reason = "the time comes from the command line, not from a clock")]
 
 mod follow;
 mod frames;

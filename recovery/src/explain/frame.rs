@@ -139,7 +139,7 @@ fn fields(
 fn watermark(base: Option<u64>, raw: &Raw) -> Option<String> {
     let offset = base?.checked_add(u64::from(raw.ordinal))?;
     match offset.checked_sub(u64::from(raw.lag)) {
-        Some(end) => Some(format!("records below offset {end} were durable")),
+        Some(end) => Some(format!("durable at write time: offsets below {end}")),
         None => Some("invalid: the lag is larger than the offset".to_string()),
     }
 }
@@ -202,7 +202,7 @@ pub(super) fn valid(around: &Around<'_>, position: u64, header: &Header) -> Expl
                 (1, true) => "a single record".to_string(),
                 (_, true) => format!("number {number} of {of}: {}", records(batch.start, batch.end)),
                 (_, false) => format!(
-                    "number {number} of an unfinished batch (found: {}). The batch is part of the log \
+                    "number {number} in an unfinished batch (found: {}). The batch is part of the log \
                      only if it was acknowledged",
                     records(batch.start, batch.end)
                 ),
@@ -244,7 +244,7 @@ fn take_apart(around: &Around<'_>, told: &mut Explained, position: u64, wanted: 
                 raw.lag == u32::MAX || u64::from(raw.lag) <= most,
                 match raw.lag {
                     u32::MAX => "the lag is not set".to_string(),
-                    lag => format!("the lag is {lag} (expected: at most {most})"),
+                    lag => format!("the `lag` field is {lag} (expected: at most {most})"),
                 },
             );
         }
@@ -277,7 +277,7 @@ fn checksum(
         return;
     };
     let salt = format!(
-        "seed 0x{:08x}, derived from log {} and segment {:x}",
+        "checksum seed 0x{:08x}, derived from log uuid {} and segment id {:x}",
         seed.value(),
         output::uuid(&uuid),
         store.id
@@ -328,14 +328,14 @@ pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option
     match store.state.as_ref().and_then(|state| state.seal) {
         Some(seal) => {
             let side = if position < seal.length {
-                "this position is before the segment's end"
+                "these bytes start inside the segment"
             } else {
                 "after the segment's end, so not part of the log"
             };
             told.fact(
                 "segment",
                 format!(
-                    "{side}. Segment {:x} ends before offset {} (at byte {})",
+                    "{side}. Segment {:x} contains only records below offset {}, and ends at byte {}",
                     store.id, seal.next_offset, seal.length
                 ),
             );

@@ -65,7 +65,7 @@ pub(super) fn explain(
     };
     told.file = Some(names::index(id));
     told.segment = Some(id);
-    told.fact("index", "Stonelog rebuilds a wrong index from the store");
+    told.fact("index", "if an index is wrong, Stonelog rebuilds it from the store");
     Ok(told)
 }
 

@@ -106,7 +106,7 @@ fn edit(bytes: &[u8], position: u64, most: u64) -> Explained {
                     "the batch is unfinished, so Stonelog ignores this entry"
                 }
                 Kind::RecordMore => "the batch continues",
-                _ => "the last entry of the batch",
+                _ => "this entry is the last one in its batch",
             },
         );
         return told;
@@ -233,7 +233,10 @@ fn header_fields(header: &[u8], start: u64, computed: Option<u32>) -> Vec<Field>
         u32::MAX => plain("none"),
         lag => (
             lag.to_string(),
-            format!("durable entries at write time: {}", u64::from(ordinal).saturating_sub(u64::from(lag))),
+            format!(
+                "entries that were already durable: {}",
+                u64::from(ordinal).saturating_sub(u64::from(lag))
+            ),
         ),
     });
     fields.list
@@ -259,14 +262,14 @@ fn words(edit: &Edit) -> String {
         Edit::Lost { offsets } => format!("a repair gave up {}", output::records(offsets)),
         Edit::Meta { key, value: Some(value) } => {
             let bytes = output::count(value.len() as u64, "byte");
-            format!("the value {} is set ({bytes})", output::escaped(key.as_bytes()))
+            format!("the value named {} is set ({bytes})", output::escaped(key.as_bytes()))
         }
         Edit::Meta { key, value: None } => {
-            format!("the value {} is removed", output::escaped(key.as_bytes()))
+            format!("the value named {} is removed", output::escaped(key.as_bytes()))
         }
-        Edit::Epoch(epoch) => format!("records from offset {} on are truncated", epoch.start),
+        Edit::Epoch(epoch) => format!("records with offset {} or higher are truncated", epoch.start),
         Edit::Copied { end } => {
-            format!("this is a backup; source records below {end} were durable")
+            format!("this is a backup; the source log was durable below offset {end}")
         }
     }
 }

@@ -214,7 +214,7 @@ fn without_frame(context: &Context, offset: u64, id: Option<u64>, log: Range<u64
     told.valid = (kind == "missing").then_some(false);
     if kind != "missing" && kind != "lost" {
         let directory = names::shell(context.directory());
-        told.fact("log", format!("{directory} contains offsets {front}..{end}"));
+        told.fact("log", format!("the log in {directory} contains offsets {front}..{end}"));
     } else if let Some(id) = id {
         told.file = Some(names::store(id));
         told.segment = Some(id);

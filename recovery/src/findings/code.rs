@@ -103,7 +103,7 @@ codes! {
         "any unreadable records are listed separately"
         Certain "the MANIFEST says how long this store must be",
     Head "E-HEAD" "the first 512 bytes of a store are damaged, or belong to another store"
-        "this error alone loses no records. Unreadable records are reported separately"
+        "this error does not cause data loss by itself. Unreadable records are reported separately"
         Certain "these bytes are not a valid header for this store",
     Base "E-BASE" "bytes 512..1024 of a store are damaged"
         "no record is lost"
@@ -122,7 +122,7 @@ codes! {
         Certain "a crash cannot damage a record that was already on disk",
     Gap "E-GAP" "some acknowledged records were not found in any store"
         "the records at this position cannot be read"
-        Certain "later records were durable, and every store was read",
+        Certain "later records were durable, so these were durable too. The check read every store",
     TailMoved "E-TAIL-MOVED" "the newest records were moved to another file or byte position"
         "the log would be opened without these records"
         Likely "it is also possible that these records were appended to a copy of this log",
@@ -131,7 +131,7 @@ codes! {
         Likely "the read may succeed later, or on another machine",
     Declared "E-DAMAGED" "the MANIFEST lists damage that is not repaired yet"
         "these records cannot be read"
-        Likely "this check did not find the damage again",
+        Likely "the damage was found earlier, but not by this check",
     TailTorn "W-TAIL-TORN" "a crash interrupted the last write"
         "no acknowledged record is missing"
         Likely "it is also possible that the disk damaged the last records",
@@ -168,7 +168,7 @@ codes! {
     Quarantine "N-QUARANTINE" "Stonelog moved files out of the log, into quarantine/"
         "the files are not part of the log"
         Certain "the files exist",
-    Repaired "N-REPAIRED" "a repair saved the original files, so that you can undo it"
+    Repaired "N-REPAIRED" "the original files were saved, so that you can undo a repair"
         "the saved files are not part of the log"
         Certain "the files exist",
     Strange "N-STRANGE" "a file does not belong to Stonelog"

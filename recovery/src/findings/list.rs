@@ -434,7 +434,7 @@ impl<'a> Lister<'a> {
             next,
         )
         .proven(format!(
-            "{}. The intact records end at offset {}. There is no evidence that later records were acknowledged",
+            "{}. The intact records end just before offset {}. There is no evidence that later records were acknowledged",
             assessment.proof.describe(assessment.proven_end),
             assessment.valid_end
         ))
@@ -484,7 +484,7 @@ impl<'a> Lister<'a> {
             } else if others.is_some() {
                 "the store has a wrong name: it belongs to another segment or another log"
             } else if store.has_frames {
-                "this store contains records, but the MANIFEST is too old to list it"
+                "this store contains records, but the MANIFEST is outdated and does not list the store"
             } else {
                 "this spare store was never used"
             };
@@ -521,7 +521,7 @@ impl<'a> Lister<'a> {
             self.found.push(Finding::new(
                 Code::InUse,
                 format!("{who} has the log open for writing"),
-                "for a final result, close the log in that program. Then check again",
+                "to get a reliable result, close the log in that program. Then check again",
             ));
         }
         if self.seen.changed {
@@ -564,9 +564,9 @@ impl<'a> Lister<'a> {
         }
         if !listing.repairs.is_empty() {
             let count = output::count(listing.repairs.len() as u64, "repair");
-            let what = format!("this directory contains the original files from {count}");
+            let what = format!("this directory contains the original files, saved during {count}");
             let next = format!(
-                "nothing. Delete repair/ when you no longer need the saved files. To undo the last repair, \
+                "nothing. Delete the repair/ directory when you no longer need the saved files. To undo the last repair, \
                  run: log-repair undo {}",
                 names::shell(self.directory)
             );

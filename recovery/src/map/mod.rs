@@ -51,8 +51,8 @@ pub(crate) struct Arguments {
     /// page goes to stdout.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "all", "width", "ascii"])]
     html: Option<PathBuf>,
-    /// Shows every segment. Without this option, a large map combines undamaged segments to save
-    /// space.
+    /// Shows every segment. By default, if there are many segments, the map groups the undamaged
+    /// ones to save space.
     #[arg(long)]
     all: bool,
     /// The width in characters. The default is the terminal width, or 100 if that width is unknown.

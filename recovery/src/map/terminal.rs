@@ -174,7 +174,8 @@ fn summary(map: &Map<'_>, scale: u64, output: &mut Output) -> io::Result<()> {
     let stores = output::count(map.bars.len() as u64, "segment");
     let bytes = output::bytes(map.bytes());
     let cell = output::bytes(scale);
-    let line = format!("{directory}: {}{stores}, {bytes}; 1 cell = {cell}", held.unwrap_or_default());
+    let line =
+        format!("{directory}: {}{stores}, {bytes}; scale: 1 character = {cell}", held.unwrap_or_default());
     output.line(styled(FAINT, line))
 }
 

@@ -125,7 +125,7 @@ impl Planned {
             }
             () if left_out > 0 => {
                 let records = output::count(left_out, "intact record");
-                format!("All acknowledged records are safe, but opening the log will drop {records}")
+                format!("Opening the log will drop {records}, but no acknowledged record will be lost")
             }
             () => "No repair is needed: Stonelog recovers the log when a program opens it".to_string(),
         }

@@ -44,7 +44,7 @@ pub(super) fn plan(
         output.line("")?;
         output.paragraph(
             ODD,
-            &format!("{who} has the log open (advisory: in use). Stop the program before the repair."),
+            &format!("{who} has the log open, so this plan may be outdated (advisory: in use). Stop the program before the repair."),
         )?;
     }
     if planned.plan.is_nothing() { Ok(()) } else { command(planned, output) }

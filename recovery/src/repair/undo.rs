@@ -19,11 +19,11 @@ Examples:
   log-repair undo DIR            only show which files would change
   log-repair undo DIR --apply    undo the repair, and restore every file
 
-You cannot undo a repair after a program has opened the log for writing. The reason is that `undo` could delete new records. To undo several repairs, run `undo` several times.
+You cannot undo a repair after a program has opened the log for writing. The program may have appended records, and `undo` could delete them. To undo several repairs, run `undo` several times.
 
 The exit code is 1 if a repair was undone.";
 
-/// Undoes the last repair, and restores every file.
+/// Undoes the last repair, and restores the original files.
 ///
 /// Without --apply, this command only shows which files would change.
 #[derive(Debug, clap::Args)]

@@ -58,7 +58,7 @@ pub(super) fn advise(files: &[Unsearched], plan: &str, output: &mut Output) -> i
     output.line("Do not repair the log yet. Unpack the compressed files, and make a new plan:")?;
     commands.try_for_each(|command| output.command(command))?;
     output.command(plan)?;
-    output.line("If a command unpacks only a part, keep that part. The search can read it.")?;
+    output.line("If a command unpacks only part of a file, keep that part. The search can read it.")?;
     output.line("To unpack more of a damaged archive, try gzrecover or bzip2recover.")?;
     output.line("To ignore a compressed file, move it out of the searched directories.")?;
     Ok(true)

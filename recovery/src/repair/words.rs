@@ -69,7 +69,7 @@ fn clause(cause: &Cause) -> String {
     let store = |id: &u64| names::store(*id);
     match cause {
         Cause::OtherLog { id, uuid } => {
-            format!("{} is a file of another log, {}", store(id), output::uuid(uuid))
+            format!("{} is a file of another log (uuid {})", store(id), output::uuid(uuid))
         }
         Cause::OlderCopy { id, end } => {
             format!("{} is an older copy, which ends at offset {end}", store(id))
@@ -85,7 +85,7 @@ fn clause(cause: &Cause) -> String {
             format!("a block of {} is in the wrong place", store(of))
         }
         Cause::Misplaced { of, within } => {
-            format!("a block of {} is in {}", store(of), store(within))
+            format!("a block that belongs to {} was found in {}", store(of), store(within))
         }
         Cause::Flipped { bits: 1, ids } => {
             format!("one bit in {} is wrong", ids.iter().map(store).next().unwrap_or_default())

@@ -95,7 +95,7 @@ fn read_manifest(disk: &dyn Disk, directory: &Path) -> Manifest {
         Ok(Reading::Damaged(damage)) => unusable("damaged", damage.what),
         Err(Error::UnsupportedVersion { version, .. }) => unusable(
             "unsupported",
-            format!("it has format version {version}, which is newer than this program"),
+            format!("it has format version {version}, which is too new for this program"),
         ),
         Err(error) => unusable("unreadable", error.to_string()),
     }

@@ -27,11 +27,11 @@ use crate::{Exit, Failure, lock};
 // Keep each paragraph on one line, because `clap` wraps the text to the terminal width.
 const HELP: &str = "\
 SRC is the directory of a log. A salvage works even without the MANIFEST, indexes and file headers. The command copies every intact record into a new log in DEST. The records keep their offsets. Reading a missing record returns Error::Lost. Records that \
-were removed from the log are not copied. But if the MANIFEST is missing, the command may copy records that a truncation removed. Without the MANIFEST, the log's named values (key-value pairs) are lost.
+were removed from the log are not copied. But if the MANIFEST is missing, records removed by truncation may reappear in the new log. Without the MANIFEST, the log's named values (key-value pairs) are lost.
 
-With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the output of an undelete tool. The search recognises records by their content. It misses records that are split into pieces. It also misses records that are stored far from all other records. The `repair` command can find records in both cases.
+With --carve, SRC can be any file or directory, such as a disk image, concatenated stores, or the output of an undelete tool. The command scans SRC for bytes that look like records. It cannot find a record that is split into pieces. It also cannot find a record that is stored far from all other records. The `repair` command does not have these two limitations.
 
-If the offset of a record is unknown, the record is copied to DEST-unplaced. This second log is called the unplaced log. The file DEST-unplaced.jsonl lists where each \
+If the offset of a record is unknown, the record is copied to a second log, in the directory DEST-unplaced. This log is called the unplaced log. The file DEST-unplaced.jsonl lists where each \
 record was found.
 
 If a salvage is interrupted, the new log is unusable because it has no MANIFEST. Delete DEST and run the command again.

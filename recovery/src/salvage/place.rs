@@ -77,7 +77,7 @@ pub(super) struct Placement {
 
 pub(super) const BEYOND_SEAL: &str = "after the end of its segment: truncated, or removed by a recovery";
 pub(super) const DROPPED: &str = "in a store that was removed from the log";
-pub(super) const BEFORE_FRONT: &str = "truncated at the start of the log";
+pub(super) const BEFORE_FRONT: &str = "removed from the start of the log by a truncation";
 pub(super) const LATER_SEGMENT: &str = "replaced by a later segment";
 pub(super) const PARTIAL_BATCH: &str = "in an unfinished batch, which was never acknowledged";
 pub(super) const DECLARED_LOST: &str = "given up by a repair";
@@ -259,7 +259,7 @@ fn infer(found: &Found, wishes: Wishes, bases: &mut BTreeMap<u64, u64>, placemen
     if more > 0 {
         placement.unknown.push(format!(
             "the first offset is unknown for {more} of the segments. The neighbouring segments look \
-             complete, but may lack records. To guess the offsets from those segments, add --guess-offsets"
+             complete, but may lack records. To guess the offsets from these neighbours, add --guess-offsets"
         ));
     }
 }

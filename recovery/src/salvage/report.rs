@@ -149,7 +149,7 @@ impl Report {
         unknown.extend(unplaced.iter().flat_map(|unplaced| unplaced.failed.clone()));
         let mut notes = found.notes.clone();
         notes.extend(in_use.then(|| {
-            "a program has the log open, so the new log may contain old and new data. Stop the program, then run \
+            "a program has the source log open, so the copy may mix old and new data. Stop the program, then run \
              the salvage again"
                 .to_string()
         }));
@@ -228,7 +228,7 @@ impl Report {
                 output.field(
                     plain,
                     "",
-                    &format!("this includes {records} that Stonelog possibly never acknowledged"),
+                    &format!("the new log includes {records} that Stonelog may not have acknowledged"),
                 )?;
             }
         }
@@ -362,6 +362,6 @@ fn unknown_without_manifest(manifest: &Manifest, carved: bool) -> Option<String>
         format!("the {manifest} cannot be used: {why}")
     };
     Some(format!(
-        "{begin}. The named values (key-value pairs in the MANIFEST) were not copied. Truncated records may appear again. If an earlier repair marked records as lost, this report may list them again"
+        "{begin}. The named values (key-value pairs in the MANIFEST) were not copied. Truncated records may appear again. This report may also list records that an earlier repair already marked as lost"
     ))
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: direct reads are only an optimisation. If a direct read fails, the caller reads
 //! through the page cache.
-#![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
+#![expect(clippy::disallowed_types, reason = "this module wraps the OS file API")]
 
 use std::fs::{File, OpenOptions};
 use std::os::fd::AsRawFd;

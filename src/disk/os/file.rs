@@ -2,7 +2,7 @@
 //!
 //! Invariant: every read and write takes an explicit position. So several threads can share one
 //! handle.
-#![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
+#![expect(clippy::disallowed_types, reason = "this module wraps the OS file API")]
 
 use std::fs::File;
 use std::io;

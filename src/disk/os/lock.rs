@@ -10,7 +10,7 @@
 //! This module uses the crate fs2, because the standard library's `File::try_lock` needs a newer
 //! compiler. The method names of fs2 clash with newer methods of the standard library. So this
 //! module uses fully qualified `fs2::FileExt` calls.
-#![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "the seam meets the system here")]
+#![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "this module wraps the OS file API")]
 
 use std::fs::File;
 use std::io;

@@ -7,7 +7,7 @@
 //! regular files. These rules prevent privilege escalation. Without them, the log's owner could
 //! replace a store with a link to a system file. If root later repaired the log, the repair would
 //! change the system file.
-#![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
+#![expect(clippy::disallowed_types, reason = "this module wraps the OS file API")]
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -134,7 +134,7 @@ impl Directory {
         // Reject a hard link to another user's file. The directory's owner could have created the
         // link to trick this process into opening that file.
         if status.st_nlink > 1 && self.stranger.is_some_and(|owner| owner != status.st_uid) {
-            return Err(refused("it has a second name (a hard link), and another owner than the directory"));
+            return Err(refused("it has several hard links, and its owner is not the directory's owner"));
         }
         Ok(file)
     }

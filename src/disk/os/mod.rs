@@ -13,7 +13,7 @@
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "the one place where the seam meets the operating system"
+    reason = "this module implements `Disk` with operating system calls"
 )]
 
 #[cfg(unix)]

@@ -8,7 +8,7 @@
 //!
 //! This module calls `fallocate` directly, to avoid glibc's emulation. If the filesystem does not
 //! support `fallocate`, the module appends zeros to the file.
-#![expect(clippy::disallowed_types, reason = "the seam meets the operating system here")]
+#![expect(clippy::disallowed_types, reason = "this module wraps the OS file API")]
 
 use std::fs::File;
 use std::io;

@@ -13,7 +13,7 @@ const POLYNOMIAL: u32 = 0xEDB8_8320;
 /// it.
 static BEHIND: [[u32; 256]; 16] = tables();
 
-#[expect(clippy::indexing_slicing, reason = "evaluated when it is compiled, where a wrong index is an error")]
+#[expect(clippy::indexing_slicing, reason = "runs at compile time, so a wrong index is a compile error")]
 const fn tables() -> [[u32; 256]; 16] {
     let mut tables = [[0u32; 256]; 16];
     let mut byte = 0u32;
