@@ -500,7 +500,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_full_disk_or_quota_is_no_space() {
+    fn only_disk_full_and_quota_errors_map_to_no_space() {
         let from = |source| Error::io_or_no_space("writing", Path::new("store"), 7, source);
         for kind in [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded] {
             assert!(from(kind.into()).is_no_space());
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn an_io_error_can_be_made_of_it() {
+    fn an_error_converts_into_an_io_error() {
         let cause = Error::io("reading", Path::new("log"), Some(3), io::ErrorKind::PermissionDenied.into());
         let error = io::Error::from(cause);
         assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);

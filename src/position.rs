@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_round_trip_and_refuse_others() {
+    fn positions_round_trip_as_text_and_bytes_and_bad_input_is_rejected() {
         let position = Position { uuid: *b"tinylog!tinylog!", epoch: 0xfeed, offset: 42 };
         let text = position.to_string();
         assert_eq!(text, "74696e796c6f672174696e796c6f6721:000000000000feed:42");

@@ -137,7 +137,7 @@ fn stores_are_found_with_their_heads_bases_and_records() {
 }
 
 #[test]
-fn without_a_head_neighbours_prove_each_other_and_name_the_segment() {
+fn adjacent_frames_identify_a_segment_without_its_head() {
     let mut intact = Frames::new();
     let image = store(12, 30, false, &[0, 2, 4, 9, 11], &mut intact);
     let (carved, frames) = found(&image);
@@ -149,7 +149,7 @@ fn without_a_head_neighbours_prove_each_other_and_name_the_segment() {
 }
 
 #[test]
-fn one_frame_alone_is_nobodys() {
+fn an_isolated_frame_is_ignored_without_a_nearby_head() {
     let seed = Seed::of_segment(&UUID, 1);
     let alone = [noise(160, 3), frame(seed, 0, Kind::Record, b"alone"), noise(160, 4)].concat();
     assert_eq!(found(&alone).1, Frames::new());
@@ -163,7 +163,7 @@ fn one_frame_alone_is_nobodys() {
 }
 
 #[test]
-fn a_store_in_pieces_is_found_in_pieces() {
+fn frames_of_a_fragmented_store_are_found() {
     let mut intact = Frames::new();
     let whole = store(5, 400, true, &[], &mut intact);
     let mut image = Vec::new();
@@ -230,7 +230,7 @@ fn claims(size: usize, neighbours: bool) -> Vec<u8> {
 /// bytes follow an intact head. After an intact head, a frame can be valid without neighbours. So
 /// the search must check every possible frame in these bytes.
 #[test]
-fn crafted_bytes_cost_no_more_than_is_said() {
+fn carving_crafted_bytes_takes_bounded_work() {
     let mut dearest = 0;
     for size in [64 << 10, 1 << 20, 8 << 20] {
         let own = [("claims of the rest", false), ("claims with neighbours", true)];
@@ -248,7 +248,7 @@ fn crafted_bytes_cost_no_more_than_is_said() {
 }
 
 #[test]
-fn what_cannot_be_read_is_noted_and_passed_over() {
+fn unreadable_ranges_are_reported_and_skipped() {
     struct Failing<'a>(&'a [u8], std::ops::Range<u64>);
     impl stonelog::internals::scan::Source for Failing<'_> {
         fn length(&self) -> u64 {
@@ -270,7 +270,7 @@ fn what_cannot_be_read_is_noted_and_passed_over() {
 }
 
 #[test]
-fn the_reach_of_a_lone_frame_is_stated() {
+fn an_isolated_frame_is_found_only_within_the_distance_limit() {
     let seed = Seed::of_segment(&UUID, 1);
     for (gap, wanted) in [(LONE_REACH - 4096, 1), (LONE_REACH + 4096, 0)] {
         let mut image = [head(1), vec![0; 512]].concat();
@@ -295,7 +295,7 @@ proptest! {
     /// The image contains stores in any order, with any bytes between them. The search returns
     /// every intact frame that can be proven, and no other frame.
     #[test]
-    fn any_stores_among_anything(stores in prop::collection::vec(
+    fn stores_are_found_among_arbitrary_bytes(stores in prop::collection::vec(
         (1u32..40, any::<bool>(), prop::collection::btree_set(0u32..40, 0..12), noise_or_text()), 1..6)) {
         let mut intact = Frames::new();
         let mut image = Vec::new();

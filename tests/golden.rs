@@ -145,7 +145,7 @@ fn bless(logs: bool) {
 }
 
 #[test]
-fn every_golden_log_is_read_as_it_must_be() {
+fn reading_every_golden_log_gives_the_expected_result() {
     match std::env::var("STONELOG_BLESS").as_deref() {
         Ok("logs") => bless(true),
         Ok("verdicts") => bless(false),
@@ -224,7 +224,7 @@ fn every_kind_of_damage_and_proof_has_a_golden_log() {
 
 /// The golden logs contain index files of every form.
 #[test]
-fn every_form_of_index_is_there() {
+fn the_golden_logs_cover_every_index_form() {
     let mut forms = BTreeSet::new();
     for name in names() {
         for (file, bytes) in load(&Path::new(GOLDEN).join(&name)) {

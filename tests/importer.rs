@@ -97,7 +97,7 @@ fn is_clean(disk: &dyn Disk, directory: &Path) {
 }
 
 #[test]
-fn what_is_built_is_a_healthy_log() {
+fn an_imported_log_is_healthy() {
     let far = 1 << 61;
     let cases: Vec<(&str, u64, Vec<u64>, u64)> = vec![
         ("nothing", 0, vec![], 0),
@@ -138,7 +138,7 @@ fn what_is_built_is_a_healthy_log() {
 /// New records get offsets after the end of the imported log, even after a crash. The log never
 /// uses the offset of a lost record again.
 #[test]
-fn a_lost_end_stays_lost_through_crashes() {
+fn lost_offsets_at_the_end_are_not_reused_after_a_crash() {
     for records in [vec![], vec![0, 1, 2]] {
         let sim = SimDisk::new(2);
         let disk = on(&sim);
@@ -161,7 +161,7 @@ fn a_lost_end_stays_lost_through_crashes() {
 }
 
 #[test]
-fn on_the_real_disk_too() {
+fn import_works_on_the_real_disk() {
     let home = tempfile::tempdir().unwrap();
     let directory = home.path().join("a/b/log");
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
@@ -176,7 +176,7 @@ fn on_the_real_disk_too() {
 
 /// After a crash during an import, the directory contains either the complete log or no records.
 #[test]
-fn a_build_that_is_cut_short_is_no_log() {
+fn an_interrupted_import_leaves_no_partial_log() {
     let records: Vec<u64> = (3..90).filter(|offset| offset % 5 != 0).collect();
     let whole = SimDisk::new(3);
     let before = whole.mutations();
@@ -220,7 +220,7 @@ fn a_build_that_is_cut_short_is_no_log() {
 
 /// After `finish` has returned, a crash loses no record.
 #[test]
-fn what_is_finished_is_durable() {
+fn a_finished_import_is_durable() {
     let sim = SimDisk::new(4);
     let records: Vec<u64> = (0..60).collect();
     build(&on(&sim), Path::new(DIRECTORY), 0, &records, 0).unwrap();
@@ -230,7 +230,7 @@ fn what_is_finished_is_durable() {
 }
 
 #[test]
-fn a_full_disk_says_so() {
+fn import_on_a_full_disk_returns_no_space() {
     let sim = SimDisk::new(5);
     sim.set_capacity(Some(64 << 10));
     let mut builder = Importer::begin(&options(&on(&sim)), DIRECTORY, 0).unwrap();
@@ -253,7 +253,7 @@ fn a_batch_stays_in_one_segment() {
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn invalid_imports_are_rejected() {
     let sim = SimDisk::new(7);
     let disk = on(&sim);
     sim.write_file(format!("{DIRECTORY}/notes.txt"), b"somebody's").unwrap();
@@ -279,7 +279,7 @@ proptest! {
     #![proptest_config(property::config(200, Some(
         concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/builder.txt"))))]
     #[test]
-    fn any_records_with_any_gaps(front in 0u64..50, steps in prop::collection::vec(prop_oneof![
+    fn arbitrary_records_with_gaps_can_be_imported(front in 0u64..50, steps in prop::collection::vec(prop_oneof![
         6 => Just(1u64), 2 => 2u64..40, 1 => 900u64..1300, 1 => 1u64 << 40..1u64 << 41], 0..120), beyond in 0u64..60) {
         let mut at = front;
         let records: Vec<u64> = steps.iter().map(|step| { at += step; at - 1 }).collect();

@@ -524,7 +524,7 @@ fn edges() -> BTreeMap<String, BTreeMap<String, String>> {
 }
 
 #[test]
-fn only_the_allowed_edges() {
+fn modules_have_only_allowed_dependencies() {
     let mut wrong = Vec::new();
     for (from, named) in edges() {
         let Some((_, allowed)) = ALLOWED.iter().find(|(module, _)| *module == from) else {
@@ -576,7 +576,7 @@ fn who_names(needle: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_system_is_named_in_one_place() {
+fn system_apis_are_used_only_in_the_os_module() {
     for needle in
         ["std::fs", "fs2", "rustix", "std::process", "SystemTime", "RandomState", "std::env", "std::net"]
     {
@@ -623,7 +623,7 @@ fn the_system_is_named_in_one_place() {
 /// A pure module does no I/O, does not read the clock, uses no random numbers, and starts no
 /// threads.
 #[test]
-fn what_is_pure_stays_pure() {
+fn pure_modules_use_no_io_clock_randomness_or_threads() {
     let pure = [
         "format/frame.rs",
         "format/frame/tail.rs",
@@ -674,7 +674,7 @@ fn what_is_pure_stays_pure() {
 }
 
 #[test]
-fn who_does_not_know_whom() {
+fn forbidden_module_dependencies_do_not_exist() {
     for (module, strangers) in [
         ("segment::store", &["segment::index", "segment", "manifest", "recovery", "log"][..]),
         ("segment", &["manifest", "recovery", "log", "engine::tail", "engine::commit"]),
@@ -714,7 +714,7 @@ fn inspect_never_writes() {
 }
 
 #[test]
-fn the_reading_of_sources_reads() {
+fn the_source_parser_finds_module_references() {
     let code = code_of(
         "use crate::{a, b::{c, d}, e::f};\n// crate::no\nlet x = crate::g::h(\"http://x\");\n#[cfg(test)]\nmod tests {\n    use crate::z;\n}\nfn i() { crate::j() }\n",
     );

@@ -638,7 +638,7 @@ fn real_buffered() {
 /// After a record was read, its bytes stay readable, even if a truncation removes the record from
 /// the log.
 #[test]
-fn a_record_outlives_its_place() {
+fn a_returned_record_stays_readable_after_truncation() {
     for mode in [ReadMode::Mapped, ReadMode::Buffered] {
         let (world, _guard) = on_os(Durability::Always, mode, false)(0);
         let log = world.open();

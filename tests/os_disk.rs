@@ -23,7 +23,7 @@ fn contents(file: &dyn DiskFile) -> Vec<u8> {
 }
 
 #[test]
-fn files_are_opened_as_asked() {
+fn files_are_opened_in_the_requested_mode() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     assert_eq!(OsDisk.open(&path, OpenMode::Read).unwrap_err().kind(), ErrorKind::NotFound);
@@ -77,7 +77,7 @@ fn directories_are_made_and_listed_in_order() {
 
 #[cfg(unix)]
 #[test]
-fn a_link_that_leads_nowhere_is_listed() {
+fn a_dangling_symlink_is_listed() {
     let dir = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink("nowhere", dir.path().join("link")).unwrap();
     let names: Vec<_> = OsDisk.list(dir.path()).unwrap().into_iter().map(|entry| entry.name).collect();
@@ -121,7 +121,7 @@ fn reserve_fills_holes() {
 /// Some reads bypass the page cache. Such a read must still return new bytes that are only in the
 /// page cache. The test also reads holes and reserved space.
 #[test]
-fn reads_past_the_cache_show_the_same() {
+fn uncached_reads_return_the_same_bytes_as_cached_reads() {
     let dir = tempfile::tempdir().unwrap();
     let file = open(&dir.path().join("file"), OpenMode::CreateNew);
     file.reserve(100_000).unwrap();
@@ -190,7 +190,7 @@ fn a_held_lock_names_its_holder() {
 }
 
 #[test]
-fn the_machine_is_described() {
+fn os_disk_provides_random_numbers_time_and_process_id() {
     let numbers: BTreeSet<_> = (0..1000).map(|_| OsDisk.random()).collect();
     assert_eq!(numbers.len(), 1000);
     assert!(OsDisk.now_millis() > 1_600_000_000_000);
@@ -201,7 +201,7 @@ fn the_machine_is_described() {
 /// A pipe has the name of a deleted store. Opening the log must not wait for data from this pipe.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_pipe_under_a_stores_name_is_not_waited_at() {
+fn a_pipe_with_a_store_name_does_not_block_opening() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
     let log = stonelog::Log::open(&path).unwrap();

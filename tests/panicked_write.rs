@@ -46,7 +46,7 @@ unsafe impl GlobalAlloc for Slow {
 static ALLOCATOR: Slow = Slow;
 
 #[test]
-fn a_commit_beside_a_write_that_panics_acknowledges_nothing() {
+fn a_commit_does_not_acknowledge_records_of_a_panicked_write() {
     let (disk, log) = Gated::open(Background::Threads, Durability::Manual);
     log.append(b"first").unwrap();
     log.sync().unwrap();

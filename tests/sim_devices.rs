@@ -84,7 +84,7 @@ fn losses(disk: &SimDisk) -> Vec<Loss> {
 /// same run in every version of the default disk. So compare a hash of some runs with the hash from
 /// the first version.
 #[test]
-fn the_default_disk_is_what_it_always_was() {
+fn seeded_runs_of_the_default_disk_are_stable_across_versions() {
     let mut sum = 0_u64;
     for seed in 0..40 {
         let disk = SimDisk::new(seed);
@@ -99,7 +99,7 @@ fn the_default_disk_is_what_it_always_was() {
 /// After a power cut, the kind of device decides only which bytes replace the lost data. Data that
 /// survived the power cut is the same on every device.
 #[test]
-fn under_every_capability_what_is_kept_or_synced_is_there_and_chance_repeats_itself() {
+fn every_device_preserves_surviving_data_and_is_deterministic() {
     for unwritten in [UnwrittenBytes::Never, UnwrittenBytes::Zeros, UnwrittenBytes::Stale] {
         for seed in 0..30 {
             let disk = with(unwritten, seed);
@@ -116,7 +116,7 @@ fn under_every_capability_what_is_kept_or_synced_is_there_and_chance_repeats_its
 }
 
 #[test]
-fn where_length_and_bytes_come_together_no_byte_is_found_that_was_not_written() {
+fn a_device_with_atomic_growth_never_exposes_unwritten_bytes() {
     let disk = with(UnwrittenBytes::Never, 1);
     let file = durable(&disk, "a", b"");
     for number in 1..=6_u8 {
@@ -157,7 +157,7 @@ fn where_length_and_bytes_come_together_no_byte_is_found_that_was_not_written() 
 }
 
 #[test]
-fn a_file_that_grew_may_show_what_its_blocks_held_before() {
+fn an_extended_file_may_expose_stale_blocks() {
     let disk = with(UnwrittenBytes::Stale, 1);
     let old: Vec<u8> = (0..8).flat_map(|sector| [b'A' + sector; SECTOR]).collect();
     drop(durable(&disk, "old", &old));
@@ -196,7 +196,7 @@ fn a_file_that_grew_may_show_what_its_blocks_held_before() {
 }
 
 #[test]
-fn what_a_rename_replaced_may_come_back_as_stale_bytes() {
+fn a_file_replaced_by_rename_may_reappear_as_stale_bytes() {
     let disk = with(UnwrittenBytes::Stale, 2);
     drop(durable(&disk, "a", &[b'o'; 2048]));
     drop(durable(&disk, "new", b"n"));
@@ -208,7 +208,7 @@ fn what_a_rename_replaced_may_come_back_as_stale_bytes() {
 }
 
 #[test]
-fn a_lost_write_is_seen_until_the_power_fails_and_no_sync_does_it() {
+fn a_lost_write_is_readable_until_power_loss_but_never_durable() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", &[b'0'; 2048]);
     disk.inject(Fault::LostWrite { nth: 2 });
@@ -233,7 +233,7 @@ fn a_lost_write_is_seen_until_the_power_fails_and_no_sync_does_it() {
 }
 
 #[test]
-fn a_lost_write_that_made_a_file_longer_leaves_the_length() {
+fn a_lost_write_still_extends_the_file() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", b"abc");
     disk.inject(Fault::LostWrite { nth: 1 });
@@ -244,7 +244,7 @@ fn a_lost_write_that_made_a_file_longer_leaves_the_length() {
 }
 
 #[test]
-fn a_misdirected_write_lands_on_other_sectors_and_is_missing_at_its_own() {
+fn a_misdirected_write_changes_other_sectors_instead_of_its_target() {
     let (mut same_file, mut other_file) = (0, 0);
     for seed in 0..60 {
         let disk = SimDisk::new(seed);

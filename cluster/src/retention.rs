@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn held_records_cannot_have_the_lower_limit() {
+    fn max_held_limits_below_the_normal_limits_are_rejected() {
         let second = Duration::from_secs(1);
         let wrong = [
             Retention::new().max_bytes(2).max_held_bytes(1),

@@ -61,7 +61,7 @@ fn the_last_three_backups_are_kept() {
 }
 
 #[test]
-fn tail_goes_on_where_it_stopped() {
+fn tail_resumes_where_it_stopped() {
     let directory = tempfile::tempdir().unwrap();
     let (logs, position) = (directory.path().join("log"), directory.path().join("position"));
     let log = Log::open(&logs).unwrap();

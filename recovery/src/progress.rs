@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_counted_until_records_are() {
+    fn progress_switches_from_bytes_to_records() {
         let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml");
         let progress = Progress::open_ended(false);
         let files = [

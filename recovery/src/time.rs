@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn usual_forms_are_understood() {
+    fn common_time_formats_are_parsed() {
         let now: Timestamp = "2026-03-31T12:00:00Z".parse().unwrap();
         for (text, expected) in [
             ("now", "2026-03-31T12:00:00Z"),

@@ -41,7 +41,7 @@ fn ok(ran: &Ran) {
 }
 
 #[test]
-fn a_log_comes_back_from_its_backup() {
+fn a_log_is_restored_from_its_backup() {
     let bench = Bench::killed(300);
     let home = tempfile::tempdir().unwrap();
     let place = |name: &str| home.path().join(name);
@@ -76,7 +76,7 @@ fn a_log_comes_back_from_its_backup() {
 }
 
 #[test]
-fn backups_beside_a_program_that_appends() {
+fn backup_works_during_concurrent_appends() {
     let bench = Bench::closed(100);
     let home = tempfile::tempdir().unwrap();
     let log = bench.open();

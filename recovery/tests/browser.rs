@@ -63,7 +63,7 @@ fn texts<'a>(document: &'a str, mark: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn a_browser_shows_what_was_found_and_from_where() {
+fn a_browser_shows_the_map_and_the_source_of_recovered_records() {
     let Some(browser) = browser() else {
         eprintln!("SKIPPED: no Chromium in the PATH. Install one, or name it in CHROME");
         return;

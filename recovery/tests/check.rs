@@ -43,7 +43,7 @@ fn a_log_after_truncations_is_clean() {
 }
 
 #[test]
-fn an_empty_log_and_an_unfinished_beginning_are_no_damage() {
+fn an_empty_or_partly_created_log_is_not_damaged() {
     let bench = Bench::empty();
     bench.open().close().unwrap();
     let ran = bench.check();
@@ -57,7 +57,7 @@ fn an_empty_log_and_an_unfinished_beginning_are_no_damage() {
 }
 
 #[test]
-fn a_flipped_byte_in_a_sealed_segment_is_named() {
+fn a_flipped_byte_in_a_sealed_segment_is_reported() {
     let bench = Bench::closed(300);
     let (store, position) = bench.damage_record(42);
     let ran = bench.check();
@@ -84,7 +84,7 @@ fn a_flipped_byte_in_a_sealed_segment_is_named() {
 /// certain. Damage that could be a torn write is less certain. If the manifest is missing, all
 /// reported problems are less certain.
 #[test]
-fn every_finding_says_how_sure_it_is() {
+fn every_finding_has_a_confidence_level() {
     let bench = Bench::closed(300);
     let (store, _) = bench.damage_record(42);
     let ran = bench.check();
@@ -110,7 +110,7 @@ fn every_finding_says_how_sure_it_is() {
 }
 
 #[test]
-fn a_flipped_byte_in_the_active_segment_is_named_after_a_clean_close() {
+fn a_flipped_byte_in_the_active_segment_is_reported_after_a_clean_close() {
     let bench = Bench::closed(300);
     let stores = bench.stores();
     let (store, position) = bench.damage_record(295);
@@ -125,7 +125,7 @@ fn a_flipped_byte_in_the_active_segment_is_named_after_a_clean_close() {
 }
 
 #[test]
-fn a_flipped_byte_in_the_active_segment_is_named_after_a_kill() {
+fn a_flipped_byte_in_the_active_segment_is_reported_after_a_kill() {
     let bench = Bench::killed(300);
     let (_, position) = bench.damage_record(290);
     let (code, check) = bench.check_json();
@@ -136,7 +136,7 @@ fn a_flipped_byte_in_the_active_segment_is_named_after_a_kill() {
 }
 
 #[test]
-fn it_never_stops_at_the_first_finding() {
+fn check_continues_after_the_first_finding() {
     let bench = Bench::closed(300);
     let mut positions = Vec::new();
     for offset in [10, 12, 130, 299] {
@@ -159,7 +159,7 @@ fn it_never_stops_at_the_first_finding() {
 }
 
 #[test]
-fn a_missing_store_is_named_with_its_records() {
+fn a_missing_store_is_reported_with_its_offsets() {
     let bench = Bench::closed(300);
     let (store, _) = bench.find(42);
     fs::remove_file(&store).unwrap();
@@ -174,7 +174,7 @@ fn a_missing_store_is_named_with_its_records() {
 }
 
 #[test]
-fn a_missing_active_store_is_named_with_its_records() {
+fn a_missing_active_store_is_reported_with_its_offsets() {
     let bench = Bench::closed(300);
     let (store, _) = bench.find(299);
     fs::remove_file(&store).unwrap();
@@ -187,7 +187,7 @@ fn a_missing_active_store_is_named_with_its_records() {
 }
 
 #[test]
-fn a_store_of_which_nothing_is_left_is_never_called_readable() {
+fn a_destroyed_store_is_never_reported_as_readable() {
     let bench = Bench::killed(300);
     let (store, _) = bench.find(299);
     let other = fs::read(&bench.stores()[0]).unwrap();
@@ -202,7 +202,7 @@ fn a_store_of_which_nothing_is_left_is_never_called_readable() {
 }
 
 #[test]
-fn a_short_store_is_told_once_with_what_it_lost() {
+fn a_short_store_is_reported_once_with_its_lost_offsets() {
     let bench = Bench::closed(300);
     let (store, at) = bench.find(60);
     let bytes = fs::read(&store).unwrap();
@@ -229,7 +229,7 @@ fn lost_sectors_of_a_store_are_damage() {
 }
 
 #[test]
-fn zeros_and_strangers_have_codes_of_their_own() {
+fn a_zeroed_frame_has_its_own_code() {
     let bench = Bench::closed(300);
     let (store, at) = bench.find(42);
     let mut bytes = fs::read(&store).unwrap();
@@ -243,7 +243,7 @@ fn zeros_and_strangers_have_codes_of_their_own() {
 }
 
 #[test]
-fn a_torn_tail_needs_nothing() {
+fn a_torn_tail_needs_no_repair() {
     let bench = Bench::killed(300);
     let before = bench.check();
     assert_eq!(before.code, 0, "{before:?}");
@@ -302,7 +302,7 @@ fn a_wrong_or_missing_index_is_a_warning() {
 }
 
 #[test]
-fn a_damaged_or_missing_manifest_is_damage_and_the_stores_are_looked_at_all_the_same() {
+fn a_bad_or_missing_manifest_is_reported_and_stores_are_still_checked() {
     let bench = Bench::closed(300);
     let manifest = bench.path("MANIFEST");
     flip(&manifest, 20);
@@ -320,7 +320,7 @@ fn a_damaged_or_missing_manifest_is_damage_and_the_stores_are_looked_at_all_the_
 }
 
 #[test]
-fn indexes_without_manifest_and_stores_say_that_a_log_was_here() {
+fn a_directory_with_only_indexes_reports_a_missing_manifest() {
     let bench = Bench::closed(300);
     for store in bench.stores() {
         fs::remove_file(store).unwrap();
@@ -357,7 +357,7 @@ fn an_edit_that_is_missing_from_the_manifest_is_found() {
 }
 
 #[test]
-fn bytes_behind_a_clean_end_are_told() {
+fn stray_bytes_after_a_clean_end_are_a_warning() {
     let bench = Bench::closed(300);
     let (store, at) = bench.find(299);
     let mut bytes = fs::read(&store).unwrap();
@@ -370,7 +370,7 @@ fn bytes_behind_a_clean_end_are_told() {
 }
 
 #[test]
-fn what_serving_declared_damaged_stays_told() {
+fn damage_marked_by_the_serve_policy_is_still_reported() {
     let bench = Bench::killed(300);
     bench.damage_record(290);
     let log = options().on_damage(DamagePolicy::Serve).open(&bench.directory).unwrap();
@@ -382,7 +382,7 @@ fn what_serving_declared_damaged_stays_told() {
 }
 
 #[test]
-fn a_log_in_use_is_checked_all_the_same() {
+fn a_log_in_use_can_be_checked() {
     let bench = Bench::empty();
     let log = bench.open();
     for offset in 0..200 {
@@ -404,7 +404,7 @@ fn a_log_in_use_is_checked_all_the_same() {
 }
 
 #[test]
-fn a_busy_log_is_never_called_damaged() {
+fn a_busy_log_is_never_reported_as_damaged() {
     let bench = Bench::empty();
     let log = bench.open();
     let stop = std::sync::atomic::AtomicBool::new(false);
@@ -436,7 +436,7 @@ fn a_busy_log_is_never_called_damaged() {
 /// The log may create a store after `check` has read the MANIFEST. Then the MANIFEST seems to lack
 /// an entry. An old version of `check` then reported damage by mistake.
 #[test]
-fn a_log_that_rolls_fast_is_never_called_damaged() {
+fn fast_segment_rollover_is_never_reported_as_damage() {
     let bench = Bench::empty();
     let options =
         Options::new().segment_bytes(stonelog::MIN_SEGMENT_BYTES).durability(stonelog::Durability::Manual);
@@ -487,7 +487,7 @@ fn damage_in_a_busy_log_is_found() {
 }
 
 #[test]
-fn exit_codes_are_those_of_fsck() {
+fn exit_codes_match_fsck() {
     let bench = Bench::closed(10);
     assert_eq!(run(&["check", "/nonexistent-stonelog"]).code, 8);
     assert_eq!(run(&["check", bench.directory.parent().unwrap().to_str().unwrap()]).code, 8);
@@ -508,7 +508,7 @@ fn exit_codes_are_those_of_fsck() {
 }
 
 #[test]
-fn a_later_format_is_an_operational_error() {
+fn a_newer_format_version_is_an_operational_error() {
     let bench = Bench::closed(10);
     let path = bench.path("MANIFEST");
     let mut bytes = fs::read(&path).unwrap();
@@ -533,7 +533,7 @@ fn crc32(bytes: &[u8]) -> u32 {
 }
 
 #[test]
-fn colour_is_only_for_terminals_and_those_who_ask() {
+fn piped_output_has_colour_only_on_request() {
     let bench = Bench::closed(10);
     assert!(!bench.check().stdout.contains('\u{1b}'));
     assert!(bench.run("check", &["--color", "always"]).stdout.contains('\u{1b}'));

@@ -32,7 +32,7 @@ fn contents(directory: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
-fn each_kind_is_what_it_says() {
+fn each_demo_kind_matches_its_description() {
     let kinds = kinds();
     assert!(kinds.len() >= 20, "{kinds:#?}");
     for kind in kinds {
@@ -89,7 +89,7 @@ fn records_are_readable() {
 }
 
 #[test]
-fn a_directory_with_anything_in_it_is_left_alone() {
+fn demo_refuses_a_non_empty_directory() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().to_str().unwrap();
     fs::write(home.path().join("precious"), b"data").unwrap();
@@ -102,7 +102,7 @@ fn a_directory_with_anything_in_it_is_left_alone() {
 }
 
 #[test]
-fn text_says_what_was_done_and_what_to_run() {
+fn demo_prints_its_changes_and_the_next_command() {
     let home = tempfile::tempdir().unwrap();
     let directory = home.path().join("log");
     let path = directory.to_str().unwrap();

@@ -67,7 +67,7 @@ fn field<'a>(told: &'a Value, name: &str) -> &'a Value {
 }
 
 #[test]
-fn a_record_and_any_byte_of_its_frame_are_the_same_frame() {
+fn an_offset_and_its_byte_positions_resolve_to_the_same_frame() {
     let bench = Bench::closed(300);
     let (store, at) = bench.find(42);
     let name = store.file_name().unwrap().to_str().unwrap();
@@ -96,7 +96,7 @@ fn a_record_and_any_byte_of_its_frame_are_the_same_frame() {
 }
 
 #[test]
-fn a_flipped_byte_is_told_by_its_checksums() {
+fn explain_shows_the_checksum_mismatch_of_a_flipped_byte() {
     let bench = Bench::closed(300);
     let (store, position) = bench.damage_record(42);
     let (code, told) = explain(&bench.directory, "42");
@@ -113,7 +113,7 @@ fn a_flipped_byte_is_told_by_its_checksums() {
 }
 
 #[test]
-fn an_offset_is_damaged_exactly_where_check_says_so() {
+fn explain_and_check_agree_on_damaged_offsets() {
     let home = tempfile::tempdir().unwrap();
     for kind in [
         "many",
@@ -144,7 +144,7 @@ fn an_offset_is_damaged_exactly_where_check_says_so() {
 }
 
 #[test]
-fn every_finding_is_found_at_its_place() {
+fn explain_shows_every_finding_at_its_position() {
     let home = tempfile::tempdir().unwrap();
     let mut logs: Vec<PathBuf> = fs::read_dir(GOLDEN).unwrap().map(|entry| entry.unwrap().path()).collect();
     logs.retain(|path| path.is_dir());
@@ -237,7 +237,7 @@ fn every_kind_of_place_is_explained() {
 }
 
 #[test]
-fn ends_and_fronts_are_told() {
+fn explain_describes_offsets_at_both_ends_of_the_log() {
     let home = tempfile::tempdir().unwrap();
     let truncated = demo(home.path(), "truncated");
     assert_eq!(explain(&truncated, "3").1["kind"], "truncated");
@@ -279,7 +279,7 @@ fn colours_and_letters_mark_the_same_fields() {
 }
 
 #[test]
-fn places_that_are_none_are_usage_errors_and_files_that_are_none_are_said_to_be() {
+fn invalid_places_and_unknown_files_are_errors() {
     let bench = Bench::closed(30);
     assert_eq!(bench.run("explain", &["3:x"]).code, 16);
     assert_eq!(bench.run("explain", &[":5"]).code, 16);
@@ -293,7 +293,7 @@ fn places_that_are_none_are_usage_errors_and_files_that_are_none_are_said_to_be(
 }
 
 #[test]
-fn beside_a_writer_it_is_as_of_one_moment() {
+fn explain_is_advisory_while_a_writer_is_active() {
     let bench = Bench::empty();
     let log = bench.open();
     log.append(payload(0)).unwrap();

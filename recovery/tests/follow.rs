@@ -58,7 +58,7 @@ fn each_record_is_shown_while_the_log_is_written() {
 }
 
 #[test]
-fn it_ends_at_the_offset_to_stop_before_and_goes_back_with_the_log() {
+fn follow_stops_at_the_to_offset_and_rewinds_after_truncation() {
     let bench = Bench::closed(30);
     let (mut child, stdout) = follow(&bench, &["--to", "32", "--format", "json"]);
     let mut lines = stdout.lines();
@@ -85,7 +85,7 @@ fn it_ends_at_the_offset_to_stop_before_and_goes_back_with_the_log() {
 }
 
 #[test]
-fn raw_and_damage_are_followed_too_and_frames_are_not() {
+fn follow_supports_raw_output_and_damage_but_not_frames() {
     let bench = Bench::closed(30);
     let (store, position) = bench.damage_record(7);
     let (mut child, mut stdout) = follow(&bench, &["--limit", "30", "--format", "raw"]);

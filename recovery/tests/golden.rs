@@ -75,7 +75,7 @@ fn verdict_path(name: &str) -> PathBuf {
 }
 
 #[test]
-fn every_golden_log_is_checked_as_it_must_be() {
+fn check_gives_the_expected_result_for_every_golden_log() {
     let bless = std::env::var("STONELOG_BLESS").is_ok_and(|what| what == "verdicts");
     let mut wrong = Vec::new();
     for name in names() {

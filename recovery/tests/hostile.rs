@@ -113,7 +113,7 @@ fn weigh_crafted_stores(size: usize) {
 
 /// According to the manifest, the log has 2^62 records. No command may loop over all these offsets.
 #[test]
-fn records_that_no_store_holds_are_stepped_over() {
+fn commands_skip_huge_ranges_of_missing_records() {
     let end = 1 << 62;
     for (sealed, damaged) in [(true, false), (false, false), (false, true), (true, true)] {
         let disk = SimDisk::new(1);
@@ -144,7 +144,7 @@ fn records_that_no_store_holds_are_stepped_over() {
 /// An attacker can write a false repair journal. The commands reject this journal, and do not move
 /// any file.
 #[test]
-fn journals_that_nobody_wrote() {
+fn commands_reject_forged_journals() {
     let disk = SimDisk::new(1);
     let log = options(&disk).open(DIRECTORY).unwrap();
     for offset in 0..40 {

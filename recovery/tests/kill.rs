@@ -148,7 +148,7 @@ fn total(
 }
 
 #[test]
-fn a_repair_killed_before_any_call_has_not_begun_or_is_finished() {
+fn a_repair_killed_at_any_syscall_can_be_restarted_or_resumed() {
     let counts = KINDS.iter().map(|kind| {
         let case = Case::of(kind);
         let make = || case.practice.copy();
@@ -159,7 +159,7 @@ fn a_repair_killed_before_any_call_has_not_begun_or_is_finished() {
 }
 
 #[test]
-fn going_on_may_be_killed_too() {
+fn a_resumed_repair_survives_another_kill() {
     let case = Case::of("manifest-missing");
     let mut counts = Vec::new();
     for step in 1.. {
@@ -191,7 +191,7 @@ fn going_on_may_be_killed_too() {
 }
 
 #[test]
-fn an_undo_killed_before_any_call_is_finished() {
+fn an_undo_killed_at_any_syscall_can_be_resumed() {
     let counts = KINDS.iter().map(|kind| {
         let case = Case::of(kind);
         let repaired = case.practice.copy();
@@ -239,7 +239,7 @@ fn an_undo_killed_before_any_call_is_finished() {
 /// A user can press Ctrl-C at any moment. The exit code must say that the command was cancelled,
 /// and the user must be able to finish the work later.
 #[test]
-fn an_interrupted_process_says_so_and_leaves_what_can_be_finished() {
+fn an_interrupted_command_reports_cancellation_and_can_be_resumed() {
     let counts = ["zeroed-block", "manifest-missing"].map(|kind| {
         let case = Case::of(kind);
         let mut counts = BTreeMap::new();

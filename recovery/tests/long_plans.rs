@@ -33,7 +33,7 @@ fn beside(bench: &Bench, name: &str, text: &str) -> PathBuf {
 }
 
 #[test]
-fn a_long_plan_is_shown_in_part_unless_all_of_it_is_asked_for() {
+fn a_long_plan_is_shortened_by_default() {
     let bench = riddled();
     let short = bench.run("plan", &[]);
     assert!(short.stdout.lines().count() < 130, "{}", short.stdout);
@@ -63,7 +63,7 @@ fn a_long_plan_is_shown_in_part_unless_all_of_it_is_asked_for() {
 
 /// The text of a long plan contains commands for the user. These commands must work.
 #[test]
-fn what_a_long_plan_suggests_works() {
+fn commands_suggested_by_a_long_plan_work() {
     for options in [&[][..], &["--from-stores"]] {
         let bench = riddled();
         let before = picture(&bench.directory).into_iter().map(|(path, (bytes, _))| (path, bytes));
@@ -94,7 +94,7 @@ fn what_a_long_plan_suggests_works() {
 /// The file must list exactly the lost ranges of the plan. If a range is missing, unnecessary or
 /// invalid, the command fails and changes nothing.
 #[test]
-fn a_file_names_losses_exactly() {
+fn a_loss_file_must_list_exactly_the_lost_ranges() {
     let bench = riddled();
     let ranges = to_accept(&bench);
     assert_eq!(ranges.len(), 100);
@@ -127,7 +127,7 @@ fn a_file_names_losses_exactly() {
 /// Sometimes the log's files do not show where the log ended. In this case, the last accepted range
 /// shows the end of the log.
 #[test]
-fn a_file_can_say_where_the_log_ended() {
+fn a_loss_file_can_specify_the_end_of_the_log() {
     let bench = Bench::killed(300);
     let last = bench.find(299).0;
     fs::remove_file(last).unwrap();

@@ -22,7 +22,7 @@ fn verbs() -> BTreeSet<String> {
 }
 
 #[test]
-fn every_shell_can_complete_every_verb() {
+fn completions_cover_every_shell_and_command() {
     let verbs = verbs();
     assert!(verbs.len() >= 5, "{verbs:?}");
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
@@ -44,7 +44,7 @@ fn every_shell_can_complete_every_verb() {
 }
 
 #[test]
-fn there_is_a_manual_page_for_the_tool_and_for_every_verb() {
+fn the_tool_and_every_command_have_a_manual_page() {
     let home = tempfile::tempdir().unwrap();
     let out = home.path().join("man1");
     let out = out.to_str().unwrap();
@@ -81,7 +81,7 @@ fn there_is_a_manual_page_for_the_tool_and_for_every_verb() {
 
 /// With `--quiet`, a command hides its remarks. Results and errors are still printed.
 #[test]
-fn quiet_leaves_results_and_errors() {
+fn quiet_still_prints_results_and_errors() {
     let closed = Bench::closed(300);
     let ran = closed.run("check", &["--quiet"]);
     assert_eq!((ran.code, ran.stdout.as_str(), ran.stderr.as_str()), (0, "", ""));
@@ -108,7 +108,7 @@ fn quiet_leaves_results_and_errors() {
 /// With --quiet, commands that check or repair print nothing about a healthy log. These commands
 /// still print JSON.
 #[test]
-fn quiet_verbs_speak_of_damage_and_loss_alone() {
+fn quiet_commands_report_only_damage_and_loss() {
     let home = tempfile::tempdir().unwrap();
     let place = |name: &str| home.path().join(name).to_str().unwrap().to_string();
     let silent = |code: i32, ran: &support::Ran| {
@@ -151,7 +151,7 @@ fn quiet_verbs_speak_of_damage_and_loss_alone() {
 /// By default, colours and progress bars appear only in a terminal. An option can force colours.
 /// The environment variable NO_COLOR switches colours off.
 #[test]
-fn colours_and_bars_are_for_terminals() {
+fn colours_and_progress_bars_need_a_terminal_by_default() {
     let bench = Bench::closed(300);
     bench.damage_record(42);
     let plain = bench.run("check", &[]);
@@ -172,7 +172,7 @@ fn colours_and_bars_are_for_terminals() {
 
 #[cfg(unix)]
 #[test]
-fn ctrl_c_ends_it_with_32_and_leaves_the_log_alone() {
+fn ctrl_c_exits_with_code_32_and_does_not_change_the_log() {
     use std::io::{BufRead, BufReader};
     let bench = Bench::closed(20);
     let before = support::picture(&bench.directory);

@@ -161,7 +161,7 @@ fn one_bad_byte_is_one_cell() {
 }
 
 #[test]
-fn many_segments_are_folded_unless_all_are_asked_for() {
+fn many_segments_are_collapsed_by_default() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("large");
     let path = path.to_str().unwrap();
@@ -186,7 +186,7 @@ fn page(path: &str) -> (String, Value) {
 }
 
 #[test]
-fn the_page_needs_nothing_but_itself() {
+fn the_html_page_is_self_contained() {
     let home = tempfile::tempdir().unwrap();
     for log in logs(home.path()) {
         let path = log.to_str().unwrap();
@@ -224,7 +224,7 @@ fn the_page_needs_nothing_but_itself() {
 }
 
 #[test]
-fn frames_around_what_is_wrong_are_on_the_page() {
+fn the_html_page_shows_the_frames_around_damage() {
     let bench = Bench::closed(300);
     bench.damage_record(42);
     let (_, data) = page(bench.directory.to_str().unwrap());
@@ -236,7 +236,7 @@ fn frames_around_what_is_wrong_are_on_the_page() {
 }
 
 #[test]
-fn no_name_gets_out_of_its_place() {
+fn file_names_are_escaped_in_the_html_page() {
     let bench = Bench::closed(30);
     let evil = "<script>alert(1)<!--\u{2028}&lt;";
     fs::write(bench.path(evil), b"").unwrap();
@@ -247,7 +247,7 @@ fn no_name_gets_out_of_its_place() {
 }
 
 #[test]
-fn the_page_is_written_where_it_is_asked_for_and_nowhere_else() {
+fn the_html_page_is_written_only_to_the_requested_path() {
     let bench = Bench::closed(100);
     let before = support::picture(&bench.directory);
     let target = bench.directory.with_file_name("map.html");
@@ -267,7 +267,7 @@ fn the_page_is_written_where_it_is_asked_for_and_nowhere_else() {
 }
 
 #[test]
-fn what_is_no_log_is_said_to_be_none() {
+fn map_fails_if_the_path_is_not_a_log() {
     let home = tempfile::tempdir().unwrap();
     assert_eq!(run(&["map", home.path().to_str().unwrap()]).code, 8);
     assert_eq!(run(&["map", "/nonexistent-stonelog"]).code, 8);
@@ -275,7 +275,7 @@ fn what_is_no_log_is_said_to_be_none() {
 }
 
 #[test]
-fn beside_a_writer_it_is_advisory_and_nothing_is_torn() {
+fn the_map_of_a_log_in_use_is_advisory_and_shows_no_torn_write() {
     let bench = Bench::empty();
     let log = bench.open();
     for offset in 0..50 {

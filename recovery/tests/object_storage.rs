@@ -8,7 +8,7 @@ use stonelog::Log;
 use support::{Bench, payload, run};
 
 #[test]
-fn a_log_comes_back_from_object_storage() {
+fn a_log_is_restored_from_object_storage() {
     let bench = Bench::killed(300);
     let home = tempfile::tempdir().unwrap();
     let address = format!("file://{}/bucket/orders", home.path().display());

@@ -62,7 +62,7 @@ fn costs(kind: &str) -> (Range<u64>, Vec<u64>) {
 }
 
 #[test]
-fn the_cost_of_every_kind_is_known() {
+fn the_cost_table_lists_every_damage_kind() {
     assert_eq!(kinds(), COSTS.iter().map(|(kind, ..)| kind.to_string()).collect::<Vec<_>>());
 }
 
@@ -147,7 +147,7 @@ fn check_that_it_goes_on(practice: Practice) {
 }
 
 #[test]
-fn every_kind_is_repaired_and_taken_back() {
+fn every_kind_of_damage_can_be_repaired_and_the_repair_undone() {
     for_each_kind("cargo test -p log-repair --test repair every_kind", |kind| {
         let practice = Practice::new(kind);
         let plan = plan_of(&practice);
@@ -224,7 +224,7 @@ fn rewrite(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 }
 
 #[test]
-fn a_plan_holds_as_long_as_every_byte_does() {
+fn a_plan_is_valid_while_the_log_content_is_unchanged() {
     for kind in ["many", "missing-active-store", "killed", "manifest-missing"] {
         let (practice, arguments) = planned(kind);
         let mut files: Vec<PathBuf> = contents(&practice.directory).into_keys().collect();
@@ -273,7 +273,7 @@ fn refused_as_stale(practice: &Practice, arguments: &[String], what: &str) {
 /// To apply a plan, the user must give the same options as when the plan was made. These are the
 /// option --from-stores and the accepted losses.
 #[test]
-fn a_plan_is_for_one_verb_and_one_loss() {
+fn applying_a_plan_requires_the_same_options_and_losses() {
     let (practice, arguments) = planned("zeroed-block");
     let before = contents(&practice.directory);
     let arguments = words(&arguments);
@@ -299,7 +299,7 @@ fn a_plan_is_for_one_verb_and_one_loss() {
 }
 
 #[test]
-fn usage_errors_end_with_16() {
+fn usage_errors_exit_with_code_16() {
     let practice = Practice::new("flipped-byte");
     let before = contents(&practice.directory);
     for verb in ["plan", "repair", "undo"] {
@@ -323,7 +323,7 @@ fn usage_errors_end_with_16() {
 }
 
 #[test]
-fn what_is_no_log_ends_with_8_and_the_next_step() {
+fn a_missing_log_exits_with_code_8_and_suggests_the_next_step() {
     let home = tempfile::tempdir().unwrap();
     let missing = home.path().join("nowhere");
     let empty = home.path().join("empty");
@@ -374,7 +374,7 @@ fn a_log_that_is_open_is_not_repaired() {
 
 /// A repair can build a new MANIFEST from the stores. The user can also undo this repair.
 #[test]
-fn a_rebuild_is_taken_back_like_a_repair() {
+fn a_manifest_rebuild_can_be_undone() {
     for kind in ["clean", "killed", "flipped-byte", "manifest-damaged"] {
         let practice = Practice::new(kind);
         let before = contents(&practice.directory);
@@ -392,7 +392,7 @@ fn a_rebuild_is_taken_back_like_a_repair() {
 
 /// If a repair was interrupted, every command reports that. The next repair finishes the work.
 #[test]
-fn an_interrupted_repair_is_said_to_be_one() {
+fn every_command_reports_an_interrupted_repair() {
     let practice = Practice::new("flipped-byte");
     let before = contents(&practice.directory);
     let arguments = practice.repair_arguments();

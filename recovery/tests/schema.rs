@@ -269,7 +269,7 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Copies every log, repairs the copy, accepts the losses, and undoes the repair.
 #[test]
-fn what_a_repair_and_its_undoing_say_follows_its_schema() {
+fn repair_and_undo_output_follows_its_schema() {
     let mut judge = Judge::default();
     let mut lost = 0;
     for (told, directory, _bench) in logs() {
@@ -317,7 +317,7 @@ fn what_a_repair_and_its_undoing_say_follows_its_schema() {
 }
 
 #[test]
-fn what_a_backup_says_follows_its_schema() {
+fn backup_output_follows_its_schema() {
     let mut judge = Judge::default();
     let bench = Bench::closed(300);
     let (home, log) = (tempfile::tempdir().unwrap(), bench.directory.to_str().unwrap());
@@ -333,7 +333,7 @@ fn what_a_backup_says_follows_its_schema() {
 }
 
 #[test]
-fn what_a_salvage_says_follows_its_schema() {
+fn salvage_output_follows_its_schema() {
     let mut judge = Judge::default();
     for (_, directory, _bench) in logs() {
         let from = directory.to_str().unwrap();
@@ -351,7 +351,7 @@ fn what_a_salvage_says_follows_its_schema() {
 }
 
 #[test]
-fn what_a_demo_says_follows_its_schema() {
+fn demo_output_follows_its_schema() {
     let mut judge = Judge::default();
     let list = judge.document("demo-list", &["demo", "--list", "--json"]).1.unwrap();
     for kind in list["kinds"].as_array().unwrap() {

@@ -12,7 +12,7 @@
 const SNAPSHOTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/snapshots");
 
 #[test]
-fn every_verb_says_what_it_said() {
+fn command_output_matches_the_snapshots() {
     let home = tempfile::tempdir().unwrap();
     // trycmd runs the commands in the current directory of this process. No other test runs in this
     // process.

@@ -63,7 +63,7 @@ fn dump_finds_records_by_time() {
 }
 
 #[test]
-fn stat_shows_a_log_at_a_glance() {
+fn stat_shows_a_summary_of_the_log() {
     let bench = Bench::closed(300);
     let log = bench.open();
     log.put_meta("vote", b"seven").unwrap();
@@ -105,7 +105,7 @@ fn stat_shows_a_log_at_a_glance() {
 
 /// `stat` shows the overhead, the times of the records, and the last recovery.
 #[test]
-fn stat_tells_overhead_times_and_the_last_recovery() {
+fn stat_shows_overhead_times_and_the_last_recovery() {
     let stat = |bench: &Bench| -> serde_json::Value {
         serde_json::from_str(&bench.run("stat", &["--json"]).stdout).unwrap()
     };
@@ -148,7 +148,7 @@ fn stat_tells_overhead_times_and_the_last_recovery() {
 }
 
 #[test]
-fn stat_after_a_kill_tells_the_proven_from_the_valid_end() {
+fn stat_after_a_kill_shows_both_the_proven_and_the_valid_end() {
     let bench = Bench::killed(300);
     let ran = bench.run("stat", &["--json"]);
     let stat: serde_json::Value = serde_json::from_str(&ran.stdout).unwrap();
@@ -157,7 +157,7 @@ fn stat_after_a_kill_tells_the_proven_from_the_valid_end() {
 }
 
 #[test]
-fn dump_writes_records_in_every_form() {
+fn dump_writes_records_in_every_format() {
     let bench = Bench::closed(300);
     assert_eq!(bench.run("dump", &[]).stdout, text_lines(0..300));
     let ran = bench.run("dump", &["--from", "120", "--to", "150", "--limit", "20"]);
@@ -189,7 +189,7 @@ fn dump_writes_records_in_every_form() {
 }
 
 #[test]
-fn bytes_that_are_no_text_are_escaped() {
+fn non_text_bytes_are_escaped() {
     let bench = Bench::empty();
     let log = bench.open();
     log.append(b"\xff\x1b[2Jtab\there").unwrap();
@@ -201,7 +201,7 @@ fn bytes_that_are_no_text_are_escaped() {
 }
 
 #[test]
-fn dump_names_what_it_passes_over() {
+fn dump_reports_skipped_records() {
     let bench = Bench::closed(300);
     bench.damage_record(42);
     bench.damage_record(295);
@@ -229,7 +229,7 @@ fn dump_names_what_it_passes_over() {
 }
 
 #[test]
-fn dump_says_what_a_kill_left_unproven() {
+fn dump_reports_possibly_unacknowledged_records_after_a_kill() {
     let bench = Bench::killed(300);
     let ran = bench.run("dump", &[]);
     let shown = ran.stdout.lines().count();
@@ -270,7 +270,7 @@ fn frames_are_shown_with_and_without_a_manifest() {
 }
 
 #[test]
-fn dump_works_beside_a_writer() {
+fn dump_works_while_a_writer_is_active() {
     let bench = Bench::empty();
     let log = bench.open();
     for offset in 0..50 {
@@ -283,7 +283,7 @@ fn dump_works_beside_a_writer() {
 }
 
 #[test]
-fn a_closed_pipe_ends_it_quietly() {
+fn dump_exits_quietly_on_a_closed_pipe() {
     let bench = Bench::empty();
     let log = Options::new().durability(stonelog::Durability::Manual).open(&bench.directory).unwrap();
     for offset in 0..20_000 {

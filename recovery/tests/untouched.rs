@@ -165,7 +165,7 @@ fn run_read_only(way: &[&str], practice: &Practice, arguments: &[String]) -> Ran
 
 /// On a read-only filesystem, every command prints the same as on any other filesystem.
 #[test]
-fn a_log_on_read_only_media_is_looked_at_like_any_other() {
+fn a_log_on_read_only_media_can_be_inspected() {
     let way = match namespace() {
         Ok(way) => way,
         Err(why) => return tell(&format!("SKIPPED a_log_on_read_only_media: no read-only mount: {why}")),
@@ -207,7 +207,7 @@ fn a_log_on_read_only_media_is_looked_at_like_any_other() {
 /// The commands also work if the user may not write to the directory. (Root may write to any
 /// directory.)
 #[test]
-fn a_log_without_the_right_to_write_is_looked_at_like_any_other() {
+fn a_log_can_be_inspected_without_write_permission() {
     use std::os::unix::fs::PermissionsExt;
     let practice = Practice::new("flipped-byte");
     let mode = |mode| fs::set_permissions(&practice.directory, fs::Permissions::from_mode(mode)).unwrap();
@@ -228,7 +228,7 @@ fn a_log_without_the_right_to_write_is_looked_at_like_any_other() {
 /// If a program uses the log, the commands take no lock. The results of the commands say that the
 /// log is in use.
 #[test]
-fn a_log_in_use_is_looked_at_and_left_alone() {
+fn a_log_in_use_is_inspected_without_locks_or_changes() {
     let home = tempfile::tempdir().unwrap();
     let directory = home.path().join("log");
     let options = Options::new().segment_bytes(4096).durability(Durability::Always);

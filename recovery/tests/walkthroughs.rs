@@ -213,7 +213,7 @@ fn readme() {
 }
 
 #[test]
-fn a_page_is_read_as_it_is_meant() {
+fn markdown_is_parsed_into_sessions_and_steps() {
     let page = "# P\n```console\n$ a\n1\n\n$ b\n```\n### S\n```text\n$ no\n```\n```console\n$ c\n```\n## T\n";
     let read = sessions(page);
     let titles: Vec<&str> = read.iter().map(|session| session.title.as_str()).collect();

@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_found_by_its_new_name_and_never_taken_for_another() {
+    fn a_renamed_file_is_reopened_and_a_replaced_file_is_detected() {
         let place = Place::new();
         let file = place.create("old");
         place.disk.rename(&place.path("old"), &place.path("new")).unwrap();

@@ -132,7 +132,7 @@ mod tests {
     use crate::disk::{Disk, OpenMode, OsDisk, write_all_at};
 
     #[test]
-    fn a_map_shows_what_is_published_and_no_more() {
+    fn a_memory_map_exposes_only_published_bytes() {
         let dir = tempfile::tempdir().unwrap();
         let file = OsDisk.open(&dir.path().join("file"), OpenMode::CreateNew).unwrap();
         write_all_at(&*file, b"written before", 0).unwrap();

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn it_expects_the_woken_threads_and_those_that_wait() {
+    fn expected_arrivals_include_woken_and_waiting_threads() {
         for covered in 0..20 {
             for since in 0..20 {
                 assert_eq!(after(covered, since).expected, covered + (since + covered).min(ENOUGH));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn three_quarters_are_enough() {
+    fn waiting_stays_enabled_if_three_quarters_of_the_threads_arrive() {
         for covered in 1..50 {
             for since in 0..50 {
                 let plan = after(covered, since);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_in_vain_become_rare() {
+    fn unsuccessful_waits_back_off_exponentially() {
         let mut plan = Plan::default();
         let mut skipped = Vec::new();
         for _ in 0..9 {

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_takes_only_those_that_it_concerns() {
+    fn a_commit_selects_only_followers_waiting_for_its_records() {
         let followers = Followers::default();
         let count = Arc::new(Count::default());
         let waiter = || Waiter::Task(Waker::from(count.clone()));

@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_learns_of_the_lowest_cut_since_it_looked() {
+    fn a_reader_gets_the_lowest_truncation_since_its_last_check() {
         let truncations = Truncations::default();
         assert_eq!(truncations.lowest_since(0), None);
         truncations.note(10);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn remembering_is_bounded_and_forgets_no_reader() {
+    fn truncation_history_is_bounded_and_no_reader_misses_a_truncation() {
         let truncations = Truncations::default();
         for end in 1..=1000 {
             truncations.note(end);

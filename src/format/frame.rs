@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_is_solved_from_a_frame_and_names_its_segment() {
+    fn the_seed_and_segment_id_can_be_computed_from_a_frame() {
         for id in [1, 7, 4_000_000, u64::from(u32::MAX)] {
             let seed = Seed::of_segment(&UUID, id);
             let header = Header { kind: Kind::Record, timed: false, length: 5, ordinal: 3, lag: Lag::NONE };
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_that_does_not_fit_says_nothing() {
+    fn an_out_of_range_lag_becomes_none() {
         assert_eq!(Lag::between(10, 4).records(), Some(6));
         assert_eq!(Lag::between(4, 10), Lag::NONE);
         assert_eq!(Lag::between(u64::from(u32::MAX), 0), Lag::NONE);
@@ -463,7 +463,7 @@ mod tests {
         #![proptest_config(property::config(256, Some(
             concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/frame.txt"))))]
         #[test]
-        fn what_is_encoded_is_decoded(payload in prop::collection::vec(any::<u8>(), 0..300),
+        fn encode_and_decode_round_trip(payload in prop::collection::vec(any::<u8>(), 0..300),
                                       ordinal in any::<u32>(), lag in any::<u32>(), more in any::<bool>(), id in any::<u64>()) {
             let seed = Seed::of_segment(&UUID, id);
             let kind = if more { Kind::RecordMore } else { Kind::Record };
@@ -478,7 +478,7 @@ mod tests {
         }
 
         #[test]
-        fn a_time_is_set_later(record in prop::collection::vec(any::<u8>(), 0..300), nanos in any::<u64>()) {
+        fn the_timestamp_can_be_set_after_encoding(record in prop::collection::vec(any::<u8>(), 0..300), nanos in any::<u64>()) {
             let seed = Seed::of_segment(&UUID, 7);
             let length = u32::try_from(record.len()).unwrap() + TIME_BYTES;
             let header = Header { kind: Kind::RecordMore, timed: true, length, ordinal: 3, lag: Lag::ZERO };

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_one_spelling_of_a_name_counts() {
+    fn only_canonical_file_names_are_accepted() {
         assert_eq!(id_of_store(&store(12)), Some(12));
         assert_eq!(id_of_index(&index(12)), Some(12));
         for name in ["c.store", "000000000000000C.store", "+00000000000000c.store", "000000000000000c.index"]

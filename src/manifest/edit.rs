@@ -406,7 +406,7 @@ mod tests {
         #![proptest_config(property::config(256, Some(
             concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/manifest_edit.txt"))))]
         #[test]
-        fn what_is_encoded_is_decoded(edit in edits()) {
+        fn encode_and_decode_round_trip(edit in edits()) {
             prop_assert_eq!(Edit::decode(&edit.encode()), Ok(edit));
         }
 
@@ -418,7 +418,7 @@ mod tests {
         }
 
         #[test]
-        fn a_cut_edit_is_refused(edit in edits().prop_filter("values may be cut", |e| !matches!(e, Edit::Meta { .. }))) {
+        fn a_truncated_edit_is_rejected(edit in edits().prop_filter("values may be cut", |e| !matches!(e, Edit::Meta { .. }))) {
             let bytes = edit.encode();
             for end in 0..bytes.len() {
                 prop_assert!(Edit::decode(&bytes[..end]).is_err());

@@ -117,14 +117,14 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_holds_up_to_the_lowest_cut_after_it() {
+    fn an_epoch_is_valid_up_to_the_lowest_later_truncation() {
         let history = history(&[50, 30, 40]);
         let held: Vec<_> = (0..5).map(|id| history.holds_to(id)).collect();
         assert_eq!(held, [Some(30), Some(30), Some(40), Some(u64::MAX), None]);
     }
 
     #[test]
-    fn forgetting_makes_no_position_fit() {
+    fn dropping_old_epochs_never_makes_an_invalid_position_valid() {
         let cuts: Vec<u64> = (0..1000).map(|number| (number * 7919) % 1000).collect();
         let history = history(&cuts);
         assert_eq!(history.later().len(), MOST_EPOCHS);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn where_to_continue_is_in_the_log() {
+    fn the_resume_offset_is_inside_the_log() {
         let history = history(&[6, 1000]);
         let position = |epoch, offset| Position { uuid: [0; 16], epoch, offset };
         let cases = [

@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fold_of_the_edits_is_the_state() {
+    fn replaying_the_edits_reproduces_the_state() {
         let state = with([
             create(1),
             create(2),
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_was_begun_elsewhere_folds_too() {
+    fn replaying_the_edits_reproduces_the_state_after_a_reset() {
         let mut state = State::begin([7; 16], 5, 100);
         let reset = [Edit::Epoch(Epoch { id: 1, start: 50 }), Edit::TruncateFront { offset: 50 }];
         let went_on = [Edit::TruncateFront { offset: 60 }, Edit::Epoch(Epoch { id: 2, start: 70 })];
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_back_seals_lower_and_forgets_damage_beyond() {
+    fn truncate_back_lowers_the_seal_and_clears_later_damage() {
         let state = with([
             create(1),
             Edit::Seal { id: 1, seal: seal(10, 2000) },

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn each_number_has_one_name() {
+    fn only_canonical_catalog_names_are_accepted() {
         assert_eq!((name(26), number_in(&name(26))), ("000000000000001a".to_string(), Some(26)));
         for text in ["1a", "000000000000001A", "+00000000000001a", ""] {
             assert_eq!(number_in(text), None, "{text}");

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_are_the_records_that_no_run_holds() {
+    fn gaps_are_the_offsets_not_covered_by_any_run() {
         let run = |ordinals: Range<u32>, positions: Range<u64>| Run {
             whole_ordinal: ordinals.end,
             whole_position: positions.end,

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_survives_encoding() {
+    fn a_journal_round_trips() {
         let without_lock = Journal { lock: Some(OldLock::Missing), ..example() };
         for journal in [example(), without_lock, Journal::default()] {
             assert_eq!(Journal::parse(journal.encode().as_bytes()), Ok(journal));

@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn only_entries_restore_a_lost_base() {
+    fn only_manifest_entries_restore_a_lost_base() {
         let stores = [segment(1, Some(0), 10, Some(9)), segment(2, None, 3, Some(1))];
         assert_eq!(settle(&Hints::default(), &stores).unplaced, [2]);
         let seal = Seal { next_offset: 8, length: 1900, first_millis: 0, last_millis: 0 };

@@ -33,7 +33,7 @@ fn appends(log: &Log, bytes: &'static [u8]) -> impl FnOnce() + Send + 'static {
 
 /// The log writes every record exactly once. The records of each thread stay in order.
 #[test]
-fn two_appenders_and_the_scribe() {
+fn two_appenders_race_with_the_background_writer() {
     tried(|| {
         let disk = disk();
         let log = open(manual(disk.clone()), 0);
@@ -57,7 +57,7 @@ fn at_once_and_sync(log: &Log, threads: Vec<Box<dyn FnOnce() + Send>>) {
 
 /// A commit includes all records that the background thread has written or is still writing.
 #[test]
-fn a_sync_beside_the_scribe() {
+fn sync_includes_the_records_of_the_background_writer() {
     tried(|| {
         let disk = disk();
         let log = open(manual(disk.clone()), 0);
@@ -81,7 +81,7 @@ fn a_sync_beside_the_scribe() {
 /// With the option `readers_see_appended`, readers see records that are not durable yet. The
 /// readers find these records in the file.
 #[test]
-fn a_reader_beside_the_scribe() {
+fn a_reader_races_with_the_background_writer() {
     tried(|| {
         let disk = disk();
         let log = open(manual(disk.clone()).readers_see_appended(true), 0);
@@ -100,7 +100,7 @@ fn a_reader_beside_the_scribe() {
 
 /// After a failed write, no later commit succeeds. No thread waits for ever.
 #[test]
-fn a_write_ahead_that_fails() {
+fn a_failed_background_write_fails_all_later_commits() {
     tried(|| {
         let disk = disk();
         let log = open(manual(disk.clone()), 1);
@@ -126,7 +126,7 @@ fn a_write_ahead_that_fails() {
 /// A truncation starts while the background thread writes records. Each record is either removed by
 /// the truncation, or appended after the truncation.
 #[test]
-fn a_truncation_beside_the_scribe() {
+fn a_truncation_races_with_the_background_writer() {
     tried(|| {
         let disk = disk();
         let log = open(manual(disk.clone()), 2);
@@ -144,7 +144,7 @@ fn a_truncation_beside_the_scribe() {
 
 /// `close` writes all records that the log has accepted.
 #[test]
-fn a_close_beside_the_scribe() {
+fn close_races_with_the_background_writer() {
     tried(|| {
         let disk = disk();
         let log = open(manual(disk.clone()), 0);

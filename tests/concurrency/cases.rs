@@ -79,7 +79,7 @@ fn two_appenders() {
 /// Three threads can lead the commit: the thread that appends, the background thread for commits,
 /// and the thread that waits for the ticket.
 #[test]
-fn an_appender_a_ticket_and_the_committer() {
+fn an_appender_a_ticket_and_the_committer_race_to_lead_a_commit() {
     tried(|| {
         let disk = disk();
         let log = open(options(disk.clone()), 1);
@@ -98,7 +98,7 @@ fn an_appender_a_ticket_and_the_committer() {
 /// lead the commit. The leader then wakes the other thread, or makes the other thread the next
 /// leader.
 #[test]
-fn two_tickets_where_nobody_else_commits() {
+fn one_of_two_ticket_waiters_leads_the_commit() {
     tried_wider(|| {
         let disk = disk();
         let log = open(manual(disk.clone()), 1);
@@ -118,7 +118,7 @@ fn two_tickets_where_nobody_else_commits() {
 /// An async task cannot lead a commit. So another thread must lead the commit. The leader can be
 /// the background thread for commits, or a thread that waits in `append`.
 #[test]
-fn an_appender_a_task_and_the_committer() {
+fn another_thread_leads_the_commit_for_an_async_task() {
     tried(|| {
         let disk = disk();
         let log = open(options(disk.clone()), 1);
@@ -134,7 +134,7 @@ fn an_appender_a_task_and_the_committer() {
 /// An async task gets the result of its ticket in every durability mode, even if no other thread
 /// commits.
 #[test]
-fn a_task_alone_in_every_mode() {
+fn a_single_async_task_completes_in_every_durability_mode() {
     for durability in [Durability::Always, Durability::Manual, Durability::Interval(Duration::from_millis(1))]
     {
         tried_in(durability, |durability| {
@@ -164,7 +164,7 @@ fn tried_in(durability: Durability, body: impl Fn(Durability) + Send + Sync + Co
 
 /// `sync` makes all earlier records durable, even if other threads appended these records.
 #[test]
-fn a_sync_beside_an_appender() {
+fn sync_includes_earlier_appends_of_other_threads() {
     tried_wider(|| {
         let disk = disk();
         let log = open(manual(disk.clone()), 1);
@@ -200,7 +200,7 @@ fn large(number: u8) -> Vec<u8> {
 
 /// These tests have no followers. So the reader must poll for new records.
 #[test]
-fn a_roll_beside_a_reader() {
+fn a_reader_skips_no_record_during_segment_rollover() {
     tried(|| {
         let disk = disk();
         let log = open(options(disk.clone()), 0);
@@ -239,7 +239,7 @@ fn a_roll_beside_a_reader() {
 /// then new records. If the truncation removes the next record of the reader, the reader gets an
 /// error.
 #[test]
-fn a_reader_beside_truncate_back() {
+fn a_reader_races_with_truncate_back() {
     tried(|| {
         let disk = disk();
         let log = open(options(disk.clone()), 4);
@@ -279,7 +279,7 @@ fn a_reader_beside_truncate_back() {
 }
 
 #[test]
-fn a_reader_beside_truncate_front() {
+fn a_reader_races_with_truncate_front() {
     tried(|| {
         let disk = disk();
         let log = open(options(disk.clone()), 0);
@@ -313,7 +313,7 @@ fn a_reader_beside_truncate_front() {
 
 /// One fsync fails. All threads that waited for this fsync get an error. All later calls fail too.
 #[test]
-fn a_failed_fsync_under_two_waiters_and_a_third() {
+fn a_failed_fsync_fails_all_waiters_and_later_calls() {
     tried(|| {
         let disk = disk();
         let log = open(options(disk.clone()), 1);
@@ -335,7 +335,7 @@ fn a_failed_fsync_under_two_waiters_and_a_third() {
 }
 
 #[test]
-fn a_failed_fsync_under_a_task() {
+fn a_failed_fsync_is_reported_to_an_async_task() {
     tried(|| {
         let disk = disk();
         let log = open(options(disk.clone()), 1);
@@ -352,7 +352,7 @@ fn a_failed_fsync_under_a_task() {
 /// If a write fails, the log removes only the records of this write. The threads that appended
 /// these records get an error. New records get the offsets of the removed records.
 #[test]
-fn a_failed_write_is_told_to_its_group_alone() {
+fn a_failed_write_is_reported_only_to_its_group() {
     tried(|| {
         let disk = disk();
         let log = open(options(disk.clone()), 1);
@@ -452,7 +452,7 @@ fn a_truncation_that_panics() {
 /// A thread appends a record while another thread closes the log. If the log accepts the record,
 /// the record is durable. If the log rejects the record, the record does not exist.
 #[test]
-fn a_close_beside_appends() {
+fn an_append_during_close_is_durable_or_rejected() {
     search(BOUND, || close_beside(false));
     sample(SEEDS, || close_beside(true));
 }
@@ -488,7 +488,7 @@ fn close_beside(two: bool) {
 /// The log has two handles. Dropping the last handle closes the log, even if the log is still
 /// writing a record.
 #[test]
-fn the_last_handle_goes() {
+fn dropping_the_last_handle_closes_the_log() {
     tried_wider(|| {
         let disk = disk();
         let log = open(manual(disk.clone()), 1);
@@ -507,7 +507,7 @@ fn the_last_handle_goes() {
 
 /// The leader of a commit calls a waker. This waker drops the last handle of the log.
 #[test]
-fn the_last_handle_goes_in_a_waker() {
+fn dropping_the_last_handle_in_a_waker_closes_the_log() {
     struct Holder(Mutex<Option<Log>>, AtomicBool);
     impl Wake for Holder {
         fn wake(self: Arc<Self>) {

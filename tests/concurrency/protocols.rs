@@ -45,7 +45,7 @@ fn settle(group: &Group, outcome: Result<()>) {
 }
 
 #[test]
-fn a_settled_group_wakes_a_thread_and_a_task() {
+fn a_completed_group_wakes_a_thread_and_a_task() {
     search(MOST, || {
         let group = Arc::new(Group::default());
         let waiter = {
@@ -72,7 +72,7 @@ fn a_settled_group_wakes_a_thread_and_a_task() {
 }
 
 #[test]
-fn the_first_outcome_is_everyones() {
+fn all_waiters_get_the_first_outcome_of_a_group() {
     search(MOST, || {
         let group = Arc::new(Group::default());
         let waiter = {
@@ -94,7 +94,7 @@ fn the_first_outcome_is_everyones() {
 /// the other waiting threads. All threads must wake up, even if one of the first two threads has
 /// already seen the result.
 #[test]
-fn those_who_leave_wake_the_others() {
+fn woken_waiters_wake_the_remaining_waiters() {
     search(Bound { preemptions: 2, ..EVERY }, || {
         let group = Arc::new(Group::default());
         let waiters: Vec<_> = (0..3)
@@ -113,7 +113,7 @@ fn those_who_leave_wake_the_others() {
 /// The group chooses a waiting thread as the leader. The leader sets the result of the group. Then
 /// all other threads wake up.
 #[test]
-fn a_leader_that_was_picked_settles_for_the_others() {
+fn the_chosen_leader_completes_the_group_for_all_waiters() {
     search(MOST, || {
         let group = Arc::new(Group::default());
         let leads = Arc::new(AtomicU32::new(0));
@@ -163,7 +163,7 @@ fn until(done: &AtomicU32, count: u32) {
 /// A thread asks the pool to run a task. The task must see everything that happened before this
 /// request. The pool never runs the same task on two threads at the same time.
 #[test]
-fn no_demand_is_lost() {
+fn no_request_to_run_a_task_is_lost() {
     search(Bound { preemptions: 2, wakes: 1, schedules: 200_000 }, || {
         // `asked` is the number of requests so far. `met` is the number of requests that the task
         // has seen.
@@ -213,7 +213,7 @@ fn no_deadline_is_lost() {
 
 /// So many tasks hang that all threads of the pool are busy. The pool must still run another task.
 #[test]
-fn a_task_beside_others_that_hang() {
+fn a_task_runs_while_other_tasks_hang() {
     search(Bound { preemptions: 1, wakes: 0, schedules: 50_000 }, || {
         let pool = pool();
         let (hung, done) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
@@ -244,7 +244,7 @@ fn a_task_beside_others_that_hang() {
 /// The test drops its task while a thread of the pool may still run the task. Then this thread
 /// drops the last reference to the pool.
 #[test]
-fn the_pool_goes_on_its_own_thread() {
+fn the_pool_can_be_dropped_on_its_own_thread() {
     search(Bound { preemptions: 2, wakes: 1, schedules: 200_000 }, || {
         let done = Arc::new(AtomicU32::new(0));
         let task = {

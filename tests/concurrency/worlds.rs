@@ -511,7 +511,7 @@ fn worlds() {
 
 /// The same seed must always give the same run. Only then can a failure be repeated from its seed.
 #[test]
-fn a_seed_is_a_world() {
+fn the_same_seed_gives_the_same_concurrent_run() {
     for seed in 1..=30 {
         let lived = || {
             let seen = Arc::new(Mutex::new(0));

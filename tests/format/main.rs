@@ -127,7 +127,7 @@ fn dump_in(page: &str, log: &str, name: &str) -> Range<usize> {
 }
 
 #[test]
-fn the_dumps_in_the_page_are_what_is_on_disk() {
+fn the_dumps_in_format_md_match_the_files_on_disk() {
     let logs = BTreeMap::from(example());
     let mut page = std::fs::read_to_string(FORMAT_MD).unwrap();
     let bless = std::env::var_os("STONELOG_BLESS").is_some();
@@ -157,7 +157,7 @@ fn the_dumps_in_the_page_are_what_is_on_disk() {
 }
 
 #[test]
-fn the_example_reads_as_the_page_says() {
+fn the_example_log_matches_format_md() {
     for (log, files) in example() {
         let found = read_log(&files).unwrap();
         assert_eq!((found.front, found.end, found.clean), (0, 3, log == "closed"));
@@ -253,7 +253,7 @@ fn compare(files: &Directory, log: &Log, world: &str) -> Found {
 }
 
 #[test]
-fn a_reader_from_the_page_reads_what_the_log_reads() {
+fn the_reference_reader_and_the_log_return_the_same_records() {
     let (mut segments, mut indexes, mut torn) = (0, 0, 0);
     for seed in 0..80 {
         let durability = if seed % 2 == 0 { Durability::Always } else { Durability::Manual };
@@ -300,7 +300,7 @@ fn a_reader_from_the_page_reads_what_the_log_reads() {
 }
 
 #[test]
-fn both_miss_the_same_records_of_a_damaged_segment() {
+fn the_reference_reader_and_the_log_agree_on_damaged_records() {
     for seed in 0..40 {
         let disk = SimDisk::new(seed);
         let mut dice = Dice(seed);
@@ -328,7 +328,7 @@ fn both_miss_the_same_records_of_a_damaged_segment() {
 }
 
 #[test]
-fn both_judge_a_flipped_bit_behind_a_crash_alike() {
+fn the_reference_reader_and_the_log_agree_on_a_bit_flip_after_a_crash() {
     let (mut refused, mut opened) = (0, 0);
     for seed in 0..400 {
         let mut dice = Dice(seed);

@@ -44,7 +44,7 @@ fn total(disk: &SimDisk) -> u64 {
 }
 
 #[test]
-fn a_scan_takes_no_more_than_its_bound() {
+fn a_scan_stays_within_its_memory_limit() {
     for size in [1 << 20, 6 << 20] {
         for (name, bytes) in craft::all(size) {
             let extent = craft::extent(&bytes);
@@ -99,7 +99,7 @@ fn manifests() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 #[test]
-fn a_manifest_takes_a_few_times_its_bytes() {
+fn manifest_memory_is_proportional_to_the_file_size() {
     for (name, bytes) in manifests() {
         let disk = SimDisk::new(1);
         disk.write_file(path(manifest::FILE_NAME), &bytes).unwrap();
@@ -128,7 +128,7 @@ fn a_manifest_takes_a_few_times_its_bytes() {
 /// According to its manifest, a closed log has the highest possible number of records. The log must
 /// not reserve memory for so many records.
 #[test]
-fn a_count_of_records_takes_no_more_than_its_store_could_hold() {
+fn a_forged_record_count_causes_no_huge_allocation() {
     for (sealed, length) in [(true, 1 << 20), (false, 1 << 20), (true, u64::MAX), (false, u64::MAX)] {
         let disk = SimDisk::new(1);
         let log = options(&disk).open(DIRECTORY).unwrap();
@@ -162,7 +162,7 @@ fn a_count_of_records_takes_no_more_than_its_store_could_hold() {
 }
 
 #[test]
-fn opening_a_crafted_store_takes_no_more_than_its_bound() {
+fn opening_a_crafted_store_stays_within_the_memory_limit() {
     for (name, bytes) in craft::all(2 << 20) {
         let disk = SimDisk::new(1);
         let log = options(&disk).open(DIRECTORY).unwrap();
@@ -195,7 +195,7 @@ fn opening_a_crafted_store_takes_no_more_than_its_bound() {
 
 /// Opening a log from a fuzz seed never exceeds the memory limit.
 #[test]
-fn no_seed_takes_more_than_the_bound() {
+fn no_fuzz_seed_exceeds_the_memory_limit() {
     for (path, bytes) in seeds("open") {
         let disk = mutate::world(&mut Bytes(&bytes));
         let all = total(&disk);

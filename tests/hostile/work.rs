@@ -52,7 +52,7 @@ const MOST_READ: u64 = 8;
 const MOST_HASHED: u64 = 8;
 
 #[test]
-fn no_crafted_store_makes_a_scan_read_or_hash_more_than_a_few_times_its_bytes() {
+fn scan_work_is_linear_in_the_size_of_a_crafted_store() {
     for size in [64 << 10, 1 << 20, 3 << 20] {
         let mut over = Vec::new();
         for (name, bytes) in craft::all(size) {
@@ -78,7 +78,7 @@ fn no_crafted_store_makes_a_scan_read_or_hash_more_than_a_few_times_its_bytes() 
 }
 
 #[test]
-fn the_search_finds_every_frame_between_claims_of_the_rest() {
+fn the_search_finds_every_frame_between_forged_headers() {
     let bytes = &craft::all(1 << 20)[6].1;
     let Work { outcome, frames, .. } = work(bytes);
     assert_eq!(frames, (bytes.len() as u64 - craft::START) / 32 - 1);
@@ -86,7 +86,7 @@ fn the_search_finds_every_frame_between_claims_of_the_rest() {
 }
 
 #[test]
-fn runs_beyond_the_bound_are_evidence_and_no_records() {
+fn runs_over_the_limit_are_dropped_but_still_prove_durability() {
     let bytes = &craft::all(MOST_RUNS * 24 + (64 << 10)).pop().unwrap().1;
     let Work { outcome, frames, .. } = work(bytes);
     assert!(frames > MOST_RUNS as u64);

@@ -72,7 +72,7 @@ fn clean_in(disk: &SimDisk, directory: &str, what: &str) -> Range<u64> {
 }
 
 #[test]
-fn a_backup_is_a_log_and_the_next_one_adds_what_is_new() {
+fn a_backup_is_a_valid_log_and_later_backups_are_incremental() {
     for disk in [SimDisk::new(1), without_links(1)] {
         let log = manual(&disk).open("/log").unwrap();
         append(&log, 100);
@@ -100,7 +100,7 @@ fn a_backup_is_a_log_and_the_next_one_adds_what_is_new() {
 }
 
 #[test]
-fn complete_segments_become_links_and_the_growing_one_a_copy() {
+fn backup_links_complete_segments_and_copies_the_active_one() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     append(&log, 200);
@@ -241,7 +241,7 @@ fn a_restored_backup_never_changes_the_log() {
 /// the writer's work. Then the power fails, and the writer recovers. The backup must be intact. The
 /// backup must contain every record that was acknowledged before the backup began.
 #[test]
-fn beside_a_writer_at_every_moment() {
+fn a_backup_is_intact_at_every_step_of_a_concurrent_writer() {
     for seed in 0..2 {
         let disk = SimDisk::new(seed);
         let log = open(&disk);
@@ -317,7 +317,7 @@ fn a_link_needs_a_durable_seal() {
 }
 
 #[test]
-fn a_backup_can_end_earlier() {
+fn a_backup_can_end_at_a_given_offset() {
     for disk in [SimDisk::new(1), without_links(1)] {
         let log = open(&disk);
         append(&log, 100);
@@ -430,7 +430,7 @@ fn only_an_earlier_backup_of_the_same_log_is_replaced() {
 }
 
 #[test]
-fn a_log_that_was_cut_very_often_still_knows_its_backup() {
+fn a_log_recognises_its_backup_after_many_truncations() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     append(&log, 30);
@@ -445,7 +445,7 @@ fn a_log_that_was_cut_very_often_still_knows_its_backup() {
 }
 
 #[test]
-fn an_unfinished_backup_of_another_log_stays() {
+fn an_unfinished_backup_of_another_log_is_not_replaced() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     append(&log, 90);
@@ -471,7 +471,7 @@ fn an_unfinished_backup_of_another_log_stays() {
 }
 
 #[test]
-fn a_full_disk_is_named_and_keeps_the_earlier_backup() {
+fn a_full_disk_is_reported_and_the_earlier_backup_is_kept() {
     let disk = without_links(1);
     let log = open(&disk);
     append(&log, 60);
@@ -500,7 +500,7 @@ fn a_full_disk_is_named_and_keeps_the_earlier_backup() {
 /// Several threads append, truncate and make backups at the same time. The log has background
 /// threads.
 #[test]
-fn while_others_append_and_truncate() {
+fn backup_works_during_concurrent_appends_and_truncations() {
     for links in [true, false] {
         let disk = if links { SimDisk::new(3) } else { without_links(3) };
         let disk = disk.with_background(stonelog::disk::Background::Threads);

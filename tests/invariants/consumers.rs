@@ -31,7 +31,7 @@ fn a_stale_commit_fails() {
 }
 
 #[test]
-fn a_consumer_holds_records_back() {
+fn a_consumer_blocks_truncation_of_unprocessed_records() {
     let disk = SimDisk::new(2);
     let log = open(&disk);
     append(&log, 20);
@@ -61,7 +61,7 @@ fn a_consumer_holds_records_back() {
 /// and new records get their offsets. The consumer has not seen the new records. So the consumer
 /// must get these records.
 #[test]
-fn records_in_place_of_committed_ones_are_new() {
+fn a_consumer_gets_new_records_at_reused_offsets() {
     let disk = SimDisk::new(3);
     let log = open(&disk);
     append(&log, 10);

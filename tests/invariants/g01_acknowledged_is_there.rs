@@ -47,7 +47,7 @@ fn the_power_fails_after_each_acknowledgement() {
 /// When `sync` returns or a ticket is ready, all earlier records in all segments are durable.
 /// `Durability::Manual` makes no exception.
 #[test]
-fn tickets_and_sync_cover_all_before_them() {
+fn tickets_and_sync_make_all_earlier_records_durable() {
     for seed in 0..12 {
         let disk = SimDisk::new(seed);
         let log = manual(&disk).open(DIRECTORY).unwrap();
@@ -77,7 +77,7 @@ fn tickets_and_sync_cover_all_before_them() {
 
 /// If a named value survives a crash, all earlier records survive too.
 #[test]
-fn a_value_follows_the_records_before_it() {
+fn a_durable_value_implies_that_earlier_records_are_durable() {
     let disk = SimDisk::new(9);
     let log = manual(&disk).open(DIRECTORY).unwrap();
     for number in 1..20u8 {

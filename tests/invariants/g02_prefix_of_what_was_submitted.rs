@@ -120,7 +120,7 @@ fn any_part_of_a_group_may_be_missing() {
 /// record gets the first offset. After a power cut, the removed record must never return. The test
 /// tries many combinations of surviving writes.
 #[test]
-fn what_a_failed_group_left_never_comes_back() {
+fn records_of_a_failed_write_never_reappear() {
     let mut cuts = 0;
     for seed in 0..60 {
         let disk = SimDisk::new(seed);

@@ -102,7 +102,7 @@ impl AsRef<[u8]> for Fickle<'_> {
 /// or return different bytes each time. Even then, the log accepts or rejects the whole batch, and
 /// continues to work.
 #[test]
-fn a_fickle_batch_is_whole_or_refused() {
+fn a_batch_is_atomic_even_if_as_ref_panics_or_changes() {
     let large = vec![7; 300_000];
     for then in [None, Some(&b"else"[..]), Some(&large[..])] {
         for honest in 1..5 {

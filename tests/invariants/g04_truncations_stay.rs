@@ -133,7 +133,7 @@ fn again_and_again() {
 /// A truncation copies small segments into one new store. The new store must be durable before the
 /// log deletes the old stores.
 #[test]
-fn what_is_joined_is_durable() {
+fn a_merged_store_is_durable_before_the_old_stores_are_deleted() {
     let disk = SimDisk::new(5);
     let log = open(&disk);
     for round in 0..12 {
@@ -153,7 +153,7 @@ fn what_is_joined_is_durable() {
 /// A program has saved a position. After a truncation, a new record can get the offset of this
 /// position. Then the log must reject the saved position, even after a crash.
 #[test]
-fn a_saved_position_knows_of_the_truncation() {
+fn a_saved_position_is_rejected_after_truncation() {
     let disk = SimDisk::new(6);
     let log = open(&disk);
     append(&log, 20);
@@ -171,7 +171,7 @@ fn a_saved_position_knows_of_the_truncation() {
 /// If the log crashes during a truncation, either the whole truncation has happened, or nothing has
 /// changed.
 #[test]
-fn a_crash_inside_gives_one_or_the_other() {
+fn a_truncation_is_atomic_across_a_crash() {
     for back in [false, true] {
         for cut in [0u64, 7, 23, 40, 54, 70] {
             for step in 1.. {
@@ -202,7 +202,7 @@ fn a_crash_inside_gives_one_or_the_other() {
 /// A truncation does not erase the removed frames from the file. A sequential reader must not
 /// return these frames. The reader must stop at the new end of the log.
 #[test]
-fn a_sequential_reader_stops_at_the_cut() {
+fn a_sequential_reader_stops_at_the_truncation_point() {
     for mode in [ReadMode::Mapped, ReadMode::Buffered] {
         for reopened in [false, true] {
             let directory = tempfile::tempdir().unwrap();

@@ -25,7 +25,7 @@ use crate::damaged::{first_batch_hit, hit_records, judge, never_wrong, nothing_l
 /// Flips one bit in each field of every frame header: the checksum, the kind and length, the
 /// ordinal, and the lag. In the payload, flips a bit in the first, the middle and the last byte.
 #[test]
-fn every_region_of_every_frame() {
+fn bit_flips_in_every_field_of_every_frame() {
     for subject in subjects() {
         for store in &subject.rest.stores {
             for frame in &store.frames {
@@ -125,7 +125,7 @@ fn zeroed_sectors_and_pages() {
 /// Replaces the zeros after the last frame with random bytes. The log ignores these bytes, or
 /// treats them as a torn write. The log always opens.
 #[test]
-fn bytes_beyond_the_end() {
+fn garbage_after_the_last_frame_does_not_prevent_opening() {
     for subject in subjects() {
         for store in subject.rest.stores.iter().filter(|store| store.end_of_frames() + 600 < store.length) {
             for skip in [0, 24, 512] {
@@ -296,7 +296,7 @@ fn swapped_and_foreign_stores() {
 /// Changes each byte of the MANIFEST, one at a time. The log may open only if the changed byte does
 /// not matter. Unused bytes never matter. Sometimes the last edit does not matter either.
 #[test]
-fn every_byte_of_the_manifest() {
+fn damage_to_each_byte_of_the_manifest_is_detected_or_harmless() {
     for subject in subjects() {
         let bytes = subject.disk.read_file(path("MANIFEST")).unwrap();
         let written = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
@@ -346,7 +346,7 @@ fn a_missing_manifest() {
 /// The MANIFEST is missing, and the log is opened read-only. The error must report damage. The
 /// error must not say that there is no log.
 #[test]
-fn a_missing_manifest_read_only() {
+fn read_only_open_reports_a_missing_manifest_as_damage() {
     let disk = subjects().remove(0).disk;
     disk.remove_file(path("MANIFEST")).unwrap();
     let found = damage(options(&disk).open_read_only(DIRECTORY));
@@ -383,7 +383,7 @@ fn plain_crashes_open() {
 /// The error contains all facts about the damage. In this test, the first frame of a segment is
 /// damaged.
 #[test]
-fn a_damage_error_tells_its_whole_story() {
+fn a_damage_error_contains_all_details() {
     let disk = SimDisk::new(5);
     let log = open(&disk);
     append(&log, 8);
@@ -408,7 +408,7 @@ fn a_damage_error_tells_its_whole_story() {
 /// Damage in a sealed segment does not affect the active segment. The test also checks this after a
 /// clean close, because then the log opens without a scan.
 #[test]
-fn damage_in_a_sealed_store_spares_the_active_one() {
+fn damage_in_a_sealed_store_does_not_affect_the_active_one() {
     for removed in [true, false] {
         let disk = SimDisk::new(1);
         let log = open(&disk);
@@ -437,7 +437,7 @@ fn damage_in_a_sealed_store_spares_the_active_one() {
 /// A log that is open read-only must return different errors for a damaged record and for an offset
 /// without a record.
 #[test]
-fn read_only_over_removed_stores() {
+fn a_read_only_log_reports_removed_stores_as_damage() {
     for subject in subjects() {
         for store in &subject.rest.stores {
             let records: Vec<u64> = store.frames.iter().filter_map(|frame| frame.offset).collect();

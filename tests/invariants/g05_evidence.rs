@@ -26,7 +26,7 @@ use crate::common::{
 /// of its copy, and then crashes. The crash loses the watermark. But the base of the copy still
 /// proves the eight records.
 #[test]
-fn a_leftover_copy_is_proof() {
+fn a_copy_left_by_a_crashed_recovery_proves_durability() {
     let mut leftovers = 0;
     for seed in 0..8 {
         let disk = SimDisk::new(seed);
@@ -69,7 +69,7 @@ fn a_leftover_copy_is_proof() {
 /// The log adds a store to the manifest before it writes the first frame to this store. So if the
 /// manifest does not list a store with frames, the manifest has lost an edit.
 #[test]
-fn frames_in_an_unnamed_store_are_proof() {
+fn frames_in_an_unlisted_store_prove_a_lost_manifest_edit() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     append(&log, 5);
@@ -90,7 +90,7 @@ fn frames_in_an_unnamed_store_are_proof() {
 /// Some frames do not say which records are durable. Such a frame proves nothing about earlier
 /// records. So a gap before such a frame counts as a torn write.
 #[test]
-fn a_lag_that_says_nothing_is_no_proof() {
+fn a_frame_with_an_unknown_lag_does_not_prove_durability() {
     let disk = SimDisk::new(2);
     let log = manual(&disk).open(DIRECTORY).unwrap();
     append(&log, 6);
@@ -126,7 +126,7 @@ fn a_lag_that_says_nothing_is_no_proof() {
 /// Tests promise G5. A clean close proves that the last record was durable. This proof must still
 /// exist after the log was opened again.
 #[test]
-fn what_a_close_proved_stays_proven_after_the_next_opening() {
+fn the_durability_proof_of_a_clean_close_survives_reopening() {
     for records in [1, 5, 40] {
         let disk = SimDisk::new(records);
         let log = open(&disk);
@@ -146,7 +146,7 @@ fn what_a_close_proved_stays_proven_after_the_next_opening() {
 /// Tests promise G5. The last frame of a file can end with zeros, and only zeros may follow this
 /// frame. Even then, a scan must find this frame after a gap.
 #[test]
-fn a_frame_that_ends_in_zeros_is_found_behind_a_gap() {
+fn a_frame_that_ends_in_zeros_is_found_after_a_gap() {
     let seed = Seed::of_segment(&[7; 16], 1);
     let frame = |kind, ordinal, payload: &[u8]| {
         let header = frame::Header {
@@ -194,7 +194,7 @@ fn a_frame_that_ends_in_zeros_is_found_behind_a_gap() {
 /// Tests promise G5. On a real disk, the scan reads reserved space without the page cache. A frame
 /// far after a gap may exist only in the page cache. The scan must still find this frame.
 #[test]
-fn a_frame_behind_reserved_space_is_found_on_a_real_disk() {
+fn a_frame_after_reserved_space_is_found_on_a_real_disk() {
     let dir = tempfile::tempdir().unwrap();
     let options = || Options::new().segment_bytes(16 << 20);
     let log = options().open(dir.path().join("log")).unwrap();
@@ -235,7 +235,7 @@ fn a_frame_behind_reserved_space_is_found_on_a_real_disk() {
 /// fails at this time, the same bytes may be readable later. So the search must include these
 /// bytes.
 #[test]
-fn what_is_unreadable_once_is_searched_again() {
+fn temporarily_unreadable_bytes_are_searched_again() {
     struct FailsOnce<'a>(&'a [u8], AtomicBool);
     impl Source for FailsOnce<'_> {
         fn length(&self) -> u64 {
@@ -270,7 +270,7 @@ fn what_is_unreadable_once_is_searched_again() {
 /// Tests promise G5. The log writes a mark frame after the last record. This frame proves that the
 /// record was durable. The log writes this frame even if the records fill the store completely.
 #[test]
-fn a_full_store_proves_its_last_record() {
+fn a_mark_follows_the_last_record_even_in_a_full_store() {
     // The first record has a different length in each run, so that some run fills the store exactly.
     for first in (0..128).step_by(8) {
         let disk = SimDisk::new(1);

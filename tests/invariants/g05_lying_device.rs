@@ -159,7 +159,7 @@ impl History {
 /// The device loses or misdirects one write. The test tries this with every write of a run. Reads
 /// must still return only submitted records.
 #[test]
-fn one_lie_anywhere_gives_no_wrong_data_and_hides_nothing_that_is_attested() {
+fn a_lost_or_misdirected_write_gives_no_wrong_data_or_hidden_proven_loss() {
     let (mut refused, mut opened, mut shortened) = (0, 0, 0);
     for (seed, sector) in (0..5).flat_map(|seed| [(seed, 8), (seed, 512)]) {
         let honest = device(seed, sector);
@@ -213,7 +213,7 @@ fn one_lie_anywhere_gives_no_wrong_data_and_hides_nothing_that_is_attested() {
 /// opened, or when the lost record is read. If there is no later record, only the lost record is
 /// missing.
 #[test]
-fn a_lost_record_is_named_where_a_later_one_attests_it() {
+fn a_lost_record_is_reported_if_a_later_one_proves_it_was_durable() {
     const RECORDS: u64 = 24;
     let content = |offset: u64| vec![offset as u8 + 1; 300];
     let record_writes = {

@@ -212,7 +212,7 @@ fn every_fsync_fails_once() {
 /// An fsync reports success, but the data is lost. The log must detect the loss, and react as after
 /// a failed fsync.
 #[test]
-fn every_fsync_lies_once() {
+fn a_false_success_of_any_fsync_is_detected() {
     for always in [true, false] {
         let (struck, poisonings) = strike_everywhere(|nth| Fault::FalseSync { nth }, Operation::Sync, always);
         assert!(struck > 20 && poisonings == struck, "{poisonings} of {struck}");
@@ -222,7 +222,7 @@ fn every_fsync_lies_once() {
 /// If an fsync returns ENOSPC, accepted bytes may be lost. So ENOSPC poisons the log like any other
 /// error of an fsync.
 #[test]
-fn every_fsync_finds_the_disk_full() {
+fn enospc_from_any_fsync_poisons_the_log() {
     let fault = |nth| Fault::Error { operation: Operation::Sync, nth, error: FaultError::StorageFull };
     for always in [true, false] {
         let (struck, poisonings) = strike_everywhere(fault, Operation::Sync, always);
@@ -241,7 +241,7 @@ fn every_directory_fsync_fails_once() {
 /// After a failed write to the MANIFEST, the content of this file is unknown. So the log is
 /// poisoned.
 #[test]
-fn a_failed_manifest_write_poisons() {
+fn a_failed_manifest_write_poisons_the_log() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     append(&log, 5);
@@ -278,7 +278,7 @@ fn every_waiter_gets_the_error() {
 
 /// Uses real threads. All waiting threads must get the same error.
 #[test]
-fn threads_do_not_split_one_error() {
+fn all_waiting_threads_get_the_same_fsync_error() {
     for nth in 1..24 {
         let (nth, lies) = (nth / 2 + 1, nth % 2 == 1);
         let disk = SimDisk::new(nth).with_background(Background::Threads);
@@ -324,7 +324,7 @@ fn threads_do_not_split_one_error() {
 /// this moment, another thread appends a record. A second fsync would succeed, although data is
 /// lost. So the log must not acknowledge any record.
 #[test]
-fn an_error_that_is_on_its_way_is_nobody_elses_success() {
+fn no_append_is_acknowledged_while_an_fsync_error_is_pending() {
     let (disk, log) = Gated::open(Background::Inline, Durability::Always);
     for offset in 0..4 {
         log.append(content(offset)).unwrap();

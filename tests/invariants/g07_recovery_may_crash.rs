@@ -37,7 +37,7 @@ fn crashed() -> Vec<(SimDisk, u64)> {
 /// Crashes the recovery at every step, with every kind of loss. Then crashes the next recovery too.
 /// All durable records must survive. The log must not contain any unknown record.
 #[test]
-fn crashed_at_every_step_twice_deep() {
+fn records_survive_two_nested_recovery_crashes_at_every_step() {
     let mut recoveries = 0u32;
     for (world, durable) in crashed() {
         let undisturbed = open(&world.fork());

@@ -108,7 +108,7 @@ fn append(log: &Log, count: u64) {
 /// One process opens and reads the log. At the same time, another process appends and truncates.
 /// The other process also starts new segments, seals them, and shortens their stores.
 #[test]
-fn a_writer_goes_on_between_any_two_reads() {
+fn a_reader_tolerates_writes_between_any_two_reads() {
     for (before, more, front) in
         (2..9).flat_map(|before| [(before, 1, 0), (before, 3, 0), (before, 9, 0), (before, 5, 3)])
     {

@@ -45,7 +45,7 @@ fn expect(follower: &mut Follower, offset: u64) {
 /// The test appends a record only after the follower has returned the previous record. So if the
 /// log loses a wake-up, no later append can wake the follower.
 #[test]
-fn no_wake_is_lost() {
+fn no_follower_wakeup_is_lost() {
     const ROUNDS: u64 = 20_000;
     let disk = SimDisk::new(1);
     let log = open(&disk);
@@ -99,7 +99,7 @@ fn only_durable_records() {
 /// A commit wakes only the followers that wait for its records. The commit wakes each of these
 /// followers once.
 #[test]
-fn an_append_wakes_those_it_concerns() {
+fn an_append_wakes_only_followers_waiting_for_its_records() {
     let disk = SimDisk::new(3);
     let log = manual(&disk).open(DIRECTORY).unwrap();
     append(&log, 2);
@@ -152,7 +152,7 @@ fn truncations_are_told() {
 /// If the log is closed or poisoned, there will be no more records. All waiting followers must get
 /// the reason.
 #[test]
-fn the_end_of_a_log_is_told() {
+fn followers_are_notified_when_the_log_is_closed_or_poisoned() {
     let disk = SimDisk::new(5);
     let log = manual(&disk).open(DIRECTORY).unwrap();
     append(&log, 2);

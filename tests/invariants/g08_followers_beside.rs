@@ -153,7 +153,7 @@ fn each_durable_record_is_seen_at_once() {
 /// The log writes large records to the file before the fsync. No follower may return these records
 /// before the fsync.
 #[test]
-fn written_records_are_not_durable() {
+fn followers_do_not_see_written_records_before_the_fsync() {
     let disk = SimDisk::new(9);
     let log = options(&disk).segment_bytes(16 << 20).durability(Durability::Manual).open(DIRECTORY).unwrap();
     let beside = Options::new().disk(Arc::new(Neighbour(disk.clone()))).open_read_only(DIRECTORY).unwrap();

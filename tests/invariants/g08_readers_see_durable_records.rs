@@ -15,7 +15,7 @@ use crate::common::{DIRECTORY, after, append, check_records, content, manual, op
 /// Every read function stops at the durable end. If a reader has returned a record, this record
 /// survives even the worst power cut.
 #[test]
-fn nothing_undurable_is_seen() {
+fn readers_stop_at_the_durable_end() {
     for seed in 0..10 {
         let disk = SimDisk::new(seed);
         let log = manual(&disk).open(DIRECTORY).unwrap();
@@ -47,7 +47,7 @@ fn nothing_undurable_is_seen() {
 /// At the end of the log, a reader returns `None`. After new records were appended, the same reader
 /// returns the new records, even from a new segment.
 #[test]
-fn a_reader_at_the_end_goes_on() {
+fn a_reader_at_the_end_continues_after_new_appends() {
     let disk = SimDisk::new(4);
     let log = open(&disk);
     let mut reader = log.reader(0);
@@ -64,7 +64,7 @@ fn a_reader_at_the_end_goes_on() {
 /// With the option `readers_see_appended`, readers see appended records at once, in every
 /// durability mode.
 #[test]
-fn readers_that_ask_see_appended_records() {
+fn readers_see_appended_records_if_the_option_is_set() {
     for durability in [Durability::Always, Durability::Manual] {
         let disk = SimDisk::new(4);
         let log = options(&disk).durability(durability).readers_see_appended(true).open(DIRECTORY).unwrap();
@@ -82,7 +82,7 @@ fn readers_that_ask_see_appended_records() {
 /// A truncation removes the next record of a reader. This reader must get an error, even if it
 /// reads much later. A reader whose position is still valid continues with the new records.
 #[test]
-fn a_truncation_is_told() {
+fn truncate_back_is_reported_to_affected_readers() {
     let disk = SimDisk::new(2);
     let log = open(&disk);
     append(&log, 40);
@@ -128,7 +128,7 @@ fn a_truncation_is_told() {
 /// If a truncation at the front removes the next record of a reader, the reader gets an error. The
 /// reader gets this error even if it has not read anything yet.
 #[test]
-fn a_truncated_front_is_told() {
+fn truncate_front_is_reported_to_affected_readers() {
     let disk = SimDisk::new(2);
     let log = open(&disk);
     append(&log, 40);
@@ -158,7 +158,7 @@ fn a_truncated_front_is_told() {
 /// A program opens the log read-only while a writer uses the log. The program must see only durable
 /// records, and must not change any file.
 #[test]
-fn read_only_beside_a_writer() {
+fn a_read_only_log_sees_only_durable_records_of_an_active_writer() {
     for seed in 0..6 {
         let disk = SimDisk::new(seed);
         let log = if seed % 2 == 0 { open(&disk) } else { manual(&disk).open(DIRECTORY).unwrap() };

@@ -236,7 +236,7 @@ fn a_store_full_of_headers_is_searched_in_bounded_work() {
 
 /// Logs whose first offset is near a limit of `u64`.
 #[test]
-fn offsets_at_the_edge() {
+fn offsets_near_integer_limits_do_not_panic() {
     for first in [u64::MAX, u64::MAX - 1, u64::MAX - 3, 1 << 63, u64::from(u32::MAX) - 2] {
         let disk = SimDisk::new(1);
         let Ok(log) = options(&disk).first_offset(first).open(DIRECTORY) else { continue };

@@ -44,7 +44,7 @@ fn modes(disk: &SimDisk) -> [Options; 2] {
 /// clear error and loses no record. The log can be opened again on the full disk. When there is
 /// space again, the log accepts new records.
 #[test]
-fn full_at_every_level() {
+fn a_full_disk_of_any_size_loses_no_record() {
     let mut failures = Vec::new();
     for pages in 0..72 {
         for mode in 0..2 {
@@ -122,7 +122,7 @@ fn full_at(pages: u64, mode: u64, failures: &mut Vec<String>) {
 /// When there is space again, the same handle accepts records and batches. So the full disk has not
 /// poisoned the log.
 #[test]
-fn the_same_handle_goes_on() {
+fn the_same_handle_works_again_after_space_is_freed() {
     for pages in 16..60 {
         let disk = SimDisk::new(pages);
         disk.set_capacity(Some(pages * PAGE));
@@ -261,7 +261,7 @@ fn a_failed_write_fails_its_group_only() {
 /// If the write of a record fails, the append returns an Io error. The log is not poisoned. The
 /// next append gets the same offset.
 #[test]
-fn a_failed_append_is_cut_and_its_offset_given_again() {
+fn a_failed_append_is_removed_and_its_offset_is_reused() {
     for before in 0..40 {
         for (partly, seed) in [(false, 1), (true, 2), (true, 3)] {
             let disk = SimDisk::new(seed + before);
@@ -297,7 +297,7 @@ fn a_failed_append_is_cut_and_its_offset_given_again() {
 /// With `Durability::Manual`, `append` returns before the record is written. If the write fails
 /// later, this record is lost. So the failed write poisons the log.
 #[test]
-fn a_failed_write_poisons_in_manual_mode() {
+fn a_failed_write_poisons_the_log_in_manual_mode() {
     let disk = SimDisk::new(1);
     let log = manual(&disk).open(DIRECTORY).unwrap();
     append(&log, 3);

@@ -16,7 +16,7 @@ const RECORD: [u8; 500] = [7; 500];
 const SOME_MORE_THAN_A_PIECE: u64 = 2200;
 
 #[test]
-fn a_piece_is_written_by_the_scribe() {
+fn the_background_writer_writes_buffered_records() {
     let disk = SimDisk::new(1).with_background(Background::Threads);
     let log = options(&disk).segment_bytes(8 << 20).durability(Durability::Manual).open(DIRECTORY).unwrap();
     let before = log.stats().written_bytes;
@@ -36,7 +36,7 @@ fn a_piece_is_written_by_the_scribe() {
 }
 
 #[test]
-fn without_threads_a_piece_is_written_at_some_append_after_it() {
+fn without_threads_a_later_append_writes_buffered_records() {
     for seed in 0..20 {
         let disk = SimDisk::new(seed);
         let log =

@@ -101,7 +101,7 @@ fn busy(disk: &SimDisk) -> Log {
 }
 
 #[test]
-fn each_number_is_right() {
+fn each_metric_has_the_expected_value() {
     let board = Board::default();
     let disk = SimDisk::new(1);
     let log = metrics::with_local_recorder(&board, || busy(&disk));
@@ -136,7 +136,7 @@ fn each_number_is_right() {
 }
 
 #[test]
-fn the_names_are_those_of_the_page() {
+fn metric_names_match_the_documentation() {
     let board = Board::default();
     drop(metrics::with_local_recorder(&board, || busy(&SimDisk::new(1))));
     let reported = board.0.lock().unwrap();
@@ -154,7 +154,7 @@ fn the_names_are_those_of_the_page() {
 /// After each sync, the metrics must match the real state of the log. Before each sync, the test
 /// runs random operations.
 #[test]
-fn they_follow_any_history() {
+fn metrics_match_the_log_after_random_operations() {
     for seed in 0..20 {
         let board = Board::default();
         let disk = SimDisk::new(seed);

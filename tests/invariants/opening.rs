@@ -85,7 +85,7 @@ fn indexes_are_never_a_source_of_truth() {
 /// An index has valid checksums, but its entries point to other records. The log notices the error
 /// when it reads the frames.
 #[test]
-fn an_index_that_leads_wrong_is_found_out() {
+fn an_index_with_wrong_entries_is_detected() {
     let mut led_wrong = 0;
     for disk in logs() {
         for name in indexes(&disk) {
@@ -163,7 +163,7 @@ fn a_clean_reopen_after_a_power_loss_does_not_scan() {
 
 /// After a crash, the log scans only unsealed segments.
 #[test]
-fn a_crash_scans_unsealed_segments_only() {
+fn recovery_scans_only_unsealed_segments() {
     let disk = SimDisk::new(3);
     let log = open(&disk);
     append(&log, 300);
@@ -261,7 +261,7 @@ fn another_first_offset_is_refused() {
 /// A crash interrupts the creation of a log. After the crash, opening the same directory gives an
 /// empty log.
 #[test]
-fn a_half_made_directory_opens_as_an_empty_log() {
+fn a_partly_created_log_opens_as_an_empty_log() {
     for deep in [DIRECTORY, "/a/b/c"] {
         for step in 1.. {
             let disk = SimDisk::new(step);
@@ -291,7 +291,7 @@ fn a_half_made_directory_opens_as_an_empty_log() {
 /// Opening the log does not change files that belong to other programs. Opening the log removes the
 /// unfinished files that an interrupted operation has left.
 #[test]
-fn strange_files_are_left_alone() {
+fn opening_does_not_change_unrelated_files() {
     let [disk, _] = logs();
     disk.write_file(path("README"), b"mine").unwrap();
     disk.write_file(path("0000000000000ABC.store"), b"mine").unwrap();
@@ -307,7 +307,7 @@ fn strange_files_are_left_alone() {
 /// With `Durability::Manual`, the log syncs by itself after every 16 MiB. So at most 16 MiB and one
 /// more group are unsynced. This limit keeps the recovery after a crash short.
 #[test]
-fn manual_mode_syncs_behind_the_writer() {
+fn manual_mode_syncs_automatically_to_limit_unsynced_bytes() {
     let directory = tempfile::tempdir().unwrap();
     let log = Options::new()
         .durability(stonelog::Durability::Manual)
@@ -329,7 +329,7 @@ fn manual_mode_syncs_behind_the_writer() {
 /// A thread submits 1,000 records, and waits only for the last record. The log needs only a few
 /// fsyncs for all 1,000 records.
 #[test]
-fn a_thousand_tickets_pay_few_fsyncs() {
+fn a_thousand_tickets_need_few_fsyncs() {
     for real in [true, false] {
         let directory = tempfile::tempdir().unwrap();
         let disk = SimDisk::new(1);

@@ -33,7 +33,7 @@ fn bytes(log: &Log) -> u64 {
 }
 
 #[test]
-fn each_limit_deletes_what_is_beyond_it() {
+fn each_retention_limit_deletes_the_excess_records() {
     let disk = SimDisk::new(1);
     five_hours(&disk).close().unwrap();
     let with = |retention| {
@@ -56,7 +56,7 @@ fn each_limit_deletes_what_is_beyond_it() {
 }
 
 #[test]
-fn full_segments_are_deleted_without_a_call() {
+fn retention_deletes_full_segments_automatically() {
     let disk = SimDisk::new(2);
     let log = retaining(&disk, Retention::new().max_bytes(4 * SEGMENT)).open(DIRECTORY).unwrap();
     for _ in 0..50 {
@@ -69,7 +69,7 @@ fn full_segments_are_deleted_without_a_call() {
 }
 
 #[test]
-fn an_idle_log_gives_back_its_last_segment() {
+fn retention_deletes_the_last_segment_of_an_idle_log() {
     let disk = SimDisk::new(3);
     let log = retaining(&disk, Retention::new().max_age(HOURS(1))).open(DIRECTORY).unwrap();
     disk.set_tick_millis(0);

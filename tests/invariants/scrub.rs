@@ -22,7 +22,7 @@ fn log() -> (SimDisk, Log, Vec<StoreAt>) {
 }
 
 #[test]
-fn a_scrub_finds_what_readers_would_meet() {
+fn a_scrub_finds_the_same_damage_as_readers() {
     let (disk, log, stores) = log();
     assert!(stores.len() > 4 && scrubbed(&log).is_empty());
     let frame = &stores[1].frames[3];
@@ -62,7 +62,7 @@ fn a_missing_store_and_an_unreadable_one_are_damage() {
 }
 
 #[test]
-fn a_scrub_can_go_on_later() {
+fn a_scrub_can_be_resumed() {
     let (disk, log, stores) = log();
     for store in [&stores[0], &stores[3]] {
         disk.flip_bit(path(&store.name), 1030, 1).unwrap();

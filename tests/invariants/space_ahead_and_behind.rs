@@ -44,7 +44,7 @@ fn check(log: &Log, least: u64, most: u64, what: &str) {
 /// The power fails, or the process is killed. The test tries this before and during every write.
 /// Some of these writes only reserve space with zeros.
 #[test]
-fn zeros_ahead_take_nothing() {
+fn preallocating_with_zeros_loses_no_record_in_a_crash() {
     for sector_bytes in [1, 512, 4096] {
         for unwritten_bytes in [UnwrittenBytes::Never, UnwrittenBytes::Zeros, UnwrittenBytes::Stale] {
             let mut device = Capabilities::default();
@@ -120,7 +120,7 @@ fn a_reservation_overwrites_no_record() {
 /// After a kill, the stores still contain reserved space that is not used. Opening the log frees
 /// this space.
 #[test]
-fn a_killed_log_gives_back_what_it_reserved() {
+fn opening_after_a_kill_frees_reserved_space() {
     for power in [false, true] {
         let disk = SimDisk::new(7);
         let options = || roomy(&disk).durability(Durability::Always).segment_bytes(16 << 20);
@@ -148,7 +148,7 @@ fn large(offset: u64) -> Vec<u8> {
 /// When a store is full, the log frees the space after its last record. After any crash, all
 /// records of the store still exist.
 #[test]
-fn a_sealed_store_gives_back_what_it_does_not_use() {
+fn sealing_a_store_frees_its_unused_space() {
     let disk = SimDisk::new(12);
     let log = roomy(&disk).durability(Durability::Manual).open(DIRECTORY).unwrap();
     for offset in 0..40 {
@@ -251,7 +251,7 @@ fn a_dropped_store_that_was_just_sealed_holds_no_space() {
 /// and tries again. Opening the log needs space for a new manifest. If there would be too little
 /// space for this new manifest, the log deletes the files too.
 #[test]
-fn the_next_manifest_has_what_was_dropped() {
+fn space_of_dropped_segments_is_available_for_the_next_manifest() {
     for seed in 0..24 {
         let disk = SimDisk::new(seed);
         let log = roomy(&disk).open(DIRECTORY).unwrap();
@@ -310,7 +310,7 @@ fn killed_with_a_tail(seed: u64, room: Option<u64>) -> (SimDisk, u64) {
 /// stay open for some time, so they still use space. The log closes these files later, when no
 /// caller is waiting.
 #[test]
-fn what_a_recovery_removed_is_closed_behind_it() {
+fn files_deleted_by_recovery_are_closed_later() {
     for seed in 0..16 {
         let (disk, _) = killed_with_a_tail(seed, None);
         let log = roomy(&disk).open(DIRECTORY).unwrap();
@@ -335,7 +335,7 @@ fn what_a_recovery_removed_is_closed_behind_it() {
 /// After a recovery, the log still has some deleted files open. If the disk is full, the log closes
 /// these files before it returns an error. Closing the log closes these files too.
 #[test]
-fn what_a_recovery_removed_keeps_nobody_out() {
+fn files_deleted_by_recovery_are_closed_when_the_disk_is_full() {
     for seed in 0..16 {
         // The disk has room for the copy and the manifests, but for nothing else.
         let full = || {
@@ -379,7 +379,7 @@ fn what_a_recovery_removed_keeps_nobody_out() {
 /// the files of this process. So the next process may open the log while deleted files still use
 /// space. Opening the log must not need this space.
 #[test]
-fn the_next_opening_needs_nothing_that_is_held() {
+fn opening_does_not_need_the_space_of_deleted_open_files() {
     let mut tried = 0;
     for (seed, pages) in (0..4).flat_map(|seed| (0..60).map(move |pages| (seed, pages))) {
         let (disk, next) = killed_with_a_tail(seed, Some(pages * 4096));
@@ -404,7 +404,7 @@ fn the_next_opening_needs_nothing_that_is_held() {
 /// Opening a log reserves space for the next manifest. If there is too little space for this
 /// reservation, the log closes all deleted files at once.
 #[test]
-fn nothing_is_held_without_ballast() {
+fn deleted_files_are_closed_at_once_if_the_manifest_reservation_fails() {
     let (mut with, mut without) = (0, 0);
     for seed in 0..4 {
         for nth in 1..12 {

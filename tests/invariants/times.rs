@@ -23,7 +23,7 @@ fn append_at(disk: &SimDisk, log: &Log, at: u64, count: u64) {
 }
 
 #[test]
-fn a_time_leads_to_its_first_record() {
+fn offset_at_returns_the_first_record_for_a_time() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     assert_eq!(log.offset_at(millis(5)).unwrap(), 0);
@@ -59,7 +59,7 @@ fn a_time_leads_to_its_first_record() {
 }
 
 #[test]
-fn a_clock_that_goes_back_changes_no_order() {
+fn timestamps_stay_monotonic_when_the_clock_goes_back() {
     let disk = SimDisk::new(2);
     let log = open(&disk);
     append_at(&disk, &log, 50_000, 3);
@@ -84,7 +84,7 @@ fn a_clock_that_goes_back_changes_no_order() {
 /// The clock was wrong, and showed a time far in the future. After the records with wrong times are
 /// truncated, new records get the right time.
 #[test]
-fn truncating_wrong_times_ends_them() {
+fn timestamps_are_correct_after_truncating_future_dated_records() {
     let disk = SimDisk::new(6);
     let log = open(&disk);
     append_at(&disk, &log, 1_000, 3);
@@ -101,7 +101,7 @@ fn truncating_wrong_times_ends_them() {
 }
 
 #[test]
-fn records_that_wait_in_memory_have_the_time_of_their_write() {
+fn buffered_records_get_their_timestamp_when_written() {
     let disk = SimDisk::new(3);
     let log = manual(&disk).readers_see_appended(true).open(DIRECTORY).unwrap();
     append_at(&disk, &log, 1_000, 5);
@@ -128,7 +128,7 @@ fn many_records_of_one_write_are_found_fast() {
 }
 
 #[test]
-fn damage_hides_no_other_record() {
+fn a_search_by_time_skips_no_intact_record_after_damage() {
     let disk = SimDisk::new(5);
     let log = open(&disk);
     for at in [1_000, 2_000, 3_000] {

@@ -9,7 +9,7 @@ use crate::common::{after, append, open};
 use crate::support::losses;
 
 #[test]
-fn a_value_shows_once_it_is_durable() {
+fn a_value_becomes_visible_when_it_is_durable() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     log.put_meta("key", "old").unwrap();
@@ -29,7 +29,7 @@ fn a_value_shows_once_it_is_durable() {
 /// A truncation also changes a named value. After a crash, either both changes have happened, or no
 /// change has happened.
 #[test]
-fn a_truncation_and_its_value_are_one_step() {
+fn a_truncation_with_a_value_change_is_atomic() {
     let truncations = [
         Change::truncate_front(7),
         Change::truncate_back(12),

@@ -45,7 +45,7 @@ fn a_full_ext4() {
 }
 
 #[test]
-fn a_full_disk_of_ones_own() {
+fn a_full_disk_provided_by_the_user() {
     // On most machines, the other tests of this module run, and this test is not necessary. So if
     // the variable is not set, do not report a skipped test.
     let Some(small) = std::env::var_os("STONELOG_SMALL_DISK").map(PathBuf::from) else { return };

@@ -222,7 +222,7 @@ fn newest(store: &Arc<InMemory>) -> Option<Range<u64>> {
 }
 
 #[test]
-fn only_what_is_new_is_uploaded() {
+fn only_new_files_are_uploaded() {
     let (disk, store) = (SimDisk::new(1), Arc::new(InMemory::new()));
     let log = open(&disk);
     append(&log, 90);
@@ -319,7 +319,7 @@ fn any_request_of_a_restore_may_fail() {
 }
 
 #[test]
-fn two_writers_notice_each_other() {
+fn conflicting_backup_writers_are_detected() {
     let (disk, store) = (SimDisk::new(1), Arc::new(InMemory::new()));
     let log = open(&disk);
     append(&log, 40);
@@ -393,7 +393,7 @@ fn wait<T>(future: impl Future<Output = T>) -> T {
 
 /// The object storage is a real directory, and the log is on the real disk.
 #[test]
-fn local_files_are_object_storage_too() {
+fn a_local_directory_works_as_object_storage() {
     let home = tempfile::tempdir().unwrap();
     let log = Log::open(home.path().join("log")).unwrap();
     (0..50).for_each(|offset: u64| assert_eq!(log.append([offset as u8; 40]).unwrap(), offset));

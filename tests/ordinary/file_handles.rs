@@ -108,12 +108,12 @@ fn is_out_of_handles(error: &Error) -> bool {
 }
 
 #[test]
-fn no_handle_is_free_for_a_moment() {
+fn temporary_lack_of_file_handles_in_manual_mode() {
     alone(|place| no_handle_is_free(place, Durability::Manual));
 }
 
 #[test]
-fn no_handle_is_free_for_a_moment_under_always() {
+fn temporary_lack_of_file_handles_in_always_mode() {
     alone(|place| no_handle_is_free(place, Durability::Always));
 }
 
@@ -164,7 +164,7 @@ fn no_handle_is_free(place: &Path, durability: Durability) {
 /// If no handle is free, the log does not open, and the error contains the cause. A store that
 /// cannot be opened never counts as empty.
 #[test]
-fn an_opening_runs_out_of_handles_at_any_moment() {
+fn open_fails_cleanly_when_file_handles_run_out() {
     alone(|place| {
         let log = options().durability(Durability::Always).open(place.join("log")).unwrap();
         for offset in 0..30 {

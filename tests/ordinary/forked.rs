@@ -95,7 +95,7 @@ fn every_call_in_a_child_is_an_error() {
 }
 
 #[test]
-fn a_child_that_drops_the_log_leaves_it_to_the_parent() {
+fn dropping_the_log_in_a_child_does_not_affect_the_parent() {
     alone(|place| {
         let options = || Options::new().durability(Durability::Manual);
         let mut log = Some(options().open(place.join("log")).unwrap());
@@ -116,7 +116,7 @@ fn a_child_that_drops_the_log_leaves_it_to_the_parent() {
 }
 
 #[test]
-fn a_child_opens_other_logs_and_this_one_after_the_parent() {
+fn a_child_can_open_other_logs_and_the_parent_log_once_it_is_closed() {
     alone(|place| {
         let log = Log::open(place.join("log")).unwrap();
         log.append(b"parent").unwrap();

@@ -23,7 +23,7 @@ fn wait_until_durable(log: &Log) {
 }
 
 #[test]
-fn a_hung_disk_does_not_stop_logs_on_others() {
+fn a_hung_disk_does_not_block_logs_on_other_disks() {
     let hang = |_| {
         let (disk, log) = Gated::open(Background::Threads, EVERY_MILLISECOND);
         log.append(b"durable").unwrap();

@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use stonelog::{Error, Log};
 
 #[test]
-fn a_deleted_lock_file_lets_nobody_in() {
+fn deleting_the_lock_file_does_not_allow_a_second_writer() {
     let place = tempfile::tempdir().unwrap();
     let directory = place.path().join("log");
     let log = Log::open(&directory).unwrap();
@@ -40,7 +40,7 @@ fn an_open_log_keeps_two_handles_for_its_directory_and_lock() {
 /// A user who can write to the directory replaces LOCK with a link to another file. Then a user
 /// with more rights opens the log. Opening the log must not change the other file.
 #[test]
-fn a_prepared_lock_file_harms_no_other_file() {
+fn a_malicious_lock_file_link_does_not_change_its_target() {
     let place = tempfile::tempdir().unwrap();
     let (directory, victim) = (place.path().join("log"), place.path().join("victim"));
     drop(Log::open(&directory).unwrap());

@@ -89,7 +89,7 @@ fn creating_a_log_takes_few_syncs() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn an_idle_log_wakes_nobody() {
+fn idle_logs_cause_few_thread_wakeups() {
     alone(|place| {
         let open = |number: usize| {
             let options = Options::new().durability(Durability::Interval(Duration::from_millis(10)));

@@ -50,7 +50,7 @@ fn store_maps() -> usize {
 }
 
 #[test]
-fn an_address_space_limit_is_met() {
+fn the_log_works_under_an_address_space_limit() {
     alone(|place| {
         let log = filled(place, 48);
         // Wait until the threads of the log have started, because starting them needs memory.
@@ -66,7 +66,7 @@ fn an_address_space_limit_is_met() {
 }
 
 #[test]
-fn maps_are_bounded_and_records_keep_theirs() {
+fn memory_maps_are_limited_and_held_records_stay_mapped() {
     alone(|place| {
         OsDisk::set_max_maps(16);
         let log = filled(place, 48);

@@ -56,7 +56,7 @@ fn the_program_changes_its_directory() {
 }
 
 #[test]
-fn the_directory_is_renamed_and_its_name_given_away() {
+fn the_directory_is_renamed_and_its_old_name_is_reused() {
     let place = tempfile::tempdir().unwrap();
     let (old, new) = (place.path().join("log"), place.path().join("renamed"));
     let log = options().open(&old).unwrap();

@@ -29,7 +29,7 @@ fn no_record_is_overwritten_on_ext3() {
 /// One thread writes into reserved space while another thread reserves more space. This is the
 /// smallest test for this race.
 #[test]
-fn a_reservation_leaves_earlier_space_alone() {
+fn a_reservation_does_not_overwrite_earlier_reserved_space() {
     filesystem::on(Filesystem::Ext2, 100, |place| {
         const BLOCK: u64 = 4096;
         const BLOCKS: u64 = 8192;

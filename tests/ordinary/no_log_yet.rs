@@ -3,7 +3,7 @@
 use stonelog::{Error, Log};
 
 #[test]
-fn a_read_only_opening_names_the_missing_log() {
+fn read_only_open_reports_the_path_of_a_missing_log() {
     let place = tempfile::tempdir().unwrap();
     let directory = place.path().join("log");
     for _ in 0..2 {

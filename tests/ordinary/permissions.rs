@@ -25,7 +25,7 @@ fn work(log: &Log) {
 }
 
 #[test]
-fn others_can_open_nothing() {
+fn only_the_owner_has_access_by_default() {
     crate::alone::alone(|place| {
         let directory = place.join("new/log");
         work(&Options::new().segment_bytes(4096).open(&directory).unwrap());
@@ -37,7 +37,7 @@ fn others_can_open_nothing() {
 }
 
 #[test]
-fn a_group_may_read_if_asked_for() {
+fn group_read_permission_can_be_enabled() {
     crate::alone::alone(|place| {
         let directory = place.join("log");
         work(&Options::new().file_mode(0o640).segment_bytes(4096).open(&directory).unwrap());

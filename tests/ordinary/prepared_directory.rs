@@ -125,8 +125,8 @@ fn a_link_in_place_of_the_new_files_deletes_nothing() {
 }
 
 #[test]
-fn a_link_in_place_of_the_repairs_writes_nothing_elsewhere() {
-    let Some(prepared) = prepare("a_link_in_place_of_the_repairs_writes_nothing_elsewhere") else { return };
+fn a_link_in_place_of_the_repair_directory_is_not_followed() {
+    let Some(prepared) = prepare("a_link_in_place_of_the_repair_directory_is_not_followed") else { return };
     symlink(&prepared.secrets, prepared.log.join("repair")).unwrap();
     assert!(repair(&prepared.log).is_err());
     prepared.check_unharmed();
@@ -171,7 +171,7 @@ fn a_link_in_place_of_the_quarantine_is_not_followed() {
 /// Somebody has made a store several terabytes long. The file is sparse, so it needs almost no
 /// space. Opening the log must skip the hole in this file.
 #[test]
-fn a_stretched_store_delays_nobody() {
+fn a_huge_sparse_store_does_not_slow_down_opening() {
     let place = tempfile::tempdir().unwrap();
     let directory = place.path().join("log");
     let log = Log::open(&directory).unwrap();

@@ -61,7 +61,7 @@ fn forget(directory: &Path) {
 }
 
 #[test]
-fn random_reads_of_a_cold_log_load_little_else() {
+fn random_reads_of_a_cold_log_cause_little_readahead() {
     const READS: u64 = 100;
     alone(|place| {
         let directory = place.join("log");

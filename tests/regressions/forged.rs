@@ -8,7 +8,7 @@ use super::*;
 /// needed gigabytes of memory (G9). Now the log compares the number of records with the length of
 /// the store. If the number is too high, the log reports damage.
 #[test]
-fn a_close_with_a_hostile_count_is_damage() {
+fn a_close_edit_with_a_forged_count_is_damage() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     append(&log, "r", 0..10);
@@ -62,7 +62,7 @@ fn is_damage<T: std::fmt::Debug>(outcome: Result<T, Error>) -> bool {
 /// manifest, and not from the length of the file. For a length of 2^64 bytes, the old version
 /// needed 32 GiB of memory, and the system killed the process.
 #[test]
-fn a_seal_longer_than_its_store_does_not_size_an_index() {
+fn a_forged_seal_length_does_not_determine_the_index_size() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     append(&log, "r", 0..1);
@@ -104,7 +104,7 @@ fn a_record_that_no_store_holds_is_damaged_and_not_out_of_range() {
 /// end of the log. Later, new records got offsets in these ranges, and the log reported the new
 /// records as damaged. Now opening the log removes such ranges.
 #[test]
-fn what_is_appended_where_damage_was_declared_can_be_read() {
+fn records_appended_at_offsets_once_marked_damaged_are_readable() {
     for range in [Edit::Damaged { offsets: 0..5 }, Edit::Lost { offsets: 0..5 }] {
         let disk = forged(&[init(0, 0), range]);
         // The offsets of lost records are never used again.
@@ -122,7 +122,7 @@ fn what_is_appended_where_damage_was_declared_can_be_read() {
 /// So the order of the ranges matters. An old version wrote all damaged ranges before all lost
 /// ranges. So a new manifest could have another meaning than the old manifest.
 #[test]
-fn a_fresh_manifest_says_what_the_old_one_said_of_damage_in_lost_records() {
+fn a_rewritten_manifest_keeps_overlapping_damaged_and_lost_ranges() {
     let edits = [init(0, 0), Edit::Lost { offsets: 3..5 }, Edit::Damaged { offsets: 0..9 }];
     let state = State::fold(edits).unwrap();
     assert_eq!(State::fold(state.edits()), Ok(state));
@@ -132,7 +132,7 @@ fn a_fresh_manifest_says_what_the_old_one_said_of_damage_in_lost_records() {
 /// segment, the log used some offsets twice. If this end was below the base of the store, reads
 /// returned a wrong record. Now a log with such an edit does not open.
 #[test]
-fn a_close_below_what_it_closes_is_damage() {
+fn a_close_edit_with_an_end_that_is_too_low_is_damage() {
     for edits in [
         vec![created(1, None), sealed(1, 2, 2000), Edit::Close(Close { length: 0, next_offset: 1 })],
         vec![created(1, Some(8)), Edit::Close(Close { length: 2000, next_offset: 7 })],
@@ -160,7 +160,7 @@ fn a_close_below_what_it_closes_is_damage() {
 /// version opened such a log, but then wrote a manifest that could not be read. Now such a log does
 /// not open.
 #[test]
-fn a_segment_does_not_begin_below_its_predecessors_seal() {
+fn a_segment_that_overlaps_the_previous_one_is_rejected() {
     let disk = forged(&[init(0, 2), created(1, None), sealed(1, 9, 2000), created(2, Some(8))]);
     assert!(is_damage(serve_or_not(&disk)));
 }
@@ -172,7 +172,7 @@ fn serve_or_not(disk: &SimDisk) -> Result<Log, Error> {
 /// A manifest can say that the highest segment id is already used. In an old version, the next
 /// segment got an invalid id, and the log did not open again. Now such a log rejects appends.
 #[test]
-fn a_log_without_an_id_to_give_takes_nothing_and_opens_again() {
+fn a_log_without_free_segment_ids_rejects_appends_and_reopens() {
     let disk = forged(&[init(0, 1 << 62)]);
     for _ in 0..2 {
         let log = serve_or_not(&disk).unwrap();
@@ -185,7 +185,7 @@ fn a_log_without_an_id_to_give_takes_nothing_and_opens_again() {
 /// Tests promise G9. An old version accepted any offset from disk, so the next offset could
 /// overflow. Now there is an upper limit for offsets.
 #[test]
-fn an_offset_that_no_log_reaches_is_refused() {
+fn a_stored_offset_above_the_maximum_is_rejected() {
     for first in [u64::MAX, u64::MAX - 1, (1 << 63) + 1] {
         let disk = forged(&[init(first, 0)]);
         let reading = manifest::read(&disk, Path::new(DIRECTORY)).unwrap();
@@ -204,7 +204,7 @@ fn an_offset_that_no_log_reaches_is_refused() {
 /// A manifest contains the same Seal edit twice. In an old version, the second edit split a lost
 /// range into two ranges. Then the log reported some of the lost records as missing.
 #[test]
-fn a_seal_repeated_at_its_end_takes_nothing_from_a_lost_range() {
+fn a_duplicate_seal_edit_does_not_change_a_lost_range() {
     let edits =
         [init(0, 0), Edit::Lost { offsets: 3..12 }, created(1, None), sealed(1, 8, 2000), sealed(1, 8, 2000)];
     let state = State::fold(edits).unwrap();
@@ -214,7 +214,7 @@ fn a_seal_repeated_at_its_end_takes_nothing_from_a_lost_range() {
 /// After a clean close, an old version used the index file without a check. With a forged index,
 /// some records could not be read. Now the log notices a wrong index, and scans the store once.
 #[test]
-fn an_active_segments_index_that_leads_wrong_loses_no_record() {
+fn a_wrong_index_of_the_active_segment_loses_no_record() {
     const INDEX: &str = "0000000000000001.index";
     let disk = SimDisk::new(1);
     let log = open(&disk);
@@ -248,7 +248,7 @@ fn killed_after(disk: &SimDisk, records: Range<u64>) -> [u8; 16] {
 /// store with records. An old version deleted this store when it opened the log. Now the log scans
 /// every store that has a base.
 #[test]
-fn a_close_of_nothing_removes_no_records() {
+fn a_forged_close_edit_without_a_store_removes_no_records() {
     for stated in [0, 3, 5] {
         let disk = SimDisk::new(1);
         let uuid = killed_after(&disk, 0..5);
@@ -266,7 +266,7 @@ fn a_close_of_nothing_removes_no_records() {
 /// With `Serve`, an old version lost records of the first store. Now the log uses the frames to
 /// find the end of the first store.
 #[test]
-fn a_store_that_reaches_beyond_the_next_ones_base_is_served_up_to_it() {
+fn an_overlapping_store_is_served_up_to_the_next_base() {
     let disk = SimDisk::new(1);
     let uuid = killed_after(&disk, 0..7);
     let edits = [
@@ -287,7 +287,7 @@ fn a_store_that_reaches_beyond_the_next_ones_base_is_served_up_to_it() {
 /// the repair kept this store, and then the repaired log did not open. Now the repair checks the
 /// length of the store.
 #[test]
-fn a_repair_keeps_no_store_that_is_cut_short() {
+fn a_repair_does_not_keep_a_truncated_store() {
     let disk = SimDisk::new(1);
     let uuid = killed_after(&disk, 0..1);
     disk.truncate(path(FIRST_STORE), 60).unwrap();

@@ -97,7 +97,7 @@ fn with_a_store_gone(disk: &SimDisk, records: u64, gone: usize) -> Vec<SegmentIn
 /// After a truncation, the old frames are still in the file. In an old version, a reader returned
 /// these truncated records (G4). Now a reader stops at the end of its segment.
 #[test]
-fn a_reader_ends_at_the_cut_of_a_truncation() {
+fn a_reader_does_not_return_truncated_records() {
     // This test needs memory maps. Only the real disk has memory maps.
     let directory = tempfile::tempdir().unwrap();
     let log = Options::new().open(directory.path().join("log")).unwrap();
@@ -113,7 +113,7 @@ fn a_reader_ends_at_the_cut_of_a_truncation() {
 /// the new records as damaged (G1). The reason was that the manifest had kept the damaged ranges of
 /// removed segments. Now a Drop edit and a Create edit remove these ranges.
 #[test]
-fn damage_that_was_truncated_away_is_forgotten() {
+fn truncation_clears_the_damaged_ranges_of_removed_records() {
     let disk = SimDisk::new(1);
     let segments = with_a_store_gone(&disk, 40, 2);
     let log = serve(&disk);
@@ -130,7 +130,7 @@ fn damage_that_was_truncated_away_is_forgotten() {
 /// So two processes could write at the same time, and acknowledged records were lost (G1). Now
 /// `close` first makes the log reject all appends. The log remembers the result of `close`.
 #[test]
-fn a_log_whose_close_failed_takes_nothing_any_more() {
+fn a_log_rejects_appends_after_a_failed_close() {
     let (disk, log, _ticket) = with_one_under_way(false);
     disk.inject(Fault::write_error(1));
     assert!(log.close().is_err());
@@ -245,7 +245,7 @@ fn a_reader_skips_nothing_after_a_failed_write() {
 /// old version ignored the Close edit too. New records disappeared when the log was opened again
 /// (G1, G5). Now damage in sealed segments does not affect the active segment.
 #[test]
-fn serving_after_a_clean_close_spares_the_active_segment() {
+fn the_serve_policy_keeps_the_active_segment_after_a_clean_close() {
     let disk = SimDisk::new(1);
     let gone = with_a_store_gone(&disk, 20, 1).remove(1);
     let damaged = gone.base..gone.end;
@@ -266,7 +266,7 @@ fn serving_after_a_clean_close_spares_the_active_segment() {
 /// The old version reported the truncated records as a gap (G5). Now truncated records do not count
 /// as a gap.
 #[test]
-fn a_front_beyond_what_is_there_survives_a_kill() {
+fn a_log_whose_front_is_past_its_last_store_reopens_after_a_kill() {
     for seed in 0..20 {
         let disk = SimDisk::new(seed);
         let log = open(&disk);
@@ -329,7 +329,7 @@ fn a_reader_refuses_a_manifest_that_lacks_an_edit() {
 /// an old version deleted the file when it opened the log. But the file could be the only copy of a
 /// segment. Now the log checks the head of such a file, and moves the file to quarantine/.
 #[test]
-fn a_store_under_a_free_name_is_kept() {
+fn a_store_with_an_unlisted_name_is_kept() {
     const STRAY: [&str; 2] = ["00000000000000ff.store", "0000000000000001.store"];
     let disk = SimDisk::new(1);
     let small = || options(&disk).segment_bytes(4096);
@@ -373,7 +373,7 @@ fn with_an_index_gone() -> SimDisk {
 /// wrong index, and reported intact records as damaged. Now the scan reports unreadable bytes. When
 /// the log needs these bytes, the log reads these bytes again.
 #[test]
-fn a_read_that_fails_while_an_index_is_rebuilt_is_no_damage() {
+fn a_read_error_during_an_index_rebuild_is_not_damage() {
     let is = |log: &Log, offset: u64| match log.read(offset) {
         Ok(record) => {
             assert_eq!(&*record, [b'a' + offset as u8; 700], "{offset}");
@@ -417,7 +417,7 @@ fn built_up_to(end: u64) -> SimDisk {
 /// possible offset. The log acknowledged new records at this offset. But the log rejected these
 /// records when it was opened again. Now no segment can begin at such a high offset.
 #[test]
-fn what_is_appended_at_the_largest_end_is_there_after_a_close() {
+fn appends_near_the_maximum_offset_survive_a_close() {
     let disk = built_up_to(LARGEST_END);
     let log = options(&disk).open(DIRECTORY).unwrap();
     if let Ok(offset) = log.append(b"acknowledged") {
@@ -430,7 +430,7 @@ fn what_is_appended_at_the_largest_end_is_there_after_a_close() {
 }
 
 #[test]
-fn what_is_appended_at_the_largest_end_is_there_after_a_crash() {
+fn appends_near_the_maximum_offset_survive_a_crash() {
     let disk = built_up_to(LARGEST_END);
     let log = options(&disk).open(DIRECTORY).unwrap();
     let mut last = None;

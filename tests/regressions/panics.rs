@@ -8,7 +8,7 @@ use super::*;
 /// not lead during the truncation, and nothing woke it later. Now the truncation wakes the next
 /// leader when it ends.
 #[test]
-fn who_waits_through_a_quiet_phase_is_woken() {
+fn a_sync_that_waits_during_a_truncation_is_woken() {
     // Chance decides which thread is faster. So repeat the test.
     for _ in 0..10 {
         let (disk, log) = Gated::open(Background::Threads, Durability::Manual);
@@ -67,7 +67,7 @@ fn a_write_that_panics_leaves_no_hole() {
 /// While a thread unwinds from another panic, a `drop` appends a record. An old version believed
 /// that the commit had panicked, and poisoned the log.
 #[test]
-fn an_append_while_its_thread_unwinds_harms_nobody() {
+fn an_append_during_unwinding_does_not_poison_the_log() {
     struct Says(Log);
     impl Drop for Says {
         fn drop(&mut self) {
@@ -116,7 +116,7 @@ fn poll(ticket: &mut Ticket, tell: Option<&Sender<()>>) -> Poll<stonelog::Result
 /// did not call the other wakers. The log was poisoned, although the records were durable (G1). Now
 /// the log catches the panic of each waker separately.
 #[test]
-fn a_waker_that_panics_harms_nobody_else() {
+fn a_panicking_waker_does_not_affect_other_waiters() {
     let (disk, log) = Gated::open(Background::Threads, Durability::Manual);
     let (mut one, mut other) = (log.submit("a").wait().unwrap(), log.submit("b").wait().unwrap());
     let (leads, release) = disk.hold(FIRST_STORE);
@@ -177,7 +177,7 @@ impl Drop for Syncs {
 }
 
 #[test]
-fn an_fsync_that_panics_in_a_drop_is_not_forgotten() {
+fn an_fsync_that_panics_in_a_drop_causes_no_false_acknowledgement() {
     let (disk, log) = Gated::open(Background::Inline, Durability::Always);
     log.append("first").unwrap();
     let panicked = catch_unwind(AssertUnwindSafe(|| {

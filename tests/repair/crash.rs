@@ -105,7 +105,7 @@ fn mend_and_undo(disk: &SimDisk, before: &Contents, plan: &Plan, name: &str) -> 
 /// Tests promise G7 for repairs. If a kill interrupts a repair, either the repair has not begun
 /// yet, or it can be finished.
 #[test]
-fn a_repair_killed_at_any_step_has_not_begun_or_goes_on() {
+fn a_repair_killed_at_any_step_can_be_restarted_or_resumed() {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for log in LOGS {
         let disk = load(log);
@@ -124,7 +124,7 @@ fn a_repair_killed_at_any_step_has_not_begun_or_goes_on() {
 /// Tests promise G7 for repairs. A repair was interrupted and then continued. The continued repair
 /// can be interrupted again.
 #[test]
-fn going_on_may_be_killed_too() {
+fn a_resumed_repair_survives_another_kill() {
     let mut tried = 0;
     for log in ["frame-crc-unclean", "head-zeroed-sealed"] {
         let disk = load(log);
@@ -151,7 +151,7 @@ fn going_on_may_be_killed_too() {
 /// If a kill interrupts the undo of a repair, the undo can be continued. In the end, every byte is
 /// restored.
 #[test]
-fn an_undo_killed_at_any_step_goes_on() {
+fn an_undo_killed_at_any_step_can_be_resumed() {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for log in LOGS {
         let disk = load(log);
@@ -185,7 +185,7 @@ fn an_undo_killed_at_any_step_goes_on() {
 /// Tests promise G11. An undo needs the old files of the repair. If one of these files is missing,
 /// the undo moves no file.
 #[test]
-fn an_undo_that_cannot_end_lets_go_of_nothing() {
+fn an_undo_moves_nothing_if_an_old_file_is_missing() {
     let old = |name: &str| format!("/log/repair/1/old/{name}");
     let all = |disk: &SimDisk| {
         let mut files = files(disk);

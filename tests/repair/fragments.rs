@@ -122,7 +122,7 @@ fn headers_between_pages_are_removed() {
 
 /// An earlier repair moved intact frames beyond the end of the store, and so lost them.
 #[test]
-fn shuffled_parts_never_cost_an_intact_record() {
+fn repairing_shuffled_parts_loses_no_intact_record() {
     for seed in 0..20 {
         let (disk, mut next) = (log(0..RECORDS), numbers(seed));
         let frames = take_apart(&disk).stores.remove(1).frames;

@@ -9,7 +9,7 @@ use crate::golden::load;
 use crate::mended::{check, contents, repair, session, undo};
 
 #[test]
-fn a_repair_that_finds_no_space_changes_nothing() {
+fn a_repair_without_enough_space_changes_nothing() {
     let disk = load("head-zeroed-sealed");
     disk.set_capacity(Some(disk.used_bytes()));
     let before = contents(&disk);
@@ -24,7 +24,7 @@ fn a_repair_that_finds_no_space_changes_nothing() {
 }
 
 #[test]
-fn a_repair_on_a_full_disk_takes_the_ballast() {
+fn a_repair_on_a_full_disk_uses_the_reserved_manifest_space() {
     let disk = load("frame-crc-sealed");
     // When a log is opened, it reserves space for the next MANIFEST. The stored golden logs do not
     // contain this space, so reserve this space here.

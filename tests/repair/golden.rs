@@ -43,7 +43,7 @@ pub fn load(name: &str) -> SimDisk {
 }
 
 #[test]
-fn every_golden_log_is_repaired_and_taken_back() {
+fn every_golden_log_can_be_repaired_and_the_repair_undone() {
     let mut failed = Vec::new();
     let mut repaired = 0;
     for name in names() {

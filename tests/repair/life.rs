@@ -51,7 +51,7 @@ fn lost_records_stay_lost_and_their_offsets_unused() {
 
 /// A repair gives up a record only if the caller has accepted this loss.
 #[test]
-fn a_loss_has_to_be_named_exactly() {
+fn the_accepted_loss_must_match_the_plan_exactly() {
     let disk = load("sector-zeroed-sealed");
     let before = contents(&disk);
     let session = session(&disk);
@@ -67,7 +67,7 @@ fn a_loss_has_to_be_named_exactly() {
 
 /// If the end of the log is unknown, the caller must give the end.
 #[test]
-fn an_open_loss_ends_where_the_caller_says() {
+fn the_caller_must_specify_an_unknown_log_end() {
     let disk = load("store-missing-active-unclean");
     let session = session(&disk);
     let found = session.survey(Basis::Manifest).unwrap();
@@ -88,7 +88,7 @@ fn an_open_loss_ends_where_the_caller_says() {
 /// Intact records can follow a gap, although nothing proves that they were acknowledged. The caller
 /// can decide to keep these records.
 #[test]
-fn records_behind_an_unproven_hole_are_kept_on_request() {
+fn unproven_records_after_a_gap_are_kept_on_request() {
     let disk = SimDisk::new(1);
     let log = crate::common::manual(&disk).open("/log").unwrap();
     crate::common::append(&log, 20);
@@ -115,7 +115,7 @@ fn records_behind_an_unproven_hole_are_kept_on_request() {
 /// caller says that these records belong to the log, the repair writes these records again. So the
 /// records survive a power cut.
 #[test]
-fn what_the_caller_vouches_for_survives_a_power_cut() {
+fn records_kept_on_request_survive_a_power_cut() {
     use stonelog::disk::sim::{Fault, Loss};
     let mut tried = 0;
     for nth in 1..=4 {
@@ -161,7 +161,7 @@ fn an_undo_is_refused_once_the_log_was_opened_for_writing() {
 
 /// Several repairs can be undone, one after the other. The last repair must be undone first.
 #[test]
-fn repairs_are_taken_back_in_their_order() {
+fn repairs_are_undone_in_reverse_order() {
     let disk = load("frame-crc-sealed");
     let first = contents(&disk);
     repair(&disk, Basis::Manifest, None).unwrap();
@@ -174,7 +174,7 @@ fn repairs_are_taken_back_in_their_order() {
 
 /// While a log is open, it cannot be repaired. While a log is repaired, it cannot be opened.
 #[test]
-fn one_at_a_time() {
+fn open_and_repair_are_mutually_exclusive() {
     let disk = load("closed");
     let log = open(&disk);
     let locked = Session::lock(Arc::new(disk.clone()), Path::new("/log"));
@@ -189,7 +189,7 @@ fn one_at_a_time() {
 /// The damaged log was opened with `Serve` before the repair. So the log has marked some records as
 /// damaged. The repair gives up these records.
 #[test]
-fn a_standing_damage_is_settled() {
+fn a_repair_turns_records_marked_as_damaged_into_lost_records() {
     let disk = load("damaged-standing");
     assert!(matches!(options(&disk).open("/log"), Err(Error::Damaged(_))));
     repair(&disk, Basis::Manifest, None).unwrap();
@@ -211,7 +211,7 @@ fn a_log_is_rebuilt_from_its_stores() {
 /// Tests promise G9. Some bytes of a store cannot be read. The repair writes this store again,
 /// without the unreadable bytes.
 #[test]
-fn unreadable_sectors_are_left_behind() {
+fn a_store_is_rewritten_without_its_unreadable_sectors() {
     let disk = SimDisk::new(2);
     let log = options(&disk).segment_bytes(32 << 10).open("/log").unwrap();
     crate::common::append(&log, 400);
@@ -272,7 +272,7 @@ fn misnamed_stores_get_their_names_back() {
 /// records must not get the offsets of the lost records. In an old version, only a Damaged range
 /// contained these offsets, and the recovery ignored this range.
 #[test]
-fn serving_without_the_last_records_never_gives_their_offsets_away() {
+fn the_serve_policy_never_reuses_the_offsets_of_a_lost_tail() {
     use stonelog::disk::sim::Loss;
     let mut checked = 0;
     for log in ["store-missing-active-closed", "store-cut-to-nothing-closed", "frame-crc-active-closed"] {
@@ -333,7 +333,7 @@ fn a_directory_that_holds_no_log_gets_no_lock() {
 /// The last batch is unfinished, and the end of the log is unknown. The repair must not give up any
 /// record before this batch.
 #[test]
-fn an_open_loss_behind_half_a_batch_gives_up_nothing_before_it() {
+fn an_unknown_end_after_a_partial_batch_loses_no_earlier_record() {
     let disk = SimDisk::new(1);
     let log = crate::common::manual(&disk).open("/log").unwrap();
     crate::common::append(&log, 20);
@@ -366,7 +366,7 @@ fn an_open_loss_behind_half_a_batch_gives_up_nothing_before_it() {
 /// If the base of a segment is unknown, a repair does not guess the base. The end of the previous
 /// store is not always the right base, because this store may contain truncated records.
 #[test]
-fn a_lost_base_gives_no_record_another_offset() {
+fn a_repair_does_not_guess_a_lost_base() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     crate::common::append(&log, 25);

@@ -30,7 +30,7 @@ pub fn repaired(disk: &SimDisk, name: &str, renamed: bool) {
 /// Tests promise G11. A foreign file has the name of a store. The repair gives the name back to the
 /// store, and keeps the foreign file.
 #[test]
-fn what_lies_under_a_stores_name_is_kept() {
+fn a_foreign_file_with_a_store_name_is_kept() {
     for (name, bytes) in [("nothing", Vec::new()), ("text", b"not a store\n".repeat(500))] {
         for log in ["closed", "unclean"] {
             let disk = load(log);
@@ -44,7 +44,7 @@ fn what_lies_under_a_stores_name_is_kept() {
 /// Tests promise G5. A store has a damaged base and a wrong name. The frames of the store still
 /// show which store it is.
 #[test]
-fn frames_say_whose_a_misnamed_store_is() {
+fn a_misnamed_store_is_identified_by_its_frames() {
     let disk = load("closed");
     disk.copy_file(store(2), store(9)).unwrap();
     disk.zero(store(9), 512..1024).unwrap();
@@ -61,7 +61,7 @@ fn frames_say_whose_a_misnamed_store_is() {
 /// Tests promise G5. A store has a damaged head. There is a copy of this store with an intact head.
 /// The copy lacks some frames, so the copy must not replace the store.
 #[test]
-fn a_stray_copy_replaces_no_store_that_holds_its_frames() {
+fn an_incomplete_copy_does_not_replace_a_store_with_intact_frames() {
     let disk = load("closed");
     disk.copy_file(store(1), store(0xff)).unwrap();
     disk.zero(store(0xff), 2048..2560).unwrap();
@@ -73,7 +73,7 @@ fn a_stray_copy_replaces_no_store_that_holds_its_frames() {
 /// content of the store, and not on its name. In an old version, the plan said that a copied store
 /// had been removed before, which was wrong.
 #[test]
-fn a_plan_says_what_a_store_that_it_takes_out_holds() {
+fn a_plan_describes_a_removed_store_by_its_content() {
     let why = |disk: &SimDisk, id: u64| {
         let survey = session(disk).survey(Basis::Manifest).unwrap();
         let actions = plan(&survey, None).unwrap().actions;

@@ -17,7 +17,7 @@ fn store(id: u64) -> String {
 /// this store. In an old version, the repair renamed the other file, and overwrote the damaged
 /// store.
 #[test]
-fn a_store_that_lost_its_head_is_never_moved_over() {
+fn a_rename_never_overwrites_a_store_with_a_damaged_head() {
     let stray = |disk: &SimDisk| {
         disk.copy_file(store(1), store(0xff)).unwrap();
         disk.zero(store(1), 0..512).unwrap();
@@ -63,7 +63,7 @@ fn an_undo_without_its_files_is_refused() {
 /// The directory has an unfinished copy of a store. In an old version, a repair without the
 /// MANIFEST replaced the original store with this copy.
 #[test]
-fn an_unfinished_copy_supersedes_nothing() {
+fn an_unfinished_copy_does_not_replace_the_original_store() {
     for manifest in [true, false] {
         let disk = load("recovery-crashed");
         // Leave only the first records in the copy.
@@ -111,7 +111,7 @@ fn a_lost_base_between_two_known_ones_is_found() {
 /// Somebody has restored an old MANIFEST. According to this MANIFEST, the log ends before the last
 /// records. In an old version, opening the log then overwrote these records.
 #[test]
-fn an_older_manifest_does_not_hide_the_records_behind_its_close() {
+fn an_old_manifest_does_not_hide_records_after_its_close_edit() {
     let disk = SimDisk::new(1);
     let log = options(&disk).segment_bytes(1 << 20).open("/log").unwrap();
     append(&log, 20);
@@ -133,7 +133,7 @@ fn an_older_manifest_does_not_hide_the_records_behind_its_close() {
 /// One page at the start of a store cannot be read. In an old version, the repair lost all records
 /// of this store.
 #[test]
-fn an_unreadable_head_costs_what_is_unreadable() {
+fn an_unreadable_head_loses_only_the_unreadable_records() {
     let disk = SimDisk::new(1);
     let log = options(&disk).segment_bytes(32 << 10).open("/log").unwrap();
     append(&log, 400);
@@ -148,7 +148,7 @@ fn an_unreadable_head_costs_what_is_unreadable() {
 /// A user makes a typing error in an accepted range. In an old version, this created a gap of
 /// millions of offsets in the log.
 #[test]
-fn an_end_that_no_store_can_have_held_is_refused() {
+fn an_impossibly_large_log_end_is_rejected() {
     let disk = load("torn-frame");
     let survey = session(&disk).survey(Basis::Manifest).unwrap();
     assert!(plan(&survey, Some(70)).is_ok());
@@ -158,7 +158,7 @@ fn an_end_that_no_store_can_have_held_is_refused() {
 /// Some records are intact, but their offsets are unknown. The repair removes such records only if
 /// the user accepts that.
 #[test]
-fn records_without_a_place_are_asked_for() {
+fn removing_records_with_unknown_offsets_needs_confirmation() {
     let disk = load("closed");
     disk.remove_file(path("MANIFEST")).unwrap();
     disk.zero(store(3), 512..1024).unwrap();
@@ -174,7 +174,7 @@ fn records_without_a_place_are_asked_for() {
 /// A store in the middle is missing. In an old version, the repair removed intact records after
 /// this store, and did not report this.
 #[test]
-fn what_damage_leaves_behind_a_hole_is_asked_for() {
+fn removing_intact_records_after_a_gap_needs_confirmation() {
     let disk = load("store-missing-between-unsealed");
     let survey = session(&disk).survey(Basis::Manifest).unwrap();
     let blind = plan(&survey, None).unwrap();
@@ -191,7 +191,7 @@ fn what_damage_leaves_behind_a_hole_is_asked_for() {
 /// The repair builds a new MANIFEST from the stores. In an old version, new records then got the
 /// offsets of lost records.
 #[test]
-fn a_rebuild_gives_no_lost_offset_away() {
+fn a_rebuild_does_not_reuse_lost_offsets() {
     let disk = load("store-missing-active-unclean");
     repair(&disk, Basis::Manifest, Some(90)).unwrap();
     let survey = session(&disk).survey(Basis::Stores).unwrap();
@@ -202,7 +202,7 @@ fn a_rebuild_gives_no_lost_offset_away() {
 /// If the new files of a repair are missing, this repair cannot be finished. This repair can only
 /// be undone.
 #[test]
-fn a_repair_without_its_files_is_taken_back() {
+fn a_repair_with_missing_new_files_can_only_be_undone() {
     let disk = load("head-zeroed-sealed");
     let before = contents(&disk);
     let mut refused = 0;
@@ -231,7 +231,7 @@ fn a_repair_without_its_files_is_taken_back() {
 /// The caller accepts the loss of some records in a gap, but not of all of them. In an old version,
 /// the repair then removed intact records after the gap.
 #[test]
-fn a_hole_is_named_whole() {
+fn an_accepted_loss_must_cover_the_whole_gap() {
     let disk = load("store-missing-between-unsealed");
     let survey = session(&disk).survey(Basis::Manifest).unwrap();
     let hole = plan(&survey, None).unwrap().beyond[0].start;

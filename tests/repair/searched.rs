@@ -75,7 +75,7 @@ fn flipped_bits_are_corrected() {
 
 /// If two bits of a record are wrong, the record cannot be corrected. The repair must not guess.
 #[test]
-fn two_flipped_bits_are_a_loss() {
+fn a_record_with_two_flipped_bits_is_not_corrected() {
     let disk = load("closed");
     let at = store_at(&disk, 0);
     for byte in [17, 25] {
@@ -88,7 +88,7 @@ fn two_flipped_bits_are_a_loss() {
 /// Somebody has replaced the MANIFEST with the MANIFEST of another log. Both logs have stores with
 /// the same ids. The heads of the stores show to which log the stores belong.
 #[test]
-fn a_manifest_of_another_log_is_not_believed() {
+fn a_manifest_of_another_log_is_not_trusted() {
     let disk = load("closed");
     disk.write_file(path("MANIFEST"), manifest_of_another_log()).unwrap();
     let plan = whole(&disk, "a foreign MANIFEST");
@@ -126,7 +126,7 @@ fn a_manifest_is_found_under_any_name() {
 /// A block of a store was written a second time, at a wrong position. Intact frames follow this
 /// block, and the repair must find these frames.
 #[test]
-fn records_behind_a_repeated_block_are_found() {
+fn records_after_a_repeated_block_are_found() {
     let disk = load("closed");
     let at = store_at(&disk, 0);
     let bytes = disk.read_file(path(&at.name)).unwrap();
@@ -163,7 +163,7 @@ fn a_store_is_put_together_from_pieces() {
 /// The MANIFEST and one store are missing. So no file mentions the missing store. The records of
 /// this store are in the file of another store, after the other store's own records.
 #[test]
-fn a_store_that_nothing_names_is_found() {
+fn an_unreferenced_store_is_found_inside_another_file() {
     let disk = load("closed");
     let both = [disk.read_file(store(1)).unwrap(), disk.read_file(store(2)).unwrap()].concat();
     disk.write_file(store(1), both).unwrap();
@@ -175,7 +175,7 @@ fn a_store_that_nothing_names_is_found() {
 
 /// A repair searches other directories only if the caller lists these directories.
 #[test]
-fn another_place_is_searched_on_request() {
+fn other_directories_are_searched_on_request() {
     let disk = load("closed");
     let backup = SimDisk::new(5);
     backup
@@ -201,7 +201,7 @@ fn another_place_is_searched_on_request() {
 /// records with the same offsets. A repair of the original log must not use the records of the
 /// copy.
 #[test]
-fn records_of_a_copy_that_went_its_own_way_are_not_taken() {
+fn records_of_a_diverged_copy_are_not_used() {
     let disk = load("closed");
     let other = disk.fork();
     let log = open(&disk);
@@ -243,7 +243,7 @@ fn an_undo_restores_the_lock_file() {
 /// A repair cannot move one of the files. In an old version, this repair could not be finished, and
 /// it could not be undone. Now the repair undoes itself.
 #[test]
-fn a_repair_takes_itself_back_if_a_file_cannot_be_moved() {
+fn a_repair_rolls_back_if_a_file_cannot_be_moved() {
     for nth in 2..20 {
         let disk = load("head-zeroed-sealed");
         let before = contents(&disk);
@@ -303,7 +303,7 @@ fn the_last_records_are_found_in_a_newer_copy() {
 
 /// Both copies of a closed log append to the same store, so their stores have the same epoch.
 #[test]
-fn later_records_of_a_copy_with_other_records_are_not_taken() {
+fn later_records_of_a_diverged_copy_with_the_same_epoch_are_not_used() {
     let disk = load("closed");
     let other = disk.fork();
     let log = open(&other);

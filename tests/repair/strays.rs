@@ -39,7 +39,7 @@ fn a_missing_store_is_found_by_its_content() {
 /// Tests promise G11. The MANIFEST is missing, and every file has a wrong name. A repair still
 /// recognises the log.
 #[test]
-fn a_log_with_foreign_names_only_is_found() {
+fn a_log_is_recognised_when_all_files_are_misnamed() {
     for below in ["", "moved/"] {
         let disk = load("closed");
         let before = contents(&disk);
@@ -63,7 +63,7 @@ fn a_log_with_foreign_names_only_is_found() {
 /// The only copy of the active store may be old, and may lack the last records. So a person must
 /// say where the log ended.
 #[test]
-fn a_copy_of_the_active_store_proves_no_end() {
+fn a_copy_of_the_active_store_does_not_prove_the_log_end() {
     let disk = load("unclean");
     put(&disk, &names::store(3), "backup/0000000000000003.store");
     let survey = session(&disk).survey(Basis::Manifest).unwrap();

@@ -34,7 +34,7 @@ fn an_interrupted_fsync_loses_nothing() {
 }
 
 #[test]
-fn faults_strike_the_nth_call_of_their_operation() {
+fn faults_trigger_on_the_nth_call_of_their_operation() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", b"abc");
     disk.inject(Fault::read_error(2));
@@ -76,7 +76,7 @@ fn short_writes_write_a_part() {
 }
 
 #[test]
-fn a_full_disk_says_so_and_goes_on_when_there_is_space() {
+fn a_full_disk_returns_storage_full_until_space_is_freed() {
     let disk = SimDisk::new(1);
     disk.set_capacity(Some(3 * 4096));
     let file = durable(&disk, "a", &[1; 4096]);
@@ -105,7 +105,7 @@ fn a_full_disk_says_so_and_goes_on_when_there_is_space() {
 }
 
 #[test]
-fn reserved_space_reads_as_zeros_and_what_was_cut_never_comes_back_by_growing() {
+fn reserved_space_reads_as_zeros_even_after_truncation() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", &[9; 600]);
     file.set_length(10).unwrap();

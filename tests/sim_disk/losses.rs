@@ -75,7 +75,7 @@ fn removal_is_durable_only_once_its_directory_was_synced() {
 }
 
 #[test]
-fn a_rename_is_old_or_new_never_neither() {
+fn a_rename_is_atomic_across_power_loss() {
     let disk = SimDisk::new(1);
     drop(durable(&disk, "m", b"old"));
     drop(durable(&disk, "m.tmp", b"new"));
@@ -94,7 +94,7 @@ fn a_rename_is_old_or_new_never_neither() {
 }
 
 #[test]
-fn a_rename_across_directories_is_whole_and_durable_with_its_destination() {
+fn a_move_is_atomic_and_durable_after_syncing_its_destination() {
     let disk = SimDisk::new(1);
     disk.create_dir(Path::new("d")).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
@@ -123,7 +123,7 @@ fn a_rename_across_directories_is_whole_and_durable_with_its_destination() {
 }
 
 #[test]
-fn a_move_into_new_directories_rests_on_all_of_them() {
+fn a_move_into_new_directories_depends_on_their_creation() {
     let disk = SimDisk::new(1);
     drop(durable(&disk, "x", b"x"));
     disk.create_dir(Path::new("d")).unwrap();
@@ -150,7 +150,7 @@ fn the_sync_of_the_old_directory_alone_does_not_make_a_move_durable() {
 }
 
 #[test]
-fn a_file_is_never_without_a_name_whatever_is_lost() {
+fn a_renamed_file_has_exactly_one_name_after_any_power_loss() {
     for seed in 0..30 {
         let disk = SimDisk::new(seed);
         disk.create_dir(Path::new("d")).unwrap();
@@ -184,7 +184,7 @@ fn a_file_is_never_without_a_name_whatever_is_lost() {
 }
 
 #[test]
-fn a_kept_rename_keeps_the_creation_and_a_dropped_creation_drops_the_rename() {
+fn a_rename_survives_only_if_the_file_creation_survives() {
     let disk = SimDisk::new(1);
     create(&disk, "a").sync().unwrap();
     rename(&disk, "a", "b");
@@ -196,7 +196,7 @@ fn a_kept_rename_keeps_the_creation_and_a_dropped_creation_drops_the_rename() {
 }
 
 #[test]
-fn losses_choose_by_number() {
+fn loss_modes_select_pending_writes_by_index() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", &[b'.'; 1536]);
     for (index, letter) in b"012".iter().enumerate() {
@@ -216,7 +216,7 @@ fn losses_choose_by_number() {
 }
 
 #[test]
-fn sectors_are_whole_or_not_at_all_and_independent() {
+fn sector_writes_are_atomic_and_independent() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", &[b'.'; 2048]);
     // Write to 100..1700. This write changes only a part of the first sector, and only a part of
@@ -238,7 +238,7 @@ fn sectors_are_whole_or_not_at_all_and_independent() {
 }
 
 #[test]
-fn a_torn_write_lacks_a_sector_and_leaves_the_others_alone() {
+fn a_torn_write_loses_a_sector_and_does_not_affect_other_writes() {
     let disk = SimDisk::new(3);
     let file = durable(&disk, "a", b"");
     file.write_at(&[b'1'; 2048], 0).unwrap();
@@ -274,7 +274,7 @@ fn a_sector_beyond_the_durable_end_extends_the_file_with_zeros_between() {
 }
 
 #[test]
-fn a_lost_cut_brings_old_bytes_back_but_never_inside_a_written_sector() {
+fn a_lost_truncation_restores_old_bytes_except_in_written_sectors() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", &[b'o'; 1024]);
     file.set_length(100).unwrap();
@@ -286,7 +286,7 @@ fn a_lost_cut_brings_old_bytes_back_but_never_inside_a_written_sector() {
 }
 
 #[test]
-fn everything_kept_is_what_was_seen_and_every_state_settles() {
+fn power_loss_gives_the_expected_state_and_a_usable_disk() {
     for seed in 0..60 {
         let disk = SimDisk::new(seed);
         scribble(&disk, seed, 80);

@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn a_crash_stops_everything_until_the_boot() {
+fn all_calls_fail_after_a_crash_until_restart() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", b"one");
     disk.crash_at_mutation(2);
@@ -25,7 +25,7 @@ fn a_crash_stops_everything_until_the_boot() {
 }
 
 #[test]
-fn the_crashing_write_leaves_nothing_or_where_asked_a_prefix() {
+fn a_crashing_write_stores_nothing_or_optionally_a_prefix() {
     let lengths = |partly| -> BTreeSet<u64> {
         let length = |seed| {
             let disk = SimDisk::new(seed);
@@ -45,7 +45,7 @@ fn the_crashing_write_leaves_nothing_or_where_asked_a_prefix() {
 }
 
 #[test]
-fn every_call_is_a_step_and_mutations_are_counted_apart() {
+fn every_call_is_a_step_and_mutations_are_counted_separately() {
     let disk = SimDisk::new(1);
     let root = Path::new("/");
     disk.create_dir(Path::new("d")).unwrap();
@@ -92,7 +92,7 @@ fn the_same_seed_and_calls_give_the_same_trace() {
 }
 
 #[test]
-fn a_trace_says_what_happened() {
+fn a_trace_records_each_call_and_its_outcome() {
     let disk = SimDisk::new(1);
     disk.record_trace(true);
     let file = create(&disk, "/d/../a");
@@ -123,7 +123,7 @@ fn a_trace_says_what_happened() {
 }
 
 #[test]
-fn a_fork_lives_its_own_life() {
+fn a_forked_disk_is_independent_of_the_original() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", &[1; 5000]);
     file.write_at(&[2; 10], 0).unwrap();
@@ -151,7 +151,7 @@ fn a_fork_lives_its_own_life() {
 }
 
 #[test]
-fn a_lock_is_held_once_and_dies_with_its_guard_or_its_process() {
+fn a_lock_is_exclusive_and_released_on_drop_or_process_exit() {
     let disk = SimDisk::new(1);
     let path = Path::new("LOCK");
     let LockAttempt::Acquired(guard) = disk.lock(path).unwrap() else { panic!("nobody held it") };
@@ -168,7 +168,7 @@ fn a_lock_is_held_once_and_dies_with_its_guard_or_its_process() {
 }
 
 #[test]
-fn names_and_modes_are_checked_as_by_an_os() {
+fn paths_and_open_modes_give_the_same_errors_as_a_real_os() {
     let disk = SimDisk::new(1);
     let kind = |outcome: io::Result<()>| outcome.unwrap_err().kind();
     let open = |path: &str, mode| disk.open(Path::new(path), mode).map(drop);
@@ -214,7 +214,7 @@ fn surroundings_are_seeded() {
 }
 
 #[test]
-fn damage_at_rest_is_durable_and_no_step() {
+fn injected_damage_is_durable_and_does_not_count_as_a_step() {
     let disk = SimDisk::new(1);
     disk.write_file("/d/e/a", b"abcdef").unwrap();
     disk.write_file("d/e/b", b"xyz").unwrap();
@@ -239,7 +239,7 @@ fn damage_at_rest_is_durable_and_no_step() {
 }
 
 #[test]
-fn digests_tell_states_apart_and_see_only_what_is_visible() {
+fn digests_distinguish_states_only_by_visible_content() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", &[0; 4096]);
     let fork = disk.fork();
@@ -256,7 +256,7 @@ fn digests_tell_states_apart_and_see_only_what_is_visible() {
 }
 
 #[test]
-fn capabilities_narrow_what_is_lost() {
+fn device_capabilities_limit_data_loss() {
     let mut capabilities = Capabilities::default();
     capabilities.file_sync_persists_entry = true;
     let disk = SimDisk::with_capabilities(1, capabilities);
@@ -305,7 +305,7 @@ fn a_disk_can_be_shared_between_threads() {
 }
 
 #[test]
-fn a_file_with_two_names_lives_as_long_as_one_of_them() {
+fn a_hard_linked_file_exists_until_its_last_link_is_removed() {
     let disk = SimDisk::new(1);
     disk.create_dir(Path::new("/a")).unwrap();
     disk.create_dir(Path::new("/b")).unwrap();

@@ -20,7 +20,7 @@ fn why(log: &Log, position: Position) -> Misfit {
 }
 
 #[test]
-fn it_fits_as_long_as_nothing_below_it_was_cut() {
+fn a_position_is_valid_unless_truncate_back_removes_earlier_records() {
     let disk = SimDisk::new(1);
     let log = log_of(&disk, 10);
     let positions: Vec<Position> = (0..=10).map(|offset| log.position(offset)).collect();
@@ -48,7 +48,7 @@ fn it_fits_as_long_as_nothing_below_it_was_cut() {
 }
 
 #[test]
-fn each_misfit_says_what_happened() {
+fn each_position_mismatch_reports_its_cause() {
     let disk = SimDisk::new(1);
     let log = log_of(&disk, 10);
     let position = log.position(5);
@@ -74,7 +74,7 @@ fn each_misfit_says_what_happened() {
 /// A truncation removes only records after the position of a reader. So the reader continues, and
 /// its position gets the new epoch.
 #[test]
-fn a_reader_knows_its_epoch() {
+fn a_reader_position_gets_the_new_epoch_after_truncation() {
     let log = log_of(&SimDisk::new(1), 10);
     let mut reader = log.reader(0);
     for _ in 0..4 {
@@ -94,7 +94,7 @@ fn a_reader_knows_its_epoch() {
 /// If a saved position is invalid, the error names an offset at which the program can continue.
 /// This offset must exist, even if the log has changed again.
 #[test]
-fn where_to_continue_still_exists() {
+fn a_position_mismatch_suggests_an_existing_offset() {
     let log = log_of(&SimDisk::new(1), 10);
     let old = log.position(8);
     let mut reader = log.reader(8);
@@ -117,7 +117,7 @@ fn where_to_continue_still_exists() {
 /// The log is open read-only. Before the log rejects a position, the log checks whether the writer
 /// has changed the files.
 #[test]
-fn a_position_from_after_the_last_look_fits() {
+fn a_read_only_log_refreshes_before_rejecting_a_position() {
     let disk = SimDisk::new(1);
     let log = log_of(&disk, 10);
     let beside = options(&disk).open_read_only(DIRECTORY).unwrap();

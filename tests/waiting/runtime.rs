@@ -59,7 +59,7 @@ fn others_go_on_in(disk: &Frozen, work: impl Future<Output = Result<()>> + Send 
 const MODES: [Durability; 2] = [Durability::Always, Durability::Manual];
 
 #[test]
-fn submitting_more_than_there_is_room_for() {
+fn submitting_to_a_full_buffer_does_not_block_the_runtime() {
     for durability in MODES {
         others_go_on(durability, |log| async move {
             let mut tickets = Vec::new();
@@ -76,7 +76,7 @@ fn submitting_more_than_there_is_room_for() {
 }
 
 #[test]
-fn a_full_buffer_says_would_block() {
+fn a_full_buffer_returns_would_block() {
     others_go_on(Durability::Manual, |log| async move {
         let record = vec![1; 1 << 20];
         let refused = loop {
@@ -91,7 +91,7 @@ fn a_full_buffer_says_would_block() {
 }
 
 #[test]
-fn everything_else_that_takes_the_disk() {
+fn other_disk_operations_do_not_block_the_runtime() {
     for durability in MODES {
         others_go_on(durability, |log| async move {
             let one = log.submit("one").await?;
@@ -128,7 +128,7 @@ fn everything_else_that_takes_the_disk() {
 /// Another caller truncates the log, and the truncation waits for the disk. Tasks that use the log
 /// must wait too, but must not block their thread.
 #[test]
-fn beside_a_truncation_that_hangs() {
+fn a_hung_truncation_does_not_block_the_runtime() {
     others_go_on(Durability::Always, |log| async move {
         let truncation = log.start(Change::truncate_back(10))?;
         let mut submitted = log.submit("after it").await?;
@@ -143,7 +143,7 @@ fn beside_a_truncation_that_hangs() {
 
 /// The records were written long ago. So the follower may have to read these records from the disk.
 #[test]
-fn a_follower_whose_records_are_on_the_disk() {
+fn a_follower_reading_from_disk_does_not_block_the_runtime() {
     for readers_see_appended in [false, true] {
         let disk = Frozen::new();
         let options = options(&disk).readers_see_appended(readers_see_appended);

@@ -60,7 +60,7 @@ fn three_ways_to_wait() {
 /// The record already belongs to the commit that is running. So `sync` waits for the next commit,
 /// although this commit has no records. `sync` must still return.
 #[test]
-fn a_sync_during_a_commit_ends() {
+fn a_sync_during_a_commit_does_not_hang() {
     let disk = Frozen::new();
     let log = open(&disk);
     log.append("a").unwrap();

@@ -45,7 +45,7 @@ fn conflicts_cost_three_syncs_and_leave_few_segments() {
 /// Some records are not durable yet when the log is truncated. The log needs no extra sync, because
 /// the truncation itself makes the remaining records durable.
 #[test]
-fn records_under_way_cost_no_sync_more() {
+fn truncating_with_pending_records_needs_no_extra_sync() {
     let disk = Frozen::new();
     let log = crate::options(&disk).durability(stonelog::Durability::Manual).open(DIRECTORY).unwrap();
     for round in 0..12 {
@@ -61,7 +61,7 @@ fn records_under_way_cost_no_sync_more() {
 }
 
 #[test]
-fn a_reset_log_goes_on_anywhere() {
+fn a_log_can_be_reset_to_any_offset() {
     let disk = Frozen::new();
     let log = open(&disk);
     for offset in [1000, 10, 10, 0, 7] {

@@ -42,7 +42,7 @@ fn values_that_wait_together_share_a_sync() {
 
 /// If a record is lost, all named values that were saved after this record are lost too.
 #[test]
-fn a_value_follows_the_records_before_it() {
+fn a_durable_value_implies_that_earlier_records_are_durable() {
     let disk = SimDisk::new(1);
     let log = options(&disk).durability(Durability::Manual).open(DIRECTORY).unwrap();
     for number in 0..5u64 {
@@ -58,7 +58,7 @@ fn a_value_follows_the_records_before_it() {
 }
 
 #[test]
-fn a_value_behind_durable_records_costs_one_sync() {
+fn a_value_after_durable_records_costs_one_sync() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     log.append("a").unwrap();
@@ -81,7 +81,7 @@ fn keys_by_prefix() {
 }
 
 #[test]
-fn a_lazy_value_costs_no_sync_and_comes_with_the_next() {
+fn a_lazy_value_needs_no_sync_and_is_saved_with_the_next_change() {
     type Next = fn(&stonelog::Log);
     let nexts: [(&str, Next); 5] = [
         ("a value", |log| log.put_meta("other", "x").unwrap()),
@@ -126,7 +126,7 @@ fn a_change_that_expects_another_value_is_refused() {
 }
 
 #[test]
-fn what_is_too_large_is_refused() {
+fn oversized_keys_and_values_are_rejected() {
     let log = open(&SimDisk::new(1));
     let too_large = |outcome| assert!(matches!(outcome, Err(Error::TooLarge { .. })), "{outcome:?}");
     too_large(log.put_meta(&"k".repeat(256), "x"));
@@ -144,7 +144,7 @@ fn what_is_too_large_is_refused() {
 /// The log must accept named values on a full disk. Without named values, a consumer could not
 /// commit its position, and no truncation could free space.
 #[test]
-fn a_full_disk_still_takes_values() {
+fn values_can_be_written_on_a_full_disk() {
     let disk = SimDisk::new(1);
     let log = options(&disk).segment_bytes(64 << 10).open(DIRECTORY).unwrap();
     disk.set_capacity(Some(disk.used_bytes() + (200 << 10)));

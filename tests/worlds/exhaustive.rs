@@ -52,6 +52,6 @@ fn every_recovery_crashed() {
 }
 
 #[test]
-fn every_recovery_crashed_twice_deep() {
+fn every_recovery_survives_two_nested_crashes() {
     explore(usize::from(is_deep()), 2, if is_deep() { &PRELUDES } else { &PRELUDES[3..4] });
 }

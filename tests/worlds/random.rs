@@ -152,7 +152,7 @@ proptest! {
 /// Crashes one fixed world at every possible crash point. Checks that [`World::replay`] gives the
 /// same result as [`live_and_die`].
 #[test]
-fn a_world_replays_as_it_was_lived() {
+fn replaying_a_world_matches_the_original_run() {
     let text = "seed=7 durability=manual segment=4096 ops=append:1500,append:1500,submit:20,append:1500,\
                 back:4,append:90,submit:30 crash=";
     let lived: World = text.parse().unwrap();

@@ -21,7 +21,7 @@ fn replay() {
 
 /// Runs worlds that failed in the past.
 #[test]
-fn they_do_not_fail_again() {
+fn previously_failing_worlds_pass() {
     let failed = [
         // A read failed while the log rebuilt an index. Because of this, the log reported an intact
         // record as damaged.
@@ -40,7 +40,7 @@ fn they_do_not_fail_again() {
 }
 
 #[test]
-fn a_world_is_what_its_text_says() {
+fn a_world_round_trips_through_text() {
     for text in [
         "seed=3 durability=manual segment=4096 ops=append:30,batch:3:40,submit:0,sync,front:9,back:4 crash=",
         "seed=0 durability=interval segment=8192 sector=4096 in-order sync-names no-fallocate unwritten=stale ops=backvalue:4:7,meta:1:2,reopen,kill,\

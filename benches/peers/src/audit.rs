@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_that_failed_or_began_before_is_none() {
+    fn a_sync_that_failed_or_started_too_early_is_not_counted() {
         assert_eq!(traced("7 fdatasync(3</x/a>) = -1 EIO (Input/output error)\n").least, 0);
         let across = "8 <... fsync resumed>) = 0\n8 fsync(3</x/a> <unfinished ...>\n";
         assert_eq!(traced(across).least, 0);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_through_a_synchronous_file_are_syncs_and_other_calls_are_none() {
+    fn o_dsync_writes_count_as_syncs_and_other_calls_do_not() {
         let opened = "7 openat(AT_FDCWD</x>, \"data\", O_WRONLY|O_DSYNC|O_CLOEXEC) = 5</x/data>\n";
         assert_eq!(traced(&format!("{opened}7 pwrite64(5</x/data>, \"\"..., 8, 0) = 8\n")).least, 1);
         let others = "7 msync(0x7f, 4096, MS_ASYNC) = 0\n7 sync_file_range(3</x/a>, 0, 8, 2) = 0\n7 write(3</x/a>, \"\", 8) = 8\n";

@@ -192,19 +192,19 @@ mod tests {
     }
 
     #[test]
-    fn every_record_in_order_is_right() {
+    fn complete_and_ordered_records_pass_verification() {
         assert_eq!(judged(Expected::all(128, 5), &[0, 1, 2, 3, 4]).unwrap(), 0);
     }
 
     #[test]
-    fn a_missing_a_doubled_and_a_swapped_record_show() {
+    fn missing_duplicate_and_swapped_records_are_detected() {
         for numbers in [&[0, 1, 3][..], &[0, 1, 1, 2], &[0, 2, 1], &[1, 2], &[0, 1, 2, 3], &[0, 1]] {
             assert!(judged(Expected::all(128, 3), numbers).is_err(), "{numbers:?}");
         }
     }
 
     #[test]
-    fn a_wrong_byte_and_a_wrong_length_show() {
+    fn a_wrong_byte_and_a_wrong_length_are_detected() {
         for change in [|bytes: &mut Vec<u8>| bytes[100] ^= 1, |bytes: &mut Vec<u8>| bytes.truncate(127)] {
             let mut bytes = Payloads::new(128).one(0).to_vec();
             change(&mut bytes);
@@ -223,14 +223,14 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_may_be_lost_only_where_it_may() {
+    fn a_lost_tail_is_accepted_only_if_allowed() {
         let expected = Expected { tail_may_be_lost: true, ..Expected::all(128, 5) };
         assert_eq!(judged(expected, &[0, 1, 2]).unwrap(), 2);
         assert!(judged(Expected::all(128, 5), &[0, 1, 2]).is_err());
     }
 
     #[test]
-    fn the_front_may_go_up_to_what_was_given_up() {
+    fn only_truncated_records_may_be_missing_at_the_front() {
         let expected = Expected { given_up_below: 3, ..Expected::all(128, 5) };
         assert!(judged(expected.clone(), &[3, 4]).is_ok());
         assert!(judged(expected.clone(), &[2, 3, 4]).is_ok());
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_carries_its_numbers() {
+    fn payloads_in_a_batch_have_consecutive_numbers() {
         let mut payloads = Payloads::new(128);
         let most = payloads.most();
         let numbers: Vec<_> = payloads.many(7, most).into_iter().filter_map(number_of).collect();

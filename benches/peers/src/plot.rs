@@ -347,13 +347,13 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_sync_does_not_stretch_the_scale() {
+    fn peers_that_do_not_sync_do_not_affect_the_scale() {
         assert_eq!(scale(&[bar(10.0, false), bar(1000.0, true)], None), 10.0);
         assert_eq!(scale(&[bar(1000.0, true)], None), 1000.0);
     }
 
     #[test]
-    fn a_limit_far_beyond_does_not_squeeze_the_bars() {
+    fn a_limit_far_above_the_bars_does_not_affect_the_scale() {
         assert_eq!(scale(&[bar(10.0, false)], Some(20.0)), 20.0);
         assert_eq!(scale(&[bar(10.0, false)], Some(200.0)), 10.0);
         assert_eq!(scale(&[bar(10.0, false)], Some(5.0)), 10.0);

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn best_is_the_most_of_rates_and_the_least_of_times() {
+    fn best_is_the_highest_rate_or_the_lowest_time() {
         let values = [3.0, 1.0, 2.0];
         assert_eq!(
             Statistic::of(&values, Better::More),

@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_is_of_a_workload_that_exists() {
+    fn every_row_refers_to_an_existing_workload() {
         let workloads: Vec<String> =
             crate::workloads::all().iter().map(|workload| workload.name().to_string()).collect();
         for row in GROUPS.iter().flat_map(|group| group.rows) {

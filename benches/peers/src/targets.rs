@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn only_truly_durable_peers_count_where_durability_is_asked() {
+    fn durable_targets_compare_only_with_durable_peers() {
         let report = report(vec![
             cell("durable-64", SUBJECT, 30.0, None),
             cell("durable-64", "syncs", 10.0, None),
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_failed_is_no_peer() {
+    fn a_failed_peer_is_excluded_from_the_comparison() {
         let failed = Some(Failure::Failed("verification".into()));
         let report = report(vec![
             cell("append-128", SUBJECT, 30.0, None),
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_is_met_at_its_ratio_and_not_short_of_it() {
+    fn a_target_is_met_only_if_its_ratio_is_reached() {
         assert!(Asked::AtLeast(2.0).is_met(2.0) && !Asked::AtLeast(2.0).is_met(1.99));
         assert!(Asked::AtMost(1.1).is_met(1.1) && !Asked::AtMost(1.1).is_met(1.11));
         let target = Target::new("a", Asked::AtLeast(2.0), None);

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_come_back_and_every_cut_is_malformed() {
+    fn values_round_trip_and_truncated_input_is_rejected() {
         let mut bytes = Vec::new();
         bytes.put_u8(1);
         bytes.put_u32(2);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forged_count_reserves_nothing() {
+    fn a_forged_count_is_rejected_before_allocation() {
         let mut bytes = Vec::new();
         bytes.put_u32(u32::MAX);
         assert!(Reader::new(bytes.into()).count(1).is_err());

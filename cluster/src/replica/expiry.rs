@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn consumers_hold_records_up_to_the_limits_for_held_ones() {
+    fn consumers_delay_expiry_up_to_the_max_held_limits() {
         for usual in 0..5 {
             for held in 0..5 {
                 let expired = Expired { usual, held };

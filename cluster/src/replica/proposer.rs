@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_only_what_frees_space_or_changes_members() {
+    fn a_full_disk_allows_only_freeing_space_and_membership_changes() {
         let full = Limits { full: true, level: 1 };
         let commit = Operation::Commit { consumer: "billing".to_string(), expected: None, position: 1 };
         for refused in [WRITE, Operation::Register, commit] {

@@ -80,7 +80,7 @@ fn a_node_with_an_older_version_cannot_join_upgraded_members() {
 
 /// Changes or removes some bytes of valid messages, and decodes the result.
 #[test]
-fn no_bytes_make_a_decoder_panic() {
+fn decoders_do_not_panic_on_corrupt_input() {
     seed(1);
     let mut state = State::with_producer(1);
     let first = Entry { first_offset: 0, ..entry() };

@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn one_bad_byte_in_64_mebibytes_is_seen() {
+    fn one_bad_byte_in_64_mebibytes_is_visible() {
         let length = 64 << 20;
         let at = 33_333_333;
         let layers = vec![(0..length, State::Clean, None), (at..at + 1, State::Damaged, None)];
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_cover_the_bar_and_show_the_worst() {
+    fn spans_cover_the_bar_and_show_the_worst_state() {
         let layers = vec![
             (0..512, State::Clean, None),
             (100..300, State::Torn, None),
@@ -552,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_spans_are_told_as_their_worst() {
+    fn excess_spans_are_merged_and_keep_the_worst_state() {
         let layers = (0..10_000u64).map(|n| {
             let state = if n == 5000 { State::Damaged } else { State::Clean };
             (n * 16..n * 16 + 8, state, None)

@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_follow_the_calendar() {
+    fn timestamps_are_formatted_as_calendar_dates() {
         assert_eq!(time(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(time(951_782_400_000), "2000-02-29T00:00:00.000Z");
         assert_eq!(time(1_709_251_199_999), "2024-02-29T23:59:59.999Z");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hexdump_looks_like_hexdump() {
+    fn hexdump_uses_the_canonical_format() {
         let lines = hexdump(b"0123456789abcdef\x00!");
         assert_eq!(
             lines,

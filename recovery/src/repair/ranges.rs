@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_valid_as_a_whole_or_not_at_all() {
+    fn one_invalid_range_rejects_the_whole_file() {
         let lines = b"# reviewed by Ada\n5..10\n\n  70..70\r\n".as_slice();
         assert_eq!(parse(lines), Ok(vec![5..10, 70..70]));
         let plan = br#"{"verb": "plan", "to_accept": [{"start": 5, "end": 10}]}"#.as_slice();

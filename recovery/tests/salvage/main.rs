@@ -146,7 +146,7 @@ fn remove(bench: &Bench, extension: &str) {
 // ---- directories -------------------------------------------------------------------------------
 
 #[test]
-fn a_whole_log_comes_out_whole() {
+fn a_healthy_log_is_salvaged_completely() {
     for bench in [Bench::closed(300), Bench::killed(300)] {
         let salvaged = salvage(&bench.directory, &[]);
         assert_eq!(salvaged.code, 0, "{:#}", salvaged.report);
@@ -156,7 +156,7 @@ fn a_whole_log_comes_out_whole() {
 }
 
 #[test]
-fn what_only_the_manifest_knows_is_kept_with_it_and_named_without() {
+fn manifest_data_is_salvaged_or_reported_as_unknown() {
     let bench = Bench::empty();
     let log = Options::new().segment_bytes(4096).first_offset(5).open(&bench.directory).unwrap();
     for offset in 5..200 {
@@ -224,7 +224,7 @@ fn without_manifest_indexes_heads_or_bases() {
 /// The offsets of some segments are unknown. The offsets of the neighbouring segments are known.
 /// The unknown offsets can be computed only if all these segments are complete.
 #[test]
-fn bases_between_two_others_are_proven() {
+fn unknown_bases_are_computed_from_neighbouring_segments() {
     for broken in [None, Some(1), Some(2), Some(3)] {
         let bench = Bench::closed(300);
         fs::remove_file(bench.path("MANIFEST")).unwrap();
@@ -254,7 +254,7 @@ fn bases_between_two_others_are_proven() {
 }
 
 #[test]
-fn without_anything_that_tells_an_offset_records_are_unplaced() {
+fn records_with_unknown_offsets_are_salvaged_as_unplaced() {
     let bench = Bench::closed(300);
     fs::remove_file(bench.path("MANIFEST")).unwrap();
     for store in bench.stores() {
@@ -268,7 +268,7 @@ fn without_anything_that_tells_an_offset_records_are_unplaced() {
 }
 
 #[test]
-fn truncations_back_stay_done_unless_asked() {
+fn records_removed_by_truncate_back_are_salvaged_only_on_request() {
     let bench = Bench::closed(200);
     let log = bench.open();
     log.truncate_back(150).unwrap();
@@ -303,7 +303,7 @@ fn truncations_back_stay_done_unless_asked() {
 }
 
 #[test]
-fn a_batch_without_its_end_stays_out_unless_asked() {
+fn an_unfinished_batch_is_salvaged_only_on_request() {
     let bench = Bench::empty();
     let log = bench.open();
     log.append(payload(0)).unwrap();
@@ -328,7 +328,7 @@ fn a_batch_without_its_end_stays_out_unless_asked() {
 /// damaged records. For more rounds, run `STONELOG_ROUNDS=5000 cargo test -p log-repair --test
 /// salvage what_random`.
 #[test]
-fn what_random_damage_did_not_touch_comes_out() {
+fn salvage_recovers_what_random_damage_left_intact() {
     let home = tempfile::tempdir().unwrap();
     let (closed, killed) = (Bench::closed(250), Bench::killed(250));
     let mut state = 0x5707_e106_u64;
@@ -534,7 +534,7 @@ fn intact_payloads(source: &Path) -> Vec<Vec<u8>> {
 // ---- other properties --------------------------------------------------------------------------
 
 #[test]
-fn what_cannot_work_is_refused_before_anything_is_made() {
+fn an_invalid_salvage_request_fails_before_creating_files() {
     let bench = Bench::closed(30);
     let source = bench.directory.to_str().unwrap();
     let home = bench.directory.parent().unwrap();

@@ -40,7 +40,7 @@ mod tests {
     use super::Permissions;
 
     #[test]
-    fn the_other_modes_follow_from_that_of_files() {
+    fn other_permissions_are_derived_from_the_file_mode() {
         let modes = |mode| {
             let permissions = Permissions::of_files(mode);
             (permissions.file(), permissions.directory(), permissions.lock())

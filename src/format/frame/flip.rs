@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn more_damage_is_not_a_flipped_bit() {
+    fn multi_bit_damage_is_not_reported_as_a_single_bit_flip() {
         let payload = b"three apples and a pear, paid by card";
         let (whole, seed) = frame(payload);
         for first in 17 * 8..(HEADER_LENGTH + payload.len()) * 8 {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn long_frames_are_mistaken_more_often() {
+    fn longer_frames_have_a_higher_risk_of_false_correction() {
         assert_eq!((odds(48), odds(8176)), (8_388_608, 65_536));
     }
 }

@@ -72,7 +72,7 @@ mod tests {
     proptest! {
         #![proptest_config(property::config(256, None))]
         #[test]
-        fn it_is_the_checksum_that_crc32fast_gives(checksum in any::<u32>(), words in any::<[u32; 4]>()) {
+        fn the_continued_checksum_matches_crc32fast(checksum in any::<u32>(), words in any::<[u32; 4]>()) {
             let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
             for word in words {
                 hasher.update(&word.to_le_bytes());

@@ -151,7 +151,7 @@ mod tests {
     proptest! {
         #![proptest_config(property::config(64, None))]
         #[test]
-        fn two_prefixes_give_the_checksum_of_what_is_between(
+        fn a_range_checksum_is_computed_from_two_prefix_checksums(
             bytes in prop::collection::vec(any::<u8>(), 0..5000), cut in any::<prop::sample::Index>(),
         ) {
             let cut = cut.index(bytes.len() + 1);
@@ -162,7 +162,7 @@ mod tests {
         }
 
         #[test]
-        fn a_shift_is_what_crc32fast_combines(checksum in any::<u32>(), length in 0..=frame::MAX_PAYLOAD_BYTES) {
+        fn a_shifted_checksum_matches_crc32fast_combine(checksum in any::<u32>(), length in 0..=frame::MAX_PAYLOAD_BYTES) {
             let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
             hasher.combine(&crc32fast::Hasher::new_with_initial_len(0, u64::from(length)));
             prop_assert_eq!(Shifts::new().shifted(checksum, length), hasher.finalize());

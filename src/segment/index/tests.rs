@@ -107,7 +107,7 @@ fn the_smallest_form_is_chosen() {
 }
 
 #[test]
-fn the_bytes_are_those_of_the_format() {
+fn encoded_bytes_match_the_format_specification() {
     let file = encoded(&[1024, 1040, 1056, 1080], 1104);
     let mut expected = Vec::new();
     expected.extend_from_slice(b"STONEIDX");
@@ -124,7 +124,7 @@ fn the_bytes_are_those_of_the_format() {
 }
 
 #[test]
-fn what_an_index_cannot_hold_is_written_as_damaged() {
+fn unrepresentable_positions_are_encoded_as_damaged() {
     let positions = [1024, 1027, 1040, 2048, 1 << 40];
     let file = encode(&IDENTITY, 2048, positions.into_iter(), 7);
     let header = IndexHeader::parse(&file).unwrap();
@@ -150,7 +150,7 @@ fn another_segments_index_is_refused() {
 }
 
 #[test]
-fn every_flipped_bit_of_a_header_is_seen() {
+fn every_flipped_bit_of_a_header_is_detected() {
     let file = encoded(&[1024, 1040, 1056, 1080], 2048);
     for bit in 0..INDEX_HEADER_BYTES * 8 {
         let mut bytes = file.clone();
@@ -163,7 +163,7 @@ fn every_flipped_bit_of_a_header_is_seen() {
 }
 
 #[test]
-fn every_flipped_bit_of_a_body_is_seen() {
+fn every_flipped_bit_of_a_body_is_detected() {
     let file = encoded(&[1024, 1040, 1056, 1080], 2048);
     let header = IndexHeader::parse(&file).unwrap();
     let body = &file[INDEX_HEADER_BYTES..];
@@ -179,7 +179,7 @@ fn every_flipped_bit_of_a_body_is_seen() {
 }
 
 #[test]
-fn a_header_with_a_right_checksum_is_still_not_believed() {
+fn an_invalid_header_with_a_correct_checksum_is_rejected() {
     let fixed = encoded(&[1024, 1040, 1056], 2048);
     assert!(IndexHeader::parse(&patched(&fixed, 60, &[])).is_ok());
     assert_eq!(IndexHeader::parse(&patched(&fixed, 8, &[2])), Err(IndexDefect::Version(2)));
@@ -210,7 +210,7 @@ fn a_header_with_a_right_checksum_is_still_not_believed() {
 }
 
 #[test]
-fn hostile_entries_lead_nowhere() {
+fn malicious_index_entries_give_no_position() {
     let all = [255; 64];
     for form in [Form::Blocked, Form::Wide] {
         for (count, store_length) in [(4, 2048), (4, u64::MAX), (u32::MAX, u64::MAX)] {
@@ -267,7 +267,7 @@ proptest! {
     }
 
     #[test]
-    fn any_positions_come_back(units in prop::collection::vec(any::<u32>(), 0..300)) {
+    fn arbitrary_positions_round_trip(units in prop::collection::vec(any::<u32>(), 0..300)) {
         let positions: Vec<_> = units.iter().map(|unit| u64::from(*unit) * 8).collect();
         round_trip(&positions, 1 << 35);
         let index = MemoryIndex::new();
@@ -319,7 +319,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_are_no_index(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn random_bytes_are_rejected_as_an_index(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(IndexHeader::parse(&bytes).is_err());
     }
 }

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heads_and_bases_round_trip_and_refuse_strangers() {
+    fn heads_and_bases_round_trip_and_reject_foreign_data() {
         let uuid = [9; 16];
         let head = Head { version: 1, origin: Origin::Copy, uuid, id: 12, created_millis: 77 };
         assert_eq!(Head::parse(&head.encode()), Some(head));

@@ -143,7 +143,7 @@ fn check_threads(kind: &dyn Kind, directory: &Path) -> Result<()> {
 }
 
 #[test]
-fn every_kind_gives_back_what_was_appended() -> Result<()> {
+fn every_subject_returns_the_appended_records() -> Result<()> {
     let mut salt = 0;
     for kind in all() {
         for mode in [Mode::Durable, Mode::Unsynced] {
@@ -161,7 +161,7 @@ fn every_kind_gives_back_what_was_appended() -> Result<()> {
 }
 
 #[test]
-fn every_kind_keeps_the_appends_of_all_threads() -> Result<()> {
+fn every_subject_keeps_the_appends_of_all_threads() -> Result<()> {
     for kind in all() {
         println!("{}", kind.name());
         check_threads(kind, tempfile::tempdir()?.path())?;

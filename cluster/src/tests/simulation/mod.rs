@@ -145,7 +145,7 @@ fn five_nodes_keep_their_promises_during_any_fault() {
 }
 
 #[test]
-fn a_seed_repeats_its_run() {
+fn the_same_seed_gives_the_same_simulation() {
     let plan = Plan { nodes: 3, faults: faults::ALL, rounds: 3, truncate: true };
     assert_eq!(simulate(1, plan), simulate(1, plan));
 }

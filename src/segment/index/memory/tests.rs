@@ -57,7 +57,7 @@ fn records_of_one_size_take_no_memory() {
 }
 
 #[test]
-fn a_law_may_end_at_any_record() {
+fn the_fixed_encoding_can_end_at_any_record() {
     for reach in 0..70 {
         for odd in [NO_FRAME, at(7), at(128 + reach * 4 + 1), at(u32::MAX)] {
             let mut positions = regular(128, 4, reach);
@@ -72,7 +72,7 @@ fn a_law_may_end_at_any_record() {
 }
 
 #[test]
-fn whatever_comes_first_can_make_a_law() {
+fn any_initial_stride_can_use_the_fixed_encoding() {
     for positions in [
         vec![NO_FRAME; 100],
         vec![at(128); 100],
@@ -91,7 +91,7 @@ fn whatever_comes_first_can_make_a_law() {
 }
 
 #[test]
-fn what_is_no_position_is_not_taken() {
+fn push_rejects_invalid_positions() {
     for positions in [vec![], regular(128, 2, 5), vec![at(128), at(130), at(140)]] {
         let index = filled(&positions);
         for position in [1 << 35, 1025, u64::MAX] {
@@ -125,7 +125,7 @@ fn blocks_end_at_the_first_record_that_does_not_fit() {
 }
 
 #[test]
-fn a_cut_anywhere_leaves_what_is_below() {
+fn truncation_at_any_record_keeps_earlier_entries() {
     const COUNT: u32 = 12;
     for lawful_until in 0..8 {
         for narrow_until in lawful_until..10 {
@@ -151,7 +151,7 @@ fn a_cut_anywhere_leaves_what_is_below() {
 }
 
 #[test]
-fn after_a_cut_what_fits_is_kept_as_before() {
+fn compact_encodings_are_used_again_after_truncation() {
     let index = filled(&regular(128, 4, 100));
     append(&index, &[at(9000), at(9003), at(9006), NO_FRAME]);
     assert_eq!(memory_of(&index), (256, 256));
@@ -188,7 +188,7 @@ fn chunks_follow_one_another_without_a_gap() {
 }
 
 #[test]
-fn memory_is_little_more_than_the_records_need() {
+fn index_memory_overhead_is_small() {
     assert_eq!(size_of::<Block>(), 4 + 2 * 64);
     let narrow = filled(&regular(128, 4, 1000));
     let wide = filled(&[at(128), at(132), at(200), NO_FRAME]);
@@ -211,7 +211,7 @@ fn unit_of_record(ordinal: u32) -> u32 {
 }
 
 #[test]
-fn readers_see_whole_records_while_the_forms_change() {
+fn readers_see_correct_entries_while_the_encoding_changes() {
     const RECORDS: u32 = 210_000;
     let index = MemoryIndex::new();
     std::thread::scope(|scope| {
@@ -234,7 +234,7 @@ fn readers_see_whole_records_while_the_forms_change() {
 }
 
 #[test]
-fn readers_below_a_cut_notice_nothing() {
+fn truncation_does_not_affect_readers_of_earlier_entries() {
     // Two records use the fixed encoding. The others use the narrow encoding.
     const KEPT: u32 = 5;
     let kept = [regular(128, 4, 2), regular(300, 7, KEPT - 2)].concat();
@@ -292,7 +292,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn it_is_a_vec(steps in prop::collection::vec(step(), 0..20)) {
+    fn the_memory_index_behaves_like_a_vec(steps in prop::collection::vec(step(), 0..20)) {
         let index = MemoryIndex::new();
         let mut model: Vec<u64> = Vec::new();
         for step in steps {
