@@ -1,7 +1,7 @@
 //! Consumers: named positions that are saved in the log.
 //!
 //! The log saves each position as a named value. Concurrent commits share one sync. Invariant: if
-//! two workers read the same position and then both commit, one of the two commits fails.
+//! two workers load a consumer's position and then both commit a new one, the second commit fails.
 
 use crate::change::Change;
 use crate::engine::core::CoreRef;
@@ -127,8 +127,8 @@ impl Consumer {
         }
     }
 
-    /// If `holds` is `true`, `truncate_front` can remove only records that this consumer has
-    /// committed. The setting is durable when this call returns.
+    /// If `holds` is `true`, `truncate_front` can remove only the records below this consumer's
+    /// committed position. The call makes the setting durable before it returns.
     ///
     /// # Errors
     /// See [`Log::put_meta`](crate::Log::put_meta).

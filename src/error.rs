@@ -20,14 +20,15 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The operating system returned an error. The message also tells the user what to do.
+    /// The operating system returned an error. The message shows that error, and tells the user
+    /// what to do.
     #[error("{action} {} failed{}: {source}. {}", shell(path), At(*position), advice(source))]
     Io {
         /// The failed operation, such as "reading".
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The position in the file in bytes, if it is known.
+        /// The byte position in the file, if known.
         position: Option<u64>,
         /// The error of the operating system.
         source: Arc<io::Error>,
@@ -41,7 +42,7 @@ pub enum Error {
         shell(path)
     )]
     NoSpace {
-        /// The file that had to grow.
+        /// The file that needed more space.
         path: PathBuf,
         /// The number of bytes that the file needed.
         needed: u64,
@@ -102,8 +103,8 @@ pub enum Error {
     #[error(transparent)]
     InvalidPosition(#[from] InvalidPosition),
 
-    /// `truncate_back` removed records before the reader's position. The reader cannot continue,
-    /// because it would miss new records that reuse the removed offsets.
+    /// `truncate_back` shortened the log to an offset below the reader's position. The reader
+    /// cannot continue, because it would miss new records that reuse the removed offsets.
     #[error(
         "truncate_back removed all records from offset {end} on, but this reader was at offset {offset}. Start a \
          new reader at offset {end}"
@@ -111,8 +112,8 @@ pub enum Error {
     Truncated {
         /// The reader's position.
         offset: u64,
-        /// Start a new reader at this offset. It is the offset passed to `truncate_back` or the
-        /// log's first offset, whichever is higher.
+        /// Start a new reader at this offset. It is the higher of two values: the log's first
+        /// offset, and the argument of `truncate_back`.
         end: u64,
     },
 
@@ -178,8 +179,7 @@ pub enum Error {
         position: u64,
     },
 
-    /// The call appended nothing, because the log cannot accept the records without waiting for the
-    /// disk.
+    /// The call would have to wait for the disk, so it appended nothing.
     #[error(
         "too much data is waiting for the disk, so nothing was appended. Try again later, or use submit, which waits"
     )]
@@ -254,7 +254,7 @@ pub enum Error {
     RepairUnfinished {
         /// The log directory.
         directory: PathBuf,
-        /// "a repair" or "the undo of a repair".
+        /// The interrupted operation: "a repair" or "the undo of a repair".
         what: &'static str,
         /// The `log-repair` subcommand that finishes the interrupted operation.
         command: &'static str,
@@ -452,7 +452,8 @@ impl Error {
         Error::io(SYNCING, path, None, source)
     }
 
-    /// Whether this error is a failed sync. Returns `false` if the cause is a full disk or quota.
+    /// Whether this error is a failed sync. Exception: returns `false` if the sync failed because
+    /// the disk or quota is full.
     pub(crate) fn is_failed_sync(&self) -> bool {
         matches!(self, Error::Io { action, source, .. } if *action == SYNCING && !is_full(source))
     }

@@ -155,7 +155,7 @@ impl Follower {
             Poll::Ready(next) => next,
             Poll::Pending => return Poll::Pending,
         };
-        // After an error, the stream continues only if the reader has skipped the bad record.
+        // An error ends the stream, unless `poll` has advanced past the bad record.
         self.ended = next.is_err() && self.offset() == before;
         match next {
             Err(Error::Closed) => Poll::Ready(None),

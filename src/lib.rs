@@ -34,7 +34,8 @@
 //!
 //! - `sim`: `disk::SimDisk`, a simulated disk for your own tests. A test can inject an error or a
 //!   crash at any disk call.
-//! - `internals`: the inner modules, which `log-repair` uses. Any release may change these modules.
+//! - `internals`: the inner modules, which `log-repair` uses. The API of these modules may change
+//!   in any release.
 
 #![warn(
     missing_docs,
@@ -94,7 +95,8 @@ mod sync;
 mod ticket;
 mod times;
 
-/// The inner modules, for `log-repair` and the tests. Any release may change these modules.
+/// The inner modules, for `log-repair` and the tests. The API of these modules may change in any
+/// release.
 #[cfg(feature = "internals")]
 pub mod internals {
     pub use crate::format::{frame, names, scan};

@@ -73,8 +73,8 @@ impl Drop for Handle {
             tracing::warn!(%error, directory = %self.core.place.directory.display(),
                 "the log was dropped, but could not be closed cleanly");
         }
-        // Wait until the background threads exit. While they have files open, the user cannot
-        // unmount the filesystem.
+        // Wait until the background threads stop using this log. While they have files open, the
+        // user cannot unmount the filesystem.
         self.core.tasks.users.end();
     }
 }
@@ -202,7 +202,7 @@ impl Log {
 
     /// Updates a read-only log with the records that another process has appended. Afterwards, you
     /// can read the new records, and [`Log::offsets`] includes them. A waiting [`Follower`] finds
-    /// new records without this call.
+    /// new records automatically, so it does not need `refresh`.
     ///
     /// # Errors
     /// [`Error::Damaged`], [`Error::Io`].
@@ -259,8 +259,8 @@ impl Log {
     /// its position. On a read-only log, you can read the position, but not change it.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] or [`Error::TooLarge`] if the name is empty or has more than 200
-    /// bytes.
+    /// [`Error::InvalidOption`] if the name is empty. [`Error::TooLarge`] if the name has more than
+    /// 200 bytes.
     pub fn consumer(&self, name: &str) -> Result<Consumer> {
         Consumer::new(self.handle.core.clone(), name)
     }
@@ -287,9 +287,9 @@ impl Log {
     /// files are deleted immediately instead.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if `offset` is after the end (see [`Log::reset_to`]).
-    /// [`Error::HeldBack`] if `Consumer::hold` protects the records. Other errors are
-    /// [`Error::Poisoned`], [`Error::NoSpace`], [`Error::Io`], [`Error::Closed`], and
+    /// [`Error::OutOfRange`] if `offset` is beyond the end of the log. To jump to such an offset,
+    /// use [`Log::reset_to`]. [`Error::HeldBack`] if `Consumer::hold` protects the records. Other
+    /// errors are [`Error::Poisoned`], [`Error::NoSpace`], [`Error::Io`], [`Error::Closed`], and
     /// [`Error::ReadOnly`].
     pub fn truncate_front(&self, offset: u64) -> Result<()> {
         self.change(Change::truncate_front(offset))
@@ -345,10 +345,10 @@ impl Log {
         self.change(Change::reset_to(offset))
     }
 
-    /// Saves a small named value, for example a Raft vote. When this call returns, the value is
-    /// durable, and so are all records appended before the call. Concurrent calls share one sync.
-    /// The size limits are 255 bytes per key and 64 KiB per value. The total limit for all keys and
-    /// values is 4 MiB.
+    /// Saves a small named value, for example a Raft vote. When this call returns, the value and
+    /// all previously appended records are durable. Concurrent calls share one sync. The size
+    /// limits are 255 bytes per key and 64 KiB per value. The total limit for all keys and values
+    /// is 4 MiB.
     ///
     /// # Errors
     /// [`Error::TooLarge`]. For other errors, see [`Log::truncate_front`].

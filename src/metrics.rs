@@ -1,7 +1,7 @@
 //! Reports the metrics of a log through the crate `metrics`, if the feature `metrics` is on.
 //!
-//! The names of the metrics never change. docs/OPERATIONS.md lists these names. Invariant: the log
-//! reports metrics for each write and each commit, but not for each record.
+//! The names of the metrics never change. The names are listed in docs/OPERATIONS.md. Invariant:
+//! the log reports metrics for each write and each commit, but not for each record.
 
 #![expect(
     clippy::disallowed_types,
@@ -39,7 +39,7 @@ pub(crate) struct Metrics {
     scrubbed_bytes: Counter,
     errors: Counter,
     poisoned: Gauge,
-    /// The total number of appended records and bytes when the metrics were last reported.
+    /// The totals at the last report: (appended records, appended bytes).
     reported: (AtomicU64, AtomicU64),
 }
 
@@ -84,7 +84,7 @@ impl Metrics {
         self.lag_records.set(end.saturating_sub(durable_end) as f64);
     }
 
-    /// Reports a commit that made the `records` durable.
+    /// Reports a commit. `records` is the range of offsets that became durable.
     pub(crate) fn committed(&self, records: Range<u64>, syncing: &Timer, next_offset: u64) {
         self.group_records.record(records.end.saturating_sub(records.start) as f64);
         self.sync_seconds.record(syncing.elapsed().as_secs_f64());
@@ -108,8 +108,9 @@ impl Metrics {
         self.expired_records.increment(records);
     }
 
-    /// Reports the metrics of one consumer. `lag` is the number of records after its committed
-    /// position. `held` is the number of expired records that the log keeps for this consumer.
+    /// Reports the metrics of one consumer. `lag` is the number of records after the consumer's
+    /// committed position. `held` is the number of expired records that the log keeps for this
+    /// consumer.
     pub(crate) fn consumer(&self, name: &str, lag: u64, held: u64) {
         recorder::gauge("stonelog_consumer_lag_records", &self.log, Some(name)).set(lag as f64);
         recorder::gauge("stonelog_consumer_held_records", &self.log, Some(name)).set(held as f64);

@@ -28,7 +28,7 @@ pub enum Durability {
     Interval(Duration),
     /// `append` returns immediately. To make records durable, call `sync`, or wait for a ticket. If
     /// the process is killed, you lose the records that are still in its write buffer. If the power
-    /// fails, you lose all unsynced records.
+    /// fails, you can lose all unsynced records.
     ///
     /// To keep recovery fast, the log syncs automatically after every 16 MiB.
     Manual,

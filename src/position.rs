@@ -139,8 +139,7 @@ pub enum Misfit {
         next: u64,
     },
     /// The position's epoch is not in the log's history. The position may come from a copy of this
-    /// log. Or the epoch is too old, because the log remembers only a limited number of
-    /// truncations.
+    /// log. Or the position may be too old: the log remembers only its most recent epochs.
     UnknownEpoch,
 }
 

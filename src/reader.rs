@@ -271,8 +271,8 @@ impl Reader {
             if offset < front {
                 return Err(Error::OutOfRange { offset, offsets: front..self.core.visible_end().max(front) });
             }
-            // Use `end.max(front)`, because `truncate_front` may have removed the record at `end`
-            // in the meantime.
+            // A later `truncate_front` may have moved `front` past `end`. So report the higher of
+            // the two offsets.
             return Err(Error::Truncated { offset, end: end.max(front) });
         }
         (self.truncations, self.epoch) = (truncations, epoch);
@@ -282,7 +282,7 @@ impl Reader {
     }
 }
 
-/// An iterator over records. The caller can keep the returned records. See
+/// An iterator over records. Each returned record stays valid after the iterator advances. See
 /// [`Log::records`](crate::Log::records).
 #[derive(Debug)]
 pub struct Records {

@@ -1,6 +1,6 @@
 //! The option that limits how many records a log keeps.
 //!
-//! `engine::retain` applies these limits.
+//! The module `engine::retain` deletes the expired records.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl Retention {
 
     /// Sets the maximum total size of all segments, in bytes. The log deletes only whole segments,
     /// and always keeps the active segment. To keep the log's size close to the limit, make
-    /// `segment_bytes` much smaller than `bytes`.
+    /// `segment_bytes` much smaller than the limit.
     #[must_use]
     pub fn max_bytes(mut self, bytes: u64) -> Retention {
         self.usual.bytes = Some(bytes);
@@ -88,9 +88,9 @@ impl Retention {
         self
     }
 
-    /// Sets a size limit that overrides [`Consumer::hold`](crate::Consumer::hold). Normally, the
-    /// log keeps held records even when they exceed the other limits. Once the log is larger than
-    /// `bytes`, a hold no longer protects those records. Set this limit or
+    /// Sets a size limit that overrides [`Consumer::hold`](crate::Consumer::hold). Normally, a hold
+    /// protects records from `max_bytes`, `max_age` and `max_records`. Once the log is larger than
+    /// `bytes`, a hold no longer protects records from the other limits. Set this limit or
     /// [`max_held_age`](Retention::max_held_age), so that a stopped consumer cannot fill the disk.
     #[must_use]
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
@@ -98,9 +98,9 @@ impl Retention {
         self
     }
 
-    /// Sets an age limit that overrides a consumer's hold. Normally, the log keeps held records
-    /// even when they exceed the other limits. Once a record is older than `age`, a hold no longer
-    /// protects it.
+    /// Sets an age limit that overrides a consumer's hold. Normally, a hold protects records from
+    /// `max_bytes`, `max_age` and `max_records`. Once a record is older than `age`, a hold no
+    /// longer protects it.
     #[must_use]
     pub fn max_held_age(mut self, age: Duration) -> Retention {
         self.held.age = Some(age);
@@ -120,8 +120,8 @@ impl Retention {
     }
 }
 
-/// The records that a consumer holds. The log keeps these records because the consumer has not yet
-/// committed a position after them.
+/// The records that a consumer holds. The log keeps these records because the consumer has not
+/// committed them yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Held {

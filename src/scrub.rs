@@ -77,8 +77,8 @@ impl Scrub {
         let end = end_of(core, segment).unwrap_or(from);
         let found = look(core, segment, from.max(segment.base)..end, self.rate)?;
 
-        // Discard the result if the segment was truncated during the scrub. The removed records
-        // would look like damage.
+        // Discard the result if the segment was truncated during the scrub. Otherwise, the scrub
+        // would report the removed records as damaged.
         let view = core.view.load_full();
         let same = view.segments.iter().any(|now| now.id == segment.id && now.sealed == segment.sealed);
         if same {
@@ -162,8 +162,8 @@ fn look(core: &Core, segment: &Segment, wanted: Range<u64>, rate: u64) -> Result
     Ok(found)
 }
 
-/// Removes the offsets of truncated and lost records from `damage`, and returns the remaining
-/// damage.
+/// Returns the parts of `damage` that still matter. Skips records that were truncated or marked as
+/// lost.
 fn still_wanted(damage: &Damage, front: u64, lost: &OffsetRanges) -> Vec<Damage> {
     let Some(offsets) = &damage.offsets else { return vec![damage.clone()] };
     let mut wanted = OffsetRanges::default();

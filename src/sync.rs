@@ -25,8 +25,8 @@
 //! the whole build by accident.
 
 /// Whether this build runs under shuttle. Under shuttle, buffers and segments are tiny, so a test
-/// can fill them with a few records. Using few records limits the number of thread schedules that
-/// shuttle must explore.
+/// can fill them with a few records. With fewer records, shuttle has fewer thread schedules to
+/// explore.
 pub(crate) const EXPLORED: bool = cfg!(shuttle);
 
 #[cfg(not(shuttle))]
@@ -46,8 +46,8 @@ pub(crate) mod thread {
     pub(crate) use std::thread::{Builder, Thread, ThreadId, current, park, park_timeout, sleep, yield_now};
 }
 
-/// Scoped threads from `std`. They need no `shuttle` version, because shuttle tests use a simulated
-/// disk. On a simulated disk, the log starts no scoped threads.
+/// Scoped threads from `std`. Shuttle tests use a simulated disk, where the log starts no scoped
+/// threads. So these threads need no `shuttle` replacement.
 pub(crate) mod scoped {
     pub(crate) use std::thread::{Builder, available_parallelism, scope};
 }
@@ -113,7 +113,7 @@ pub(crate) mod thread {
 pub(crate) mod time {
     use std::time::Duration;
 
-    /// A point in time. Under shuttle, all times are equal.
+    /// A point in time. In shuttle tests, the clock never advances.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
     pub(crate) struct Instant;
 
@@ -135,8 +135,8 @@ pub(crate) mod time {
 /// Yields to other threads in a `shuttle` test.
 #[cfg(shuttle)]
 pub(crate) fn scheduling_point() {
-    // Do nothing if the shuttle test has ended, because no other threads remain. A destructor can
-    // still call this function at that time.
+    // A destructor can call this function after the shuttle test has ended. Do nothing in that
+    // case, because no other threads remain.
     if shuttle::current::try_get_current_task().is_some() {
         shuttle::thread::sleep(std::time::Duration::ZERO);
     }

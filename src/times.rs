@@ -39,7 +39,7 @@ impl Log {
     /// the other modes, the write can happen long after the append.
     ///
     /// Timestamps never decrease. If the clock jumps backward, new records reuse the last timestamp
-    /// until the clock passes that timestamp.
+    /// until the clock catches up.
     ///
     /// # Errors
     /// [`Error::Io`](crate::Error::Io), [`Error::Damaged`](crate::Error::Damaged).
@@ -47,7 +47,7 @@ impl Log {
         self.core()?.offset_at(nanos_of(time))
     }
 
-    /// Iterates over the records that were written in a range of times. See [`Log::offset_at`].
+    /// Iterates over the records whose timestamps are in the range `times`. See [`Log::offset_at`].
     ///
     /// # Errors
     /// See [`Log::offset_at`].

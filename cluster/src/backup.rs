@@ -24,7 +24,7 @@ const MOST_ATTEMPTS: u32 = 16;
 /// Copies the data directory of a node to another directory. The node may be running. A later
 /// backup to the same directory copies only the new data.
 ///
-/// To restore a backup, copy it to a new directory with this function. Then call
+/// To restore a backup, use this same function to copy the backup to a new directory. Then call
 /// [`start_alone`](crate::offline::start_alone) on the new directory. The restored node becomes the
 /// only member of a new cluster.
 ///

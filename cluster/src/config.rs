@@ -149,7 +149,7 @@ impl Config {
     }
 
     /// Deletes old records of each log automatically. By default, a log keeps all records. Only the
-    /// leader's limits apply, so set the same limits on all nodes.
+    /// leader's limits apply. Any node can become the leader, so set the same limits on all nodes.
     pub fn retention(mut self, retention: Retention) -> Config {
         self.retention = retention;
         self

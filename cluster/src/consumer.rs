@@ -41,8 +41,8 @@ impl Consumer {
     /// `expected` is the value that [`Consumer::position`] returned. `position` is the offset of
     /// the next record to process.
     ///
-    /// If another worker has already moved the position, the call fails. This check prevents a slow
-    /// worker from undoing the progress of another worker.
+    /// The comparison with `expected` prevents a slow worker from undoing the progress of another
+    /// worker.
     ///
     /// # Errors
     /// Returns [`Error::StalePosition`] if another worker has moved the position. Returns

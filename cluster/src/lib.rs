@@ -1,5 +1,5 @@
-//! Stonelog on several machines. Raft replicates the log, and each node runs inside your own
-//! process.
+//! Stonelog on several machines. Raft replicates the log. On each machine, your program runs a node
+//! as a library.
 //!
 //! ```no_run
 //! # async fn example() -> stonelog_cluster::Result<()> {

@@ -101,8 +101,8 @@ struct Shared {
     window: Arc<Semaphore>,
     session: Mutex<Session>,
     registering: tokio::sync::Mutex<()>,
-    /// The newest offset range that this handle has seen. A read waits until the local node has
-    /// reached these offsets.
+    /// The newest offset range that this handle has seen. If the local node still has an older
+    /// range, reads wait until the node catches up.
     seen: Mutex<Range<u64>>,
 }
 
@@ -368,9 +368,9 @@ impl ReplicatedLog {
     /// that this handle has appended.
     ///
     /// # Errors
-    /// Returns [`Error::Behind`] if this node does not receive the records within the timeout.
-    /// Returns [`Error::Unavailable`] if this node does not serve the log. Returns
-    /// [`Error::Closed`] if this node was shut down.
+    /// Returns [`Error::Behind`] if this node does not catch up within the timeout. Returns
+    /// [`Error::Unavailable`] if this node does not serve the log. Returns [`Error::Closed`] if
+    /// this node was shut down.
     pub async fn offsets(&self) -> Result<Range<u64>> {
         Ok(self.caught_up().await?.1.offsets())
     }
@@ -379,9 +379,9 @@ impl ReplicatedLog {
     /// can be read.
     ///
     /// # Errors
-    /// Returns [`Error::Behind`] if this node does not receive the records within the timeout.
-    /// Returns [`Error::Unavailable`] if this node does not serve the log. Returns
-    /// [`Error::Closed`] if this node was shut down.
+    /// Returns [`Error::Behind`] if this node does not catch up within the timeout. Returns
+    /// [`Error::Unavailable`] if this node does not serve the log. Returns [`Error::Closed`] if
+    /// this node was shut down.
     pub async fn wait_for(&self, end: u64) -> Result<Range<u64>> {
         let reached = |now: &Progress| now.next_offset >= end;
         let (_, now) = self.shared.node.reach(self.name(), self.deadline(), reached).await?;
@@ -399,7 +399,8 @@ impl ReplicatedLog {
         Ok(Position(self.caught_up().await?.1.end))
     }
 
-    /// Waits until this node has reached `position`, which came from another node.
+    /// Waits until this node has reached `position`. To get the position, call `position()` on
+    /// another node.
     ///
     /// # Errors
     /// The same errors as [`ReplicatedLog::offsets`].
@@ -420,8 +421,8 @@ impl ReplicatedLog {
         read(group, now, offset).await
     }
 
-    /// Like [`ReplicatedLog::read`], but linearizable. The read waits for all records that the
-    /// cluster acknowledged before this call.
+    /// Like [`ReplicatedLog::read`], but linearizable. The read waits until this node has all
+    /// records that the cluster acknowledged before this call.
     ///
     /// # Errors
     /// Returns [`Error::TimedOut`] if no leader answers. For other errors, see

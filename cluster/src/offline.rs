@@ -36,7 +36,7 @@ pub struct DumpedRecord {
     /// The record.
     pub record: Record,
     /// Whether the node's own files prove that the record is committed. After a crash, this field
-    /// is `false` for the records in the last entry. Only the other nodes know whether those
+    /// is `false` for the records in the last Raft entry. Only the other nodes know whether those
     /// records are committed.
     pub committed: bool,
 }
@@ -228,7 +228,7 @@ pub fn start_alone(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<
     positions(disk, directory)
 }
 
-/// Adds the entries that make `identity` the only member of a log.
+/// Appends Raft entries to `log`, so that this node becomes the log's only member.
 fn take_over(
     disk: &Arc<dyn Disk>,
     directory: &Path,

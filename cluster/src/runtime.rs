@@ -104,7 +104,7 @@ impl Tasks {
     }
 }
 
-/// The maximum time of a sync on a simulated disk, in microseconds.
+/// The maximum duration of a sync on a simulated disk, in microseconds.
 pub(crate) fn sync_micros() -> u64 {
     3000 + TASKS.try_with(|tasks| tasks.slow_disk.load(Ordering::Relaxed)).unwrap_or_default()
 }

@@ -20,7 +20,7 @@ pub enum Role {
     Candidate,
     /// The node copies the leader's entries, and does not vote yet.
     Learner,
-    /// The log does not run on this node. See [`LogStatus::failure`].
+    /// The log is not running on this node. See [`LogStatus::failure`].
     Stopped,
 }
 
@@ -65,7 +65,7 @@ pub struct LogStatus {
     pub role: Role,
     /// The reason why the log is stopped.
     pub failure: Option<String>,
-    /// The term of the current leader.
+    /// The Raft term of the current leader.
     pub term: u64,
     /// The id of the leader, if this node knows the leader.
     pub leader: Option<u64>,

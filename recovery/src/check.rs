@@ -28,7 +28,7 @@ use crate::read_only::ReadOnlyDisk;
 use crate::repair::{self, Outlook, RecoveredDocument};
 use crate::{Exit, Failure};
 
-/// If a log keeps changing, the command stops after this many checks.
+/// The maximum number of attempts to check a log that keeps changing.
 const MOST_LOOKS: usize = 8;
 
 /// Reads every byte of a log and reports all damage. Start here after a crash.
@@ -107,8 +107,8 @@ pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> 
         let damage = report.list.iter().filter(|finding| finding.is_damage());
         let moved: Vec<&Finding> =
             damage.clone().filter(|new| !before.iter().any(|old| old.is(new))).collect();
-        // If a writer has the log open, new damage needs another check, even if `report.changed` is
-        // false. The first pass may have seen an unfinished write.
+        // If a writer has the log open, newly found damage may be just an unfinished write. So
+        // repeat the check, even if `report.changed` is false.
         if !report.is_advisory() || moved.is_empty() {
             break report;
         }
@@ -250,8 +250,8 @@ fn state_of(findings: &Findings) -> State {
         }
         Reading::Whole { generation, length, .. } => {
             let ends = findings.assessment.as_ref().map(|a| (a.valid_end, a.proven_end));
-            // Include the stores that the MANIFEST does not list. A running program may have added
-            // them after this pass read the MANIFEST.
+            // Include the stores that the MANIFEST does not list. A running program may have
+            // created them after the MANIFEST was read.
             let unnamed = findings.unnamed.iter().filter(|store| store.has_frames).map(|store| store.id);
             State::Open(*generation, *length, ends, stores, unnamed.collect())
         }

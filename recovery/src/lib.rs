@@ -75,7 +75,7 @@ struct Cli {
     /// When to use colours. `auto` uses colours on a terminal, unless NO_COLOR is set.
     #[arg(long, global = true, value_enum, default_value_t = Colour::Auto, value_name = "WHEN")]
     color: Colour,
-    /// Prints only damage and errors. The output of `stat`, `dump` and --json is still printed.
+    /// Prints only damage and errors. Does not hide the output of `stat`, `dump` or --json.
     #[arg(long, short, global = true)]
     quiet: bool,
     #[command(subcommand)]
@@ -167,7 +167,8 @@ impl From<stonelog::Error> for Failure {
             stonelog::Error::RepairUnfinished { .. } | stonelog::Error::BackupUnfinished { .. } => {
                 Failure::Left(error.to_string())
             }
-            // The library's message suggests `truncate_front`, which an operator cannot call.
+            // Replace the library's message. It suggests calling `truncate_front`, but only a
+            // program can do that.
             stonelog::Error::NoSpace { path, needed } => Failure::Said(format!(
                 "no space left: {} needs {needed} more bytes. Free some space, or enlarge the disk. Then run the \
                  command again",
@@ -264,7 +265,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, streams: Streams) -> u
                 Failure::Damaged(message) | Failure::Left(message) => (Exit::Damage.code(), message),
                 Failure::Usage(message) => (USAGE, message),
                 Failure::Said(message) => (OPERATIONAL, message),
-                // A reader such as `head` has closed the pipe. A closed pipe is not an error.
+                // The next program in the pipeline, such as `head`, has closed the pipe. A closed
+                // pipe is not an error.
                 Failure::Output(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return 0,
                 Failure::Output(error) => (
                     OPERATIONAL,

@@ -70,7 +70,7 @@ fn read(disk: &dyn Disk, path: &Path, most: usize) -> Option<Vec<u8>> {
 fn inode(path: &Path) -> Option<u64> {
     use std::os::unix::fs::MetadataExt;
     // Use `std` directly, because the Stonelog library has no function that returns the inode.
-    // `symlink_metadata` does not open the file.
+    // `symlink_metadata` gets the inode without opening the file.
     path.symlink_metadata().ok().map(|metadata| metadata.ino())
 }
 

@@ -128,8 +128,8 @@ impl Drop for Progress {
 /// The approximate number of bytes in a file, or in a directory and its subdirectories. Errors are
 /// ignored here, because the command reports them later.
 fn total(path: &Path) -> u64 {
-    /// The maximum directory depth. Deeper files are not counted. The count can be inexact, because
-    /// only the progress bar uses it.
+    /// The maximum directory depth. Deeper files are not counted. An inexact total is acceptable,
+    /// because only the progress bar uses it.
     const MOST_DEPTH: usize = 16;
     let disk = ReadOnlyDisk::of(path);
     let (mut bytes, mut left) = (0u64, vec![(path.to_path_buf(), 0)]);
@@ -152,8 +152,8 @@ fn total(path: &Path) -> u64 {
 /// Wraps the operating system's disk, and reports each read to the progress bar.
 ///
 /// The methods `enter` and `like` must delegate to `inner`. `inner.enter` prevents a repair from
-/// following symlinks inside the log. `inner.like` gives new files the same owner as the log, even
-/// if the repair runs as root.
+/// following symlinks inside the log. `inner.like` ensures that new files belong to the log's
+/// owner, even if the repair runs as root.
 struct CountedDisk {
     inner: Arc<dyn Disk>,
     on_read: OnRead,

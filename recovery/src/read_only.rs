@@ -1,12 +1,12 @@
 //! Read-only file access: `ReadOnlyDisk` for commands, and `StoreSource` for the scanner.
 //!
-//! [`ReadOnlyDisk`] forwards each read to the operating system. It refuses to create, write,
+//! [`ReadOnlyDisk`] forwards each read to the operating system, but refuses to create, write,
 //! rename, remove, lock or map a file. So a read-only command cannot change a log, even if the
 //! library has a bug.
 //!
-//! The tool may run as root. The log's owner could then use a symlink to trick the tool into
-//! reading a secret file. To prevent this attack, `ReadOnlyDisk` keeps the log's directory open,
-//! and never follows symlinks inside it.
+//! Suppose that the tool runs as root. The log's owner could then use a symlink to trick the tool
+//! into reading a secret file. To prevent this attack, `ReadOnlyDisk` keeps the log's directory
+//! open, and never follows symlinks inside it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,7 @@ impl ReadOnlyDisk {
         ReadOnlyDisk { named: directory.to_path_buf(), log, ..ReadOnlyDisk::default() }
     }
 
-    /// Like [`ReadOnlyDisk::of`], but the disk reports each read.
+    /// Like [`ReadOnlyDisk::of`], but the disk calls `on_read` for each read.
     pub(crate) fn with_progress(directory: &Path, on_read: OnRead) -> ReadOnlyDisk {
         ReadOnlyDisk { on_read: Some(on_read), ..ReadOnlyDisk::of(directory) }
     }
@@ -140,7 +140,8 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn background(&self) -> Background {
-        // Threads are used only to scan several segments at once. These threads end with the scan.
+        // Threads are used only to scan several segments at once. The threads exit when the scan is
+        // done.
         Background::Threads
     }
 }

@@ -199,8 +199,8 @@ impl Written {
     }
 }
 
-/// Finds the most recent recovery or truncation. Looks for segments with copied records, and for
-/// files in quarantine/.
+/// Finds the most recent recovery or truncation. Looks for their traces: segments with copied
+/// records, and files in `quarantine/`.
 fn last_recovery(disk: &ReadOnlyDisk, findings: &Findings, state: &State) -> Option<LastRecovery> {
     let copies = findings.segments.iter().filter_map(|segment| {
         // A store's head shows whether a recovery created the store. The function `inspect` does

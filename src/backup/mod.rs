@@ -50,8 +50,8 @@ pub struct Backup {
 /// A callback for progress. The arguments are `(finished_bytes, total_bytes)`.
 pub(crate) type OnProgress<'a> = dyn FnMut(u64, u64) + 'a;
 
-/// Writes a backup of the log `source` into `directory` on `disk`. `look` takes a snapshot of the
-/// log.
+/// Writes a backup of the log `source` into `directory` on `disk`. The callback `look` returns a
+/// snapshot of the log.
 pub(crate) fn run(
     source: &Place,
     look: impl Fn() -> Result<Snapshot>,
@@ -86,8 +86,9 @@ impl<'a, L: Fn() -> Result<Snapshot>> Looks<'a, L> {
         Ok(Looks { source, snapshot: look()?, look, left: MOST_LOOKS })
     }
 
-    /// Takes a new snapshot, because the store `id` does not match the old snapshot. A healthy
-    /// store can change: the log may truncate it, or overwrite the bytes of a failed write.
+    /// Takes a new snapshot, because the store of segment `id` does not match the old snapshot. A
+    /// mismatch does not always mean damage. The log may have truncated the store, or overwritten
+    /// the bytes of a failed write.
     ///
     /// # Errors
     /// Returns [`Error::Damaged`] if the segment is the same in the old and the new snapshot. In

@@ -4,9 +4,9 @@
 //! all segments, and writes the MANIFEST.
 //!
 //! To update an existing backup, Stonelog first reserves the ids of the new segments in the
-//! backup's MANIFEST. Stonelog ignores files with reserved ids, so adding the new files does not
-//! affect the existing backup. When all new files are complete, Stonelog writes a new MANIFEST.
-//! Finally, it removes the files that the new MANIFEST does not list.
+//! backup's MANIFEST. A file with a reserved id is not part of the backup yet. So adding the new
+//! files does not affect the existing backup. When all new files are complete, Stonelog writes a
+//! new MANIFEST. Finally, it removes the files that the new MANIFEST does not list.
 
 use std::path::Path;
 use std::sync::Arc;

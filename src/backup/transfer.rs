@@ -2,8 +2,8 @@
 //! otherwise.
 //!
 //! Invariants: a store gets its final name in the backup only after its bytes are durable. The
-//! backup verifies each copied file before renaming it. If the backup replaces a file, the old and
-//! the new file must begin with the same bytes.
+//! backup verifies each copied file before renaming it. The backup replaces an old file only if the
+//! new file begins with the same bytes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,7 +25,8 @@ const SAMPLE_BYTES: u64 = 4 << 10;
 /// The reason why a backup stopped.
 #[derive(Debug)]
 pub(crate) enum Trouble {
-    /// A store differs from the snapshot. With a new snapshot, the backup may succeed.
+    /// A store file does not match the backup's `Snapshot` of the log. A retry with a new snapshot
+    /// may succeed.
     Changed { id: u64, what: &'static str },
     /// Any other error.
     Failed(Error),
@@ -148,7 +149,7 @@ pub(super) struct Transfer<'a> {
 struct File<'a> {
     from: PathBuf,
     original: &'a dyn DiskFile,
-    /// The temporary name of the file, until the file is complete.
+    /// The file has this temporary name until it is complete.
     temporary: PathBuf,
     length: u64,
 }
@@ -183,8 +184,8 @@ impl Transfer<'_> {
         Ok([Had::Copied(file.length), part.accept()?])
     }
 
-    /// Whether the backup already contains the complete store. The earlier backup may contain only
-    /// a prefix of the store.
+    /// Whether the backup already contains the complete store. The previous backup run may have
+    /// copied only the first part of the store.
     fn has_store(&self, original: &dyn DiskFile, from: &Path, to: &Path) -> Result<bool> {
         let target = self.part.place;
         let earlier = match disk::retry_interrupted(|| target.disk.open(to, OpenMode::Read)) {

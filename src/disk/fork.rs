@@ -8,8 +8,8 @@
 //! keep the files locked after the parent exits. To prevent that, a fork handler closes the files
 //! in the child. See [`Unshared`].
 //!
-//! Invariants: the handler uses only atomics and async-signal-safe system calls. Stonelog registers
-//! a file with the handler before it locks the file.
+//! Invariants: the handler uses only atomics and async-signal-safe system calls. Before Stonelog
+//! locks a file, it adds the file to the fork handler's registry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -21,7 +21,7 @@ pub(super) use self::other::Unshared;
 #[cfg(unix)]
 pub(super) use self::unix::Unshared;
 
-/// A forked child increments this counter, so its value differs from the parent's.
+/// A forked child increments this counter, so parent and child see different values.
 static GENERATION: AtomicU32 = AtomicU32::new(0);
 
 /// The process that opened a log.
@@ -82,8 +82,9 @@ mod unix {
     /// An open file that is closed automatically in a forked child.
     #[derive(Debug)]
     pub(in crate::disk) struct Unshared<T> {
-        // `_entry` must be dropped before `file`. Otherwise, another file could reuse the
-        // descriptor, and a forked child would close the wrong file.
+        // `_entry` must be dropped before `file`. Otherwise, the registry would still list the
+        // closed descriptor. If another file reused that descriptor, a forked child would close the
+        // wrong file.
         _entry: Entry,
         file: T,
     }
@@ -117,7 +118,8 @@ mod unix {
         }
     }
 
-    /// `BEGUN` is the number of forks that have started. `ENDED` is the number that have finished.
+    /// `BEGUN` is the number of forks that have started. `ENDED` is the number of forks that have
+    /// finished.
     static BEGUN: AtomicU32 = AtomicU32::new(0);
     static ENDED: AtomicU32 = AtomicU32::new(0);
 
@@ -128,7 +130,7 @@ mod unix {
     /// In `REGISTRY`, all elements at or after this index are unused.
     static UNUSED_FROM: AtomicUsize = AtomicUsize::new(0);
 
-    /// While this value exists, the file's bit is set in the registry.
+    /// A guard that keeps a file descriptor's bit set in `REGISTRY`.
     #[derive(Debug)]
     struct Entry {
         word: &'static AtomicU64,

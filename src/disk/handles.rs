@@ -22,8 +22,9 @@ use super::{
 #[derive(Debug)]
 pub struct Pool {
     limit: AtomicUsize,
-    /// The open files. A newly opened file goes to the back of the queue. If a file is too busy to
-    /// close, it also moves to the back. The queue may refer to files that were already dropped.
+    /// The open files. A newly opened file goes to the back of the queue. If a file cannot be
+    /// closed yet, it also moves to the back. The queue may refer to files that were already
+    /// dropped.
     open: Mutex<VecDeque<Weak<ClosingFile>>>,
 }
 
@@ -89,7 +90,8 @@ pub struct Closing {
 }
 
 impl Closing {
-    /// Wraps `disk`. Files without an [identity](DiskFile::identity) stay open.
+    /// Wraps `disk`. If [`identity`](DiskFile::identity) returns `None` for a file, the pool never
+    /// closes that file.
     pub fn new(disk: Arc<dyn Disk>, pool: Arc<Pool>) -> Closing {
         Closing { disk, pool }
     }

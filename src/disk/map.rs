@@ -20,8 +20,8 @@ use memmap2::MmapRaw;
 use super::maps::Counted;
 use super::raw;
 
-/// A read-only map of the first bytes of a file. Only the bytes below the published end can be
-/// read.
+/// A read-only map of the first bytes of a file. Reads must stay below the *published end*, a file
+/// position set by `Map::publish`.
 #[derive(Debug)]
 pub struct Map {
     raw: MmapRaw,
@@ -80,13 +80,13 @@ impl Map {
         raw::map_bytes(&self.raw, start..end)
     }
 
-    /// Tells the kernel to expect sequential access, which increases read-ahead.
+    /// Tells the kernel to expect sequential access. The kernel then increases read-ahead.
     pub fn advise_sequential(&self) {
         #[cfg(unix)]
         let _ = self.raw.advise(memmap2::Advice::Sequential);
     }
 
-    /// Tells the kernel to expect random access, which turns off read-ahead.
+    /// Tells the kernel to expect random access. The kernel then turns off read-ahead.
     pub fn advise_random(&self) {
         #[cfg(unix)]
         let _ = self.raw.advise(memmap2::Advice::Random);
@@ -171,7 +171,8 @@ mod tests {
         OsDisk.remove(&dir.path().join("file")).unwrap();
         assert_eq!(map.bytes(0..7), Some(&b"written"[..]));
 
-        // An invalid range never becomes an empty slice. A valid slice keeps the map alive.
+        // For an invalid range, `MapSlice::new` returns `None`, not an empty slice. A valid slice
+        // keeps the map alive.
         let map = std::sync::Arc::new(map);
         assert!(super::MapSlice::new(map.clone(), 0..2 << 20).is_none());
         let slice = super::MapSlice::new(map, 2..4).unwrap();

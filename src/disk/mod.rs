@@ -1,4 +1,4 @@
-//! The trait [`Disk`] gives the log access to files, the clock, the process id, and random numbers.
+//! The log uses the [`Disk`] trait to access files, the clock, the process id, and random numbers.
 //!
 //! The same log code runs on the real disk and on the simulated disk. The simulated disk can fail
 //! at any call. Invariant: only `disk/os/` uses `std::fs`.
@@ -104,13 +104,13 @@ pub trait DiskLock: Send + Sync + fmt::Debug {}
 /// and advice for the user. Any method may return `ErrorKind::Interrupted`. In that case, the
 /// caller retries.
 pub trait Disk: Send + Sync + fmt::Debug {
-    /// Opens an existing log directory. Returns a new disk, which can access only this directory.
+    /// Opens an existing log directory. Returns a new `Disk`, which can access only this directory.
     ///
     /// The new disk resolves paths relative to the directory's handle. So the log still finds its
     /// files after the directory is renamed, or after a `chdir`.
     ///
-    /// Inside the directory, the new disk follows no symbolic link and opens only regular files.
-    /// The new disk rejects paths outside of the directory.
+    /// Inside the directory, the new disk opens only regular files, and never follows symbolic
+    /// links. The new disk rejects paths outside of the directory.
     ///
     /// The default implementation returns `None`. The log then keeps using the original disk and
     /// path.
@@ -120,8 +120,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
     }
 
     /// Returns a view of this disk. Files created through the view get `mode` as their permissions.
-    /// The mode of new directories is derived from `mode`. Returns `None` if files have no mode on
-    /// this disk.
+    /// The mode of new directories is derived from `mode`. Returns `None` if this disk does not
+    /// support file modes.
     fn with_file_mode(&self, mode: u32) -> Option<Arc<dyn Disk>> {
         let _ = mode;
         None
@@ -166,7 +166,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Removes a name. The file is deleted when its last name is removed.
+    /// Unlinks `path`. The file is deleted when no hard link to it remains.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Deletes an empty directory. Returns `Unsupported` if the disk cannot delete directories.
@@ -272,8 +272,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         Ok(false)
     }
 
-    /// Returns the identity of the file. The log can close and reopen a file only if the file has
-    /// an identity.
+    /// Returns the identity of the file. If the result is `None`, the log cannot close the file and
+    /// reopen it later.
     fn identity(&self) -> io::Result<Option<FileIdentity>> {
         Ok(None)
     }

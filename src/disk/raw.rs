@@ -1,5 +1,5 @@
-//! The only `unsafe` code of the crate. It reads memory maps, and protects files when the process
-//! is forked.
+//! The only `unsafe` code of the crate. This module reads memory maps, and protects files when the
+//! process is forked.
 //!
 //! Each function states why it is sound. All other modules in `disk/` contain only safe code.
 #![expect(unsafe_code, reason = "the only module with unsafe code")]
@@ -11,8 +11,8 @@ use memmap2::MmapRaw;
 
 /// Returns the bytes of `map` in `range`, or `None` if the range is out of bounds.
 ///
-/// The bytes in `range` must stay in the file, unchanged, while the returned slice exists. The
-/// compiler cannot check this rule. The callers of [`Map::publish`](super::Map::publish) must
+/// While the returned slice exists, its bytes must not be overwritten or truncated from the file.
+/// The compiler cannot check this rule. The callers of [`Map::publish`](super::Map::publish) must
 /// follow the rule.
 #[inline]
 pub(super) fn map_bytes(map: &MmapRaw, range: Range<usize>) -> Option<&[u8]> {
@@ -32,7 +32,7 @@ pub(super) struct Slice<Owner> {
 }
 
 impl<Owner> Slice<Owner> {
-    /// Stores the bytes that `select` returns.
+    /// Creates a `Slice`. The callback `select` chooses which bytes to borrow from `owner`.
     #[inline]
     pub(super) fn new(owner: Arc<Owner>, select: impl FnOnce(&Owner) -> Option<&[u8]>) -> Option<Self>
     where
@@ -80,9 +80,10 @@ pub(super) fn on_fork(
     }
 }
 
-/// Closes a file without freeing its descriptor: `number` then refers to the directory `/`. The
-/// descriptor can no longer read, write, or lock. After a plain `close`, an unrelated file could
-/// reuse the descriptor. Dropping the original `File` would close that unrelated file.
+/// Redirects the file descriptor `number` to the directory `/`. This closes the file, but keeps the
+/// descriptor allocated. The descriptor can no longer read, write, or lock. If this function only
+/// called `close`, an unrelated file could get the same descriptor number. Dropping the original
+/// `File` would close that unrelated file.
 ///
 /// Call this function only in a forked child, and do not use the descriptor afterwards. The
 /// function is async-signal-safe.

@@ -2,8 +2,9 @@
 //! A seed determines all random choices.
 //!
 //! This file simulates the machine: steps, crashes, handles, locks, faults, the clock, and random
-//! numbers. `medium` simulates the names and bytes of files. `loss` decides which changes survive a
-//! power loss. The disk knows nothing about logs, and guarantees only what real disks guarantee.
+//! numbers. The `medium` module simulates the names and bytes of files. The `loss` module decides
+//! which changes survive a power loss. The disk knows nothing about logs, and guarantees only what
+//! real disks guarantee.
 //!
 //! Invariants:
 //!
@@ -79,7 +80,7 @@ const TICK_MILLIS: u64 = 10;
 /// A simulated disk. A clone refers to the same disk.
 ///
 /// Relative paths start at the root, so `a/./b`, `/a/b`, and `a/c/../b` are the same path. The root
-/// directory always exists. Only files can be renamed and removed.
+/// directory always exists. Directories cannot be renamed or removed.
 ///
 /// A change is *pending* until it is synced. A pending change is visible to readers, but a power
 /// loss can undo it. [`DiskFile::sync`] makes a file's bytes and length durable, and
@@ -171,8 +172,7 @@ impl SimDisk {
         self.state().tick_millis = tick;
     }
 
-    /// Sets the clock, in milliseconds since the Unix epoch. The new time may be earlier than the
-    /// current time.
+    /// Sets the clock, in milliseconds since the Unix epoch. You can also move the clock backwards.
     pub fn set_now_millis(&self, millis: u64) {
         self.state().millis = millis;
     }
@@ -251,9 +251,9 @@ impl SimDisk {
     }
 
     /// A hash of the disk's visible content: names, lengths, and bytes. The hash does not show how
-    /// much space is used, or which changes are still pending. Right after a power loss, two disks
-    /// with equal digests are equivalent. Exception: with [`UnwrittenBytes::Stale`], the next power
-    /// loss can leave different stale bytes on each disk.
+    /// much space is used, or which changes are still pending. Right after a power loss, nothing is
+    /// pending, so two disks with the same hash are equivalent. Exception: with
+    /// [`UnwrittenBytes::Stale`], the next power loss can leave different stale bytes on each disk.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.state().medium.digest(false)
@@ -286,8 +286,8 @@ impl SimDisk {
         state.has_lied = false;
     }
 
-    /// Sets the disk's capacity in bytes. Files use space in whole pages of 4096 bytes. With
-    /// `None`, the limit is 4 GiB.
+    /// Sets the disk's capacity in bytes. With `None`, the capacity is 4 GiB. Space is allocated in
+    /// 4096-byte pages.
     ///
     /// Only written or reserved pages count toward the capacity. File names and holes take no
     /// space. If only a part of a write fits, the disk saves that part. If no byte fits, the write
@@ -305,8 +305,8 @@ impl SimDisk {
 
     // ---- trace -------------------------------------------------------------------------------
 
-    /// `true` starts recording every step. `false` stops the recording and deletes the recorded
-    /// steps.
+    /// If `on` is `true`, the disk starts to record every step. Otherwise, it stops recording and
+    /// deletes the recorded steps.
     pub fn record_trace(&self, on: bool) {
         let mut state = self.state();
         state.trace = on.then(|| state.trace.take().unwrap_or_default());
@@ -458,8 +458,7 @@ impl State {
         match fate {
             Fate::Proceed | Fate::False => self.medium.write(file, bytes, position),
             Fate::Short => {
-                // Write at least one byte. If a real disk cannot write anything, it returns an
-                // error.
+                // Write at least one byte. A real disk would return an error instead of `Ok(0)`.
                 let count = 1 + self.chance.below_length(bytes.len().saturating_sub(1));
                 self.medium.write(file, bytes.get(..count).unwrap_or(bytes), position)
             }

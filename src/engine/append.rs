@@ -150,8 +150,8 @@ impl Core {
             Obstacle::Unwritten(bytes) => self.relieve(bytes),
             Obstacle::NoSpaceReserved(space) => match space.store.reserve(space.end, space.most) {
                 // The log reserves extra space so that crash recovery can copy the newest records.
-                // The disk is too full for that reservation. Commit now, so that recovery would
-                // have fewer records to copy.
+                // The disk is too full for that reservation. So commit now. After a commit,
+                // recovery has fewer records to copy and needs less space.
                 Err(error) if error.is_no_space() && space.or_commit => self.commit_now(),
                 reserved => self.or_remove_files(reserved),
             },

@@ -80,7 +80,8 @@ impl Core {
     }
 
     /// Starts a sync of all records and values that were added before this call. The returned
-    /// `Group` reports the result. The returned `Work` says which operation the group waits for.
+    /// `Group` reports the result. The returned `Work` says whether the group waits for records or
+    /// for named values.
     pub(crate) fn start_sync(&self) -> Result<(Arc<Group>, Work)> {
         self.values.take_lost().map_or(Ok(()), Err)?;
         if !self.values.is_idle() {

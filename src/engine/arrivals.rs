@@ -2,15 +2,15 @@
 //!
 //! After a commit, the waiting threads wake up, and most of them immediately append again. If the
 //! fastest thread started the next commit immediately, only about half of the threads could join
-//! that commit. So each thread waits briefly for the others. The thread that joins last runs the
-//! commit.
+//! that commit. So each thread waits briefly for the others. The commit is run by the last thread
+//! that joins.
 //!
 //! Invariants: this module decides only when a commit starts, not which records the commit
 //! contains. The maximum delay is twice the duration of the last commit, capped at 1 ms.
 //!
-//! [`Plan`] decides how many threads a commit waits for, and does not use a clock. A thread
-//! *arrives* when it starts to wait for a commit. [`Arrivals`] counts these threads, and sets the
-//! deadline for the wait.
+//! [`Plan`] decides how many threads to wait for. It does not use a clock. A thread *arrives* when
+//! it starts to wait for a commit. [`Arrivals`] counts these threads, and sets the deadline for the
+//! wait.
 
 #![expect(
     clippy::disallowed_types,
@@ -29,8 +29,8 @@ use crate::sync::time::Instant;
 const LONGEST: Duration = Duration::from_millis(1);
 /// A backoff lasts for at most this many commits. See `Plan::penalty`.
 const MOST_SKIPPED: u32 = 64;
-/// A commit waits for at most this many threads. Waking more threads would take about as long as a
-/// sync. So the sync starts while the remaining threads are still waking up.
+/// A commit waits for at most this many threads. Waiting for more threads to wake up would take
+/// about as long as the sync itself. So the sync starts without them.
 const ENOUGH: u64 = 32;
 
 /// Decides when the next commit starts.
@@ -42,8 +42,8 @@ struct Plan {
     /// commit starts without a delay.
     expected: u64,
     /// The length of the backoff, in commits. A delay is wasted if too few threads join the commit.
-    /// After a wasted delay, `penalty` is doubled, and that number of commits skip the delay. After
-    /// a useful delay, `penalty` is halved.
+    /// After a wasted delay, `penalty` is doubled, and the next `penalty` commits start without a
+    /// delay. After a useful delay, `penalty` is halved.
     penalty: u32,
     /// The number of commits that remain in the current backoff.
     skipped: u32,
@@ -52,7 +52,7 @@ struct Plan {
 impl Plan {
     /// Returns the plan for the next commit. Assumes that all threads from the previous commit will
     /// append again. `taken` is the value of `Arrivals::count` when the previous commit started.
-    /// `arrived` is the current value.
+    /// `arrived` is the current value of that counter.
     fn next(self, taken: u64, arrived: u64) -> Plan {
         let came = taken.saturating_sub(self.taken);
         let wanted = self.expected.saturating_sub(self.taken);
@@ -150,8 +150,9 @@ impl Arrivals {
 mod tests {
     use super::*;
 
-    /// Returns the plan after one commit. `covered` is the number of threads that arrived before
-    /// the commit started. `since` is the number that arrived while it was running.
+    /// Simulates one commit, and returns the `Plan` for the next commit. `covered` is the number of
+    /// threads that arrived before the commit started. `since` is the number of threads that
+    /// arrived during the commit.
     fn after(covered: u64, since: u64) -> Plan {
         Plan::default().next(covered, covered + since)
     }
@@ -188,8 +189,8 @@ mod tests {
         }
     }
 
-    /// Returns the plan after a commit that expected four threads. `came` counts the threads that
-    /// arrived.
+    /// Simulates a commit that waits for four threads, and returns the next plan. `came` counts the
+    /// threads that arrived.
     fn four_expected(mut plan: Plan, came: u64) -> Plan {
         (plan.taken, plan.expected) = (100, 104);
         plan.next(100 + came, 104)

@@ -1,9 +1,9 @@
 //! The background work of one log.
 //!
 //! Each log has four background tasks, which run on the shared [`threads`](crate::engine::threads).
-//! The `commit` task commits records, and the `values` task writes named values. `keep` prepares,
-//! seals, and removes segments. `write` writes buffered records to the store. With a simulated
-//! disk, the program's own threads run these tasks at random times.
+//! The `commit` task commits records, and the `values` task writes named values. The `keep` task
+//! prepares, seals, and removes segments. The `write` task writes buffered records to the store.
+//! With a simulated disk, the program's own threads run these tasks at random times.
 //!
 //! Invariant: a task may run at any time, even after the log was closed. In a closed log, a task
 //! has nothing to do.
@@ -75,8 +75,8 @@ pub(crate) fn run(core: &Arc<Core>, job: impl FnOnce() -> Result<()> + Send + 's
     let users = core.tasks.users.clone();
     jobs(core).run_beside(move || {
         let _using = users.enter();
-        // Dropping `_using` signals that this thread no longer uses `Core`. `running` holds a
-        // reference to `Core`, so it must be dropped first. Declare `running` after `_using`,
+        // Dropping `_using` signals that this thread no longer uses `Core`. So `running`, which
+        // holds a reference to `Core`, must be dropped first. Declare `running` after `_using`,
         // because Rust drops local variables in reverse order.
         let running = running;
         running.settle(&job());
@@ -84,7 +84,7 @@ pub(crate) fn run(core: &Arc<Core>, job: impl FnOnce() -> Result<()> + Send + 's
     group
 }
 
-/// Returns the `Task` used to send jobs to the thread pool. A read-only log has no pool until its
+/// Returns the `Task` that sends jobs to the thread pool. A read-only log has no pool until its
 /// first job.
 fn jobs(core: &Core) -> &Task {
     core.tasks.jobs.get_or_init(|| {
@@ -94,7 +94,7 @@ fn jobs(core: &Core) -> &Task {
     })
 }
 
-/// A running job. If the job panics, its group gets an error.
+/// A running job. If the job panics, the callers that wait on `group` get an error.
 struct Running {
     core: Arc<Core>,
     group: Arc<Group>,
@@ -116,8 +116,8 @@ impl Drop for Running {
 
 fn commit(core: &Core) {
     if core.has_uncommitted() {
-        // The error can be ignored here. The waiting threads receive it through their `Group`. It
-        // also poisons the log, so future calls will fail.
+        // The error can be ignored here. The waiting threads receive it through their `Group`. The
+        // error also poisons the log, so future calls will fail.
         let _ = core.commit_now();
     }
 }
@@ -137,7 +137,7 @@ fn keep(core: &Core) {
 }
 
 fn write(core: &Core) {
-    // Ignore the error: it poisons the log, so the next append will report it.
+    // Ignore the result. A failed write poisons the log, so the next append will report the error.
     let _ = core.write_ahead();
 }
 

@@ -2,7 +2,8 @@
 //!
 //! While a background thread uses a log, the log's files stay open, and the filesystem cannot be
 //! unmounted. So when the log's last handle is dropped, `drop` waits for the background threads.
-//! Invariant: a background thread that drops the last handle never waits for itself.
+//! Invariant: if a background thread drops the last handle, `drop` waits only for the other
+//! threads.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,8 +15,8 @@ use crate::sync::thread::{self, ThreadId};
 /// A background thread can call the application's `Waker`, which might block until `drop` returns.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The background threads that are using a log. `state` is locked only briefly. It is a `std`
-/// mutex, even in `shuttle` tests.
+/// The background threads that are using a log. The mutex `state` is locked only briefly. It is
+/// always a `std::sync::Mutex`, even in `shuttle` tests.
 #[derive(Default)]
 pub(crate) struct Users {
     state: Mutex<State>,

@@ -9,9 +9,9 @@
 //! sync covers only the records that were written before the sync started. After a failed sync, the
 //! log acknowledges no more records.
 //!
-//! One of the waiting callers runs the commit. Using a background thread instead would cost two
-//! context switches per record. If no caller is waiting, a background thread writes the records.
-//! See docs/decisions/0015-a-scribe-writes-ahead.md.
+//! Using a background thread as the leader would cost two context switches per record. If no caller
+//! is waiting, a background thread writes the records. See
+//! docs/decisions/0015-a-scribe-writes-ahead.md.
 //!
 //! A thread that takes several locks must take them in this order: `manifest`, `sync_stage`,
 //! `write_stage`, `tail`.
@@ -287,8 +287,8 @@ impl Core {
     }
 
     /// Writes a mark after the last record, without a sync. A mark is an empty frame that means
-    /// "all records before this frame are durable". Crash recovery and followers in other processes
-    /// use this information. The next frame overwrites the mark.
+    /// "all records before this frame are durable". Marks are read during crash recovery, and by
+    /// followers in other processes. The next frame overwrites the mark.
     fn leave_mark(&self, stage: &WriteStage, end: u64) {
         let Some((store, position, ordinal)) = &stage.mark_place else { return };
         if !stage.dirty.is_empty() || self.durable_end() != end {
@@ -411,9 +411,9 @@ impl Core {
     /// the remaining records with [`Core::sync_written`]. If `change` succeeds, all waiting
     /// `append` calls return `Ok`. They return `Ok` even for records that `change` removed.
     ///
-    /// The caller must hold the manifest lock, because `append` uses that lock to wait until this
-    /// function returns. If an error leaves the files in an unknown state, this function poisons
-    /// the log.
+    /// The caller must hold the manifest lock. New `append` calls block on that lock while this
+    /// function runs. If an error leaves the files in an unknown state, this function poisons the
+    /// log.
     pub(crate) fn while_written<T>(
         &self,
         change: impl FnOnce(&mut WriteStage) -> Result<T, Failure>,
@@ -442,8 +442,7 @@ impl Core {
         drop(wakes);
         let outcome = outcome.map_err(|failure| self.failed(failure));
         if outcome.is_err() {
-            // A successful `change` syncs the written records. After a failure, sync them here
-            // instead.
+            // Normally, `change` syncs the written records. It failed, so sync the records here.
             let _ = self.commit_now();
         }
         // Wake a waiting thread, if any, to lead the next commit.
@@ -474,8 +473,8 @@ struct Leader<'a> {
     sync: Option<MutexGuard<'a, ()>>,
     /// Becomes `true` when the commit or write ends, with or without an error. If it is still
     /// `false` on drop, the commit or write panicked. `thread::panicking()` cannot replace this
-    /// flag. That function also returns `true` if a destructor runs a commit during an unrelated
-    /// panic.
+    /// flag. During an unrelated panic, a destructor may run a commit, and that commit would
+    /// wrongly count as panicked.
     done: bool,
 }
 

@@ -45,9 +45,9 @@ pub(crate) struct Counters {
 /// The background tasks of a log. The module `background` describes each task.
 #[derive(Default)]
 pub(crate) struct Tasks {
-    /// Commits records if no caller runs the commit itself.
+    /// Commits records, unless a caller's thread runs the commit.
     pub(crate) commit: Arc<Task>,
-    /// Writes named values if no caller writes them itself.
+    /// Writes named values, unless a caller's thread writes them.
     pub(crate) values: Arc<Task>,
     /// Seals segments, prepares new ones, and removes files.
     pub(crate) keep: Arc<Task>,
@@ -86,7 +86,7 @@ pub(crate) struct Core {
     pub(crate) opened_end: u64,
     /// The offset after the last written record.
     pub(crate) written_end: AtomicU64,
-    /// Whether retention needs to run again, because more records may have expired.
+    /// Whether more records may have expired. If so, retention needs to run again.
     pub(crate) may_expire: AtomicBool,
     /// The result of the last retention check: all records below this offset have expired.
     pub(crate) expired_end: AtomicU64,
@@ -235,7 +235,7 @@ impl Core {
         Ok(())
     }
 
-    /// Wakes all followers. The caller must hold no lock.
+    /// Wakes all followers. The caller must not hold any lock.
     pub(crate) fn wake_followers(&self) {
         let mut wakes = self.wakes();
         wakes.add(self.followers.all());
@@ -250,8 +250,9 @@ impl Core {
         self.durable_end.load(Ordering::Acquire)
     }
 
-    /// Whether the record can be read without disk I/O. Returns `true` only for memory-mapped
-    /// records that this process wrote recently. Those records are still in the page cache.
+    /// Whether the record can be read without disk I/O. Returns `true` only if the record is
+    /// memory-mapped and was recently written by this process. Recent records are still in the page
+    /// cache.
     pub(crate) fn has_in_memory(&self, offset: u64) -> bool {
         offset >= self.opened_end
             && self.view.load().segment_of(offset).is_some_and(|segment| segment.is_mapped_and_unsealed())

@@ -136,8 +136,8 @@ impl Group {
         next
     }
 
-    /// Registers a waiter. If the group already has a result, returns the result instead. Pass
-    /// `again = true` if the waiter may already be registered, to avoid a duplicate.
+    /// Registers a waiter. If the group already has a result, returns the result instead. If the
+    /// waiter may already be registered, pass `again = true` to avoid a duplicate.
     pub(crate) fn register(&self, waiter: Waiter, again: bool) -> Option<Result<()>> {
         let mut state = self.state();
         if state.outcome.is_none() {
@@ -154,8 +154,8 @@ impl Group {
     }
 
     /// Parks the calling thread. Call `register` first. Only one thread per group parks with a
-    /// timeout, because timers are expensive. That thread wakes up after `time`, and can run the
-    /// commit.
+    /// timeout, because timers are expensive. When the timeout (`time`) expires, that thread wakes
+    /// up and can run the commit.
     pub(crate) fn nap(&self, time: Duration) {
         if self.has_timer.swap(true, Ordering::SeqCst) {
             return thread::park();

@@ -73,7 +73,7 @@ impl Core {
 
     /// Seals full segments, creates spare segments, and reserves disk space. The log does this work
     /// in advance, so that `append` does not have to wait. Writes all manifest edits in one batch.
-    /// A blocked `append` sets `needed` to the number of spare segments that it requires.
+    /// If the caller is a blocked `append`, `needed` says how many spare segments it requires.
     ///
     /// # Errors
     /// Returns [`Error::NoSpace`] if the disk has no room for the required spare segments.
@@ -246,7 +246,8 @@ impl Core {
     }
 
     /// Writes a segment's index. Ignores most errors, because the index can be rebuilt from the
-    /// store. But a sync error is returned, because other files may have lost data too.
+    /// store. Returns only sync errors, because a failed sync can mean that other files have lost
+    /// data too.
     pub(crate) fn write_index_of(&self, segment: &Segment, seal: Seal, durable: bool) -> Result<(), Failure> {
         let count = u32::try_from(seal.next_offset.saturating_sub(segment.base)).unwrap_or(u32::MAX);
         match segment.write_index(count, seal.length, durable) {

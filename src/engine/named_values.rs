@@ -39,8 +39,8 @@ struct Queue {
     /// Tells the callers whether the changes in `waiting` were written successfully.
     group: Arc<Group>,
     writing: Option<(Changed, Arc<Group>)>,
-    /// Whether the queue contains a lazy change. A change is lazy if its caller does not wait until
-    /// it is written.
+    /// Whether the queue contains a lazy change. "Lazy" means that the caller does not wait for the
+    /// write.
     lazy: bool,
     /// The error that caused the log to discard lazy changes. The next `sync` returns this error.
     lost: Option<Error>,
@@ -133,7 +133,7 @@ impl Values {
         queue.waiting.is_empty() && queue.writing.is_none()
     }
 
-    /// If the log discarded lazy changes because of an error, removes and returns that error.
+    /// Returns and clears the error saved in the queue's `lost` field.
     pub(crate) fn take_lost(&self) -> Option<Error> {
         lock(&self.queue).lost.take()
     }

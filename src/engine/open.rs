@@ -29,7 +29,8 @@ use crate::segment::store::{FIRST_FRAME, Store};
 use crate::segment::{self, Place, SealedEnd, Segment};
 use crate::sync::thread;
 
-/// The maximum number of attempts to read the files while another process changes the directory.
+/// The maximum number of attempts to read the log's files. A retry is needed if another process
+/// changes the files during an attempt.
 const MOST_ATTEMPTS: usize = 64;
 
 /// An opened log, before its background tasks start.
@@ -337,8 +338,8 @@ fn read_only(
         }
     }
     for placed in assessment.placed.iter().filter(|placed| placed.base < end) {
-        // Use the length that the scan found, because the writer may change the file's length at
-        // any time.
+        // The writer may resize the file at any time. So take the length from the scan, not from
+        // the file.
         let length = placed.runs.last().map_or(FIRST_FRAME, |run| {
             if run.has_unfinished_batch() { run.positions.end } else { run.whole_position }
         });

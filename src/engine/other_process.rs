@@ -89,9 +89,9 @@ impl Files {
             };
             let base = match segment.base {
                 Some(base) => Some(base),
-                // A segment normally begins where the previous segment ends. A mismatch means that
-                // the log was truncated. In that case, ignore the segment until its first offset
-                // appears in the MANIFEST.
+                // A segment normally begins where the previous segment ends. If it begins at
+                // another offset, the log was truncated. In that case, ignore the segment until its
+                // first offset appears in the MANIFEST.
                 None => other_process::base_of(&store)?
                     .filter(|base| *base == read_end(&self.growing, &self.state)),
             };
@@ -134,8 +134,7 @@ impl Files {
         self.growing.iter_mut().for_each(|growing| growing.prove(end));
     }
 
-    /// Returns the segments for readers. If a segment in the old list `before` is unchanged, it is
-    /// reused.
+    /// Returns the segments for readers. Reuses unchanged segments from the old list (`before`).
     pub(crate) fn segments(&self, place: &Arc<Place>, before: &[Arc<Segment>]) -> Vec<Arc<Segment>> {
         let state = &self.state;
         let sealed = state.sealed().map(|(id, segment, seal)| (id, segment.base, seal));

@@ -2,8 +2,8 @@
 //!
 //! The module [`other_process`](crate::engine::other_process) reads the files. Invariants: a record
 //! is visible only after the files prove that it is durable. After a truncation, new records can
-//! reuse the offsets of removed records. A reader created before the truncation returns an error
-//! instead of these new records.
+//! reuse the offsets of removed records. If a reader was created before the truncation, it returns
+//! an error instead of these new records.
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ use crate::sync::thread;
 const MOST_ATTEMPTS: usize = 64;
 
 impl Core {
-    /// Checks once whether another process has changed the files. Does nothing if this process
-    /// writes the log.
+    /// Checks once whether another process has changed the files. Does nothing if the log was
+    /// opened for writing.
     pub(crate) fn refresh(&self) -> Result<()> {
         let Some(live) = &self.live else { return Ok(()) };
         let mut attempt = 0;
@@ -43,8 +43,9 @@ impl Core {
         }
     }
 
-    /// Like `refresh`, but does nothing if `live.files` is not set yet. Readers call this method
-    /// after an error, to learn whether a file is damaged or was deleted by the writer.
+    /// Like `refresh`, but does nothing if `live.files` is not set yet. A read can fail because the
+    /// file is damaged, or because the writer deleted it. Readers call this method to distinguish
+    /// the two cases.
     pub(crate) fn refresh_known(&self) {
         if self.live.as_ref().is_some_and(|live| lock(&live.files).is_some()) {
             // Ignore an error from `refresh`. The calling reader already has its own error to
@@ -89,8 +90,8 @@ impl Core {
             self.values.replace(&files.state.meta);
         }
         if let Some(cut) = cut {
-            // Call `note` again, because a reader may have loaded an old segment after the first
-            // call.
+            // Report the truncation again, because a reader may have loaded an old segment after
+            // the first report.
             self.truncations.note(cut);
             wakes.add(self.followers.all());
         }

@@ -2,7 +2,7 @@
 //!
 //! A background task deletes the files, because deleting a 64 MiB file takes about ten
 //! milliseconds. Invariants: a file enters the queue only when the durable MANIFEST no longer lists
-//! it. After a crash, reopening the log deletes any leftover files. The log deletes all queued
+//! it. After a crash, the next `Log::open` deletes any leftover files. The log deletes all queued
 //! files before it reports a full disk.
 
 use std::sync::Arc;

@@ -60,8 +60,8 @@ impl Core {
         Ok(by_records.max(by_age).max(by_bytes).min(end))
     }
 
-    /// Returns where the log must start in order to fit into `most` bytes. Only whole segments can
-    /// be removed.
+    /// Returns the first offset to keep, so that the log fits into `most` bytes. Only whole
+    /// segments can be removed.
     fn first_within(&self, most: u64) -> u64 {
         let view = self.view.load();
         let mut bytes: u64 = view.segments.iter().map(|segment| segment.bytes()).sum();
@@ -76,9 +76,9 @@ impl Core {
         first
     }
 
-    /// Returns the first offset to keep. The result is normally `expired`. It is lower than
-    /// `expired` if a consumer keeps expired records with `Consumer::hold`. `Retention::held`
-    /// limits how many records a consumer can keep.
+    /// Returns the first offset to keep. The result is normally `expired`. The result is lower if
+    /// `Consumer::hold` protects some expired records. `Retention::held` limits how many records a
+    /// consumer can keep.
     fn held_back(&self, expired: u64) -> Result<u64> {
         let Some((position, consumer)) = self.holds().into_iter().min() else { return Ok(expired) };
         if position >= expired || mutant::on(Mutant::RetainPastHold) {

@@ -1,8 +1,8 @@
 //! A snapshot for a backup: the state of a log at one point in time.
 //!
-//! Invariants: a snapshot contains every record that was durable when the snapshot was taken. If a
-//! named value in the snapshot depends on a record, the snapshot contains that record too. The
-//! records in a snapshot never change.
+//! Invariants: a snapshot contains every record that was durable when the snapshot was taken. If
+//! the snapshot contains a named value, it also contains the records appended before that value was
+//! set. The records in a snapshot never change.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -76,7 +76,7 @@ impl Core {
         Ok(Snapshot::new(state, tails, end, end))
     }
 
-    /// Takes a snapshot while another process may write to the log. The snapshot includes all
+    /// Takes a snapshot, even if another process is writing to the log. The snapshot includes all
     /// complete batches, even if they are not known to be durable. The reason is that the writer
     /// may already have acknowledged them. Also, a named value may depend on the records in these
     /// batches. Like crash recovery, this function ignores an incomplete batch at the end.
@@ -158,7 +158,7 @@ impl Snapshot {
         Snapshot { state, growing }
     }
 
-    /// Returns the snapshot that a finished backup contains.
+    /// Creates a snapshot from the `state` of a finished backup.
     #[cfg(feature = "object-store")]
     pub(crate) fn of_backup(state: State) -> Snapshot {
         Snapshot { state, growing: BTreeSet::new() }
@@ -199,8 +199,8 @@ impl Snapshot {
     }
 }
 
-/// Returns the byte position of the record at `offset` in its store. Writes no index file, because
-/// another process may be writing the log.
+/// Returns the byte position of the record at `offset` in its store. Does not write an index file,
+/// because another process may be writing to the log.
 fn position_of(place: &Place, id: u64, base: u64, sealed: SealedEnd, offset: u64) -> Result<u64> {
     let (disk, directory) = (place.disk.clone(), place.directory.clone());
     let place = Place { disk, directory, uuid: place.uuid, writable: false, use_maps: false };

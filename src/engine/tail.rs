@@ -35,9 +35,9 @@ use chunk::FrameAt;
 
 /// When this many encoded bytes are buffered, the log writes them without waiting for a commit.
 const WRITE_EVERY_BYTES: u64 = if EXPLORED { 128 } else { 1 << 20 };
-/// The maximum number of buffered bytes. If the buffers are empty, the log accepts even a batch
-/// that exceeds this limit. The limit excludes the bytes of a write in progress. So the total
-/// memory use can reach twice the limit.
+/// The maximum number of buffered bytes. A single batch may exceed this limit if the buffers are
+/// empty. Bytes that are being written do not count towards the limit. So the total memory use can
+/// reach twice the limit.
 pub(crate) const MOST_PENDING_BYTES: u64 = if EXPLORED { 256 } else { 3 << 19 };
 /// The maximum number of full segments that wait to be sealed. At this limit, the log starts no new
 /// segment. A log has at most eight unsealed segments: four full, one active and three spare.
@@ -132,9 +132,9 @@ pub(crate) struct Space {
     pub(crate) store: Arc<Store>,
     pub(crate) end: u64,
     pub(crate) most: u64,
-    /// Whether to try a commit if the disk is too full for this reservation. After a crash,
-    /// recovery uses the reserved space for a copy of the newest records. A commit reduces the
-    /// number of records to copy, so less space is needed.
+    /// If `true`, the log tries a commit when a full disk prevents reserving the space. After a
+    /// crash, recovery uses the reserved space for a copy of the newest records. A commit reduces
+    /// the number of records to copy, so less space is needed.
     pub(crate) or_commit: bool,
 }
 
@@ -169,7 +169,7 @@ pub(crate) struct Tail {
     /// log could fail on a full disk.
     pub(crate) has_ballast: bool,
     appended: bool,
-    /// Counters for `stats`, which start at 0 when the log is opened.
+    /// Counters for `stats`. Each counter starts at 0 when the log is opened.
     accepted_records: u64,
     accepted_bytes: u64,
 }
@@ -222,7 +222,7 @@ impl Tail {
         self.pending_bytes >= WRITE_EVERY_BYTES
     }
 
-    /// Whether the buffers are too full to take `bytes` more bytes.
+    /// Whether the buffers are too full for a batch of size `bytes`.
     pub(crate) fn is_full(&self, bytes: u64) -> bool {
         self.pending_bytes > 0 && self.pending_bytes + bytes > MOST_PENDING_BYTES
     }
@@ -240,9 +240,9 @@ impl Tail {
     }
 
     /// Returns how many spare segments to create, and how many bytes to preallocate in each. Before
-    /// the first append, a log gets only the minimum number (`needed`). This saves space if a
-    /// process opens many idle logs. After a log has filled a quarter of a segment, the number of
-    /// spare segments rises to `MOST_SPARES`.
+    /// the first append, a log gets only as many spare segments as the caller requests in `needed`.
+    /// This saves space if a process opens many idle logs. After a log has filled a quarter of a
+    /// segment, the number of spare segments rises to `MOST_SPARES`.
     pub(crate) fn wants_spares(&self, needed: usize) -> (usize, u64) {
         let (spares, reserve) =
             if self.grows { (MOST_SPARES, SPARE_RESERVE) } else { (FIRST_SPARES, FIRST_RESERVE) };
@@ -255,8 +255,9 @@ impl Tail {
         )
     }
 
-    /// Whether the log has at least `needed` spare segments. Returns `false` if too many full
-    /// segments wait to be sealed, or if no space is reserved for the next MANIFEST.
+    /// Whether the log has at least `needed` spare segments. Even with enough spares, returns
+    /// `false` if too many full segments are still unsealed, or if no space is reserved for the
+    /// next MANIFEST.
     pub(crate) fn has_spares(&self, needed: usize) -> bool {
         self.spares.len() >= needed && self.rolled.len() < MOST_ROLLED && self.has_ballast
     }
@@ -317,8 +318,8 @@ impl Tail {
             }
         }
         self.grows |= self.active.is_some();
-        // Check that at least `u32::MAX` offsets remain. A segment has fewer than `u32::MAX`
-        // records, so no offset in the new segment can overflow.
+        // Check that `next_offset` can still grow by `u32::MAX`. A segment has fewer than
+        // `u32::MAX` records, so no offset in the new segment can overflow.
         if self.next_offset > LARGEST_END - u64::from(u32::MAX) {
             return Err(Error::InvalidOption {
                 option: "offset",
@@ -349,8 +350,8 @@ impl Tail {
     }
 
     /// Crash recovery needs disk space to copy the newest records. On a full disk, recovery gets
-    /// that space by deleting the last spare segment. So that spare segment must be large enough to
-    /// hold those records. If the segment is too small, this function returns how much space to
+    /// that space by deleting the last spare segment. This segment must therefore be large enough
+    /// for the copy. If the segment is too small, this function returns how much space to
     /// preallocate.
     #[inline]
     fn lacks_for_recovery(&self, bytes: u64) -> Option<Space> {
@@ -473,8 +474,8 @@ impl Tail {
 
     /// Removes and returns all encoded records. Moves the empty buffers from `emptied` to the tail,
     /// which reuses them. For a commit, pass `close_group = true`, so that records appended after
-    /// this call join a new group. Call this function only once per write, because locking the tail
-    /// blocks `append`.
+    /// this call join a new group. Call this function only once per write, because `append` must
+    /// wait while the tail is locked.
     pub(crate) fn take(&mut self, close_group: bool, emptied: &mut Buffers) -> Taken {
         emptied.0.drain(..).for_each(|buffer| self.recycled.keep(buffer));
         self.pending_bytes = 0;
@@ -578,8 +579,8 @@ const fn most_time_bytes(records: usize) -> u64 {
     (records as u64 / frame::TIMED_EVERY as u64 + 2) * frame::TIME_BYTES as u64
 }
 
-/// Whether the average frame in a batch has at least 1 KiB. The same thread should encode and write
-/// large frames, because encoding leaves the bytes in that thread's CPU cache.
+/// Whether a batch's average frame size is at least 1 KiB. The thread that encodes large frames
+/// should also write them, because the bytes are still in its CPU cache.
 #[inline]
 pub(crate) fn are_large(bytes: u64, records: usize) -> bool {
     const LARGE_FRAME: u64 = 1 << 10;

@@ -39,8 +39,8 @@ const MOST_STUCK: usize = if EXPLORED { 1 } else { 512 };
 /// A worker ends after it was idle for this long.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// A background task. The method `demand` schedules the task. Any thread can call it, even while
-/// holding a lock.
+/// A background task. The method `demand` schedules the task. Any thread can call `demand`, even
+/// while holding a lock.
 pub(crate) struct Task {
     /// A combination of [`DEMANDED`], [`ACTIVE`] and [`TIMED`].
     state: AtomicU32,

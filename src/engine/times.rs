@@ -24,8 +24,8 @@ impl Core {
     /// Returns the timestamp for the current write.
     pub(crate) fn time_of_write(&self, stage: &mut WriteStage) -> u64 {
         let now = self.options.disk.now_nanos();
-        // Use the cached timestamp if there is one. Otherwise, for example after opening the log,
-        // read the timestamp from the files.
+        // Use the cached timestamp if there is one. Otherwise, read the timestamp from the files.
+        // For example, a newly opened log has no cached timestamp.
         let last = stage.last_nanos.unwrap_or_else(|| self.last_time());
         if now.saturating_add(SMALL_STEP_NANOS) < last && !std::mem::replace(&mut stage.is_behind, true) {
             let seconds = (last - now) / 1_000_000_000;

@@ -88,8 +88,8 @@ impl Core {
             return self.edit(manifest, edits);
         }
         // Commit the records below `offset` before removing them. Otherwise, a crash could lose
-        // these records but keep the truncation. The log would start at `offset`, but end before
-        // `offset`.
+        // these records but keep the truncation. The log's first offset would then be greater than
+        // its end offset.
         if offset > self.durable_end() {
             self.commit_now()?;
             if offset > self.durable_end() {
@@ -194,7 +194,7 @@ impl Core {
         Ok(())
     }
 
-    /// Truncates the log to the offset `end`. Returns the ids of the dropped segments.
+    /// Removes the records at or after offset `end`. Returns the ids of the dropped segments.
     fn cut_back(
         &self,
         manifest: &mut Guard<'_>,
@@ -212,9 +212,9 @@ impl Core {
         let joined = segments.split_off(segments.len() - small);
         let is_joined = |store: &Store| joined.iter().any(|kept| kept.segment.id == store.id());
         self.sync_kept(stage, |store| !is_cut(store.id()) && !is_joined(store))?;
-        // If the edits do not fit into the manifest, the manifest must be rewritten. Rewriting the
-        // manifest and merging segments each need extra syncs. To avoid doing both in one call,
-        // postpone the merge until the next truncation.
+        // If the edits do not fit into the manifest, the manifest must be rewritten. A rewrite
+        // needs extra syncs, and a merge of segments needs extra syncs too. To avoid doing both in
+        // one call, postpone the merge until the next truncation.
         let has_room = manifest.has_room_for(&edits, dropped.len() + segments.len() + small);
         let joins = small >= MANY_SMALL && has_room;
         let copy = if joins { self.join(manifest, &view, &joined, epoch) } else { None };
@@ -294,7 +294,7 @@ impl Core {
         if mutant::on(Mutant::KeptUnsynced) { Ok(()) } else { self.sync_written(stage, kept) }
     }
 
-    /// Finds the segments to seal or merge after a truncation to `end`.
+    /// Finds the segments that `truncate_back(end)` must seal or merge.
     fn kept(&self, view: &View, end: u64) -> Result<Kept> {
         let most = MOST_JOINED_BYTES.min(self.options.segment_bytes / 4);
         let mut kept = Kept { segments: Vec::new(), small: 0 };
@@ -313,7 +313,8 @@ impl Core {
         Ok(kept)
     }
 
-    /// Returns a segment's end offset and length after a truncation to `end`.
+    /// Returns the end offset and length that `segment` will have once the log is truncated to
+    /// `end`.
     fn shape(&self, segment: &Arc<Segment>, end: u64) -> Result<Rolled> {
         let whole = match segment.sealed {
             Some(SealedEnd { next_offset, length }) => Some((next_offset, length)),

@@ -129,7 +129,7 @@ impl View {
 }
 
 /// A list of the truncations that removed records from the end of the log. A reader uses the list
-/// to check whether records before its position were removed.
+/// to check whether the log was truncated to an offset below the reader's position.
 #[derive(Debug, Default)]
 pub(crate) struct Truncations {
     epoch: AtomicU64,
@@ -138,8 +138,7 @@ pub(crate) struct Truncations {
     ends: Mutex<Vec<(u64, u64)>>,
 }
 
-/// The maximum length of `ends`. Above this limit, the two truncations with the lowest end offsets
-/// are merged.
+/// The maximum length of `ends`. If the list grows longer, its first two entries are merged.
 const MOST_REMEMBERED: usize = 64;
 
 impl Truncations {
@@ -149,7 +148,7 @@ impl Truncations {
         self.epoch.load(Ordering::Acquire)
     }
 
-    /// Remembers a truncation to the offset `end`.
+    /// Remembers that the log was truncated, and now ends at `end`.
     pub(crate) fn note(&self, end: u64) {
         let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
         let epoch = self.epoch() + 1;

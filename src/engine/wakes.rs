@@ -30,7 +30,7 @@ impl<'a> Wakes<'a> {
         }
     }
 
-    /// Adds followers to wake. The caller has already removed them from `Followers`.
+    /// Adds followers that must be woken. The caller has already removed them from `Followers`.
     pub(crate) fn add(&mut self, followers: Vec<Waiter>) {
         self.waiters.extend(followers);
     }
@@ -85,7 +85,8 @@ pub(crate) struct Holders(std::sync::Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// A thread appears once for each lock that it holds: `manifest`, `values.stage`, or both.
+    /// The threads that hold the `manifest` or `values.stage` lock. A thread that holds both is
+    /// listed twice.
     threads: Vec<ThreadId>,
     late: Vec<(ThreadId, Waiter)>,
 }
@@ -107,7 +108,7 @@ impl Holders {
     }
 
     /// Postpones the wake-up if this thread holds the `manifest` lock or the `values.stage` lock.
-    /// Otherwise, returns `waiter` for the caller to wake now.
+    /// Otherwise, returns `waiter`, and the caller must wake it.
     fn put_off(&self, waiter: Waiter) -> Option<Waiter> {
         let (mut state, me) = (self.lock(), thread::current().id());
         if !state.threads.contains(&me) {

@@ -4,8 +4,8 @@
 //! A read-only log has one polling thread for all its followers. Invariant: the thread runs as long
 //! as any follower waits.
 //!
-//! The log polls because OS file notifications do not work on every filesystem. One poll takes only
-//! a few microseconds.
+//! Polling is necessary, because OS file notifications do not work on every filesystem. One poll
+//! takes only a few microseconds.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 //! another segment or log fails the checksum.
 //!
 //! The checksum covers the payload first, and then the header. This order lets a thread hash the
-//! payload before it takes the append lock. If the header changes later, the thread hashes only 16
-//! bytes again, not the payload.
+//! payload before it takes the append lock. If the header changes later, the thread does not have
+//! to hash the payload again.
 
 pub(crate) mod flip;
 mod tail;
@@ -24,11 +24,11 @@ pub(crate) const HEADER_LENGTH: usize = 16;
 pub const ALIGNMENT: u64 = 8;
 /// The maximum length of a frame's payload: 2^28 - 1 bytes.
 pub const MAX_PAYLOAD_BYTES: u32 = (1 << 28) - 1;
-/// The length in bytes of the timestamp at the end of a payload.
+/// The size of a timestamp in bytes. A timestamp is stored at the end of a payload.
 pub const TIME_BYTES: u32 = 8;
-/// Every 256th record of a store has a timestamp, starting with ordinal 0. The log uses these
-/// timestamps to find records by time. Exception: a record near the maximum size has no room for a
-/// timestamp.
+/// Every 256th record of a store (ordinals 0, 256, 512, and so on) has a timestamp. The log uses
+/// these timestamps to find records by time. Exception: a record near the maximum size has no room
+/// for a timestamp.
 pub const TIMED_EVERY: u32 = 256;
 
 const LENGTH_BITS: u32 = 28;
@@ -179,8 +179,8 @@ fn unshifted(mut register: u32, bits: u32) -> u32 {
     register
 }
 
-/// Computes the last 4 bytes of a CRC input. `before` is the checksum without these bytes, and
-/// `after` is the checksum with them.
+/// Recovers the last 4 input bytes of a CRC from two checksums. `before` is the checksum without
+/// these bytes, and `after` is the checksum with them.
 fn last_word(before: u32, after: u32) -> u32 {
     !before ^ unshifted(!after, 32)
 }
@@ -255,7 +255,7 @@ impl PayloadChecksum {
     }
 }
 
-/// A reusable hasher for payloads. It detects the CPU features only once.
+/// A reusable hasher for payloads. Reusing it avoids repeated CPU feature detection.
 pub(crate) struct PayloadHasher(crc32fast::Hasher);
 
 impl PayloadHasher {

@@ -1,7 +1,7 @@
 //! The names of files in a log directory.
 //!
-//! Invariant: a file has exactly one valid name. Stonelog changes a file only if it recognises the
-//! name.
+//! Invariant: each file name has exactly one valid spelling. Stonelog changes a file only if it
+//! recognises the name.
 
 use std::path::Path;
 
@@ -73,7 +73,7 @@ pub(crate) fn id_of_unfinished_index(name: &str) -> Option<u64> {
 pub fn shell(path: &Path) -> String {
     let bytes = path.as_os_str().as_encoded_bytes();
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-+,:@%=".contains(byte);
-    // Turn `-name` into `./name`. Otherwise, a command would treat the path as an option.
+    // Turn `-name` into `./-name`. Otherwise, a command would treat the path as an option.
     let prefix = if bytes.starts_with(b"-") { "./" } else { "" };
     if !bytes.is_empty() && bytes.iter().all(is_plain) {
         return format!("{prefix}{}", path.display());
@@ -93,8 +93,8 @@ pub fn shell(path: &Path) -> String {
     }
 }
 
-/// `log-repair` may insert a line break where its output contains one of these strings. A path must
-/// stay on one line, so `shell` escapes these strings in paths.
+/// `log-repair` may wrap an output line at any of these strings. A path must stay on one line, so
+/// `shell` escapes these strings in paths.
 const CUTS: [&str; 2] = ["run: ", " --"];
 
 /// Whether the character is invisible in a terminal, or changes the text direction.

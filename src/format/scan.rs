@@ -86,8 +86,8 @@ pub struct Extent {
     pub start: u64,
     /// The position where the scan ends. It is at most the length of the file.
     pub end: u64,
-    /// The offset of the first record in the file, if known. The scanner uses it to reject a frame
-    /// whose lag is larger than the frame's offset.
+    /// The offset of the first record in the file, if known. The scanner rejects a frame if `lag >
+    /// base + ordinal`.
     pub base: Option<u64>,
     /// The scan stops before the record with this ordinal, because that record belongs to a later
     /// file. `None` if there is no such limit.
@@ -131,8 +131,8 @@ impl Run {
 /// the highest N in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermark {
-    /// The watermark minus the offset of the file's first record. For example, -2 if the watermark
-    /// is 98 and the file starts at offset 100.
+    /// The watermark minus the offset of the file's first record. For example, if the watermark is
+    /// 98 and the first record has offset 100, the value is -2.
     pub relative: i64,
     /// The position of the frame that the watermark comes from.
     pub position: u64,
@@ -153,8 +153,8 @@ pub struct Outcome {
     pub tail: Option<Range<u64>>,
     /// Ranges that the disk could not read.
     pub unreadable: Vec<Range<u64>>,
-    /// The number of bytes that the scanner hashed. For files up to 64 MiB, this number is O(n),
-    /// where n is the scanned size.
+    /// The number of bytes that the scanner hashed. For files up to 64 MiB, this number grows
+    /// linearly with the number of scanned bytes.
     pub hashed_bytes: u64,
 }
 
@@ -248,13 +248,13 @@ pub(crate) fn follow(
 
 struct Scanner<'a, S: Source + ?Sized> {
     extent: Extent,
-    /// The window for scanning the bytes in order. This window only moves forward.
+    /// The window for sequential reads. This window only moves forward.
     window: Window<'a, S>,
     /// A second window for random access, so that `window` does not have to move.
     probe: Window<'a, S>,
     /// The file contains only zeros from this position on, so the search for frames stops here.
     zeros_from: u64,
-    /// How many more bytes of invalid frames the scanner may hash. When `credit` reaches 0, the
+    /// The remaining budget for hashing invalid frames, in bytes. When `credit` reaches 0, the
     /// scanner switches to prefix checksums.
     credit: u64,
     prefixes: Option<Prefixes>,
@@ -302,8 +302,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
             if first {
                 outcome.broken = gap.map(|defect| Broken { position: next_position, defect });
                 outcome.tail = self.nonzero(rest_from);
-                // Skip the trailing zeros only if no read failed. After a failed read, `window`
-                // contains zeros where the file may contain data.
+                // Skip the trailing zeros only if all reads succeeded. After a failed read,
+                // `window` contains zeros where the file may contain data.
                 if self.window.unreadable.is_empty() {
                     self.zeros_from = outcome.tail.as_ref().map_or(next_position, |tail| tail.end);
                 }
@@ -411,8 +411,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
     /// be at `gap`, but is missing or damaged.
     fn search(&mut self, gap: u64, ordinal: u32) -> Option<(u64, Header)> {
         // Try a shortcut: use the broken frame's length field to jump to the next frame. If that
-        // field is damaged, the jump could skip intact frames. So accept the frame found there only
-        // if its ordinal is `ordinal + 1`.
+        // field is damaged, the jump could skip intact frames. So use the shortcut only if it leads
+        // to the frame of record `ordinal + 1`.
         if let Some(next) = ordinal.checked_add(1)
             && let Ok(broken) = self.window.header(gap)
         {
@@ -427,11 +427,12 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
             }
         }
         let mut position = gap.checked_add(frame::ALIGNMENT)?;
-        // A header must start before `zeros_from`, but may end after it. The last bytes of a valid
-        // header can be zeros.
+        // A header must start before `zeros_from`. But it may extend past `zeros_from`, because a
+        // valid header can end with zeros.
         while position < self.zeros_from && position.checked_add(HEADER_BYTES)? <= self.extent.end {
             let bytes = self.window.bytes_from(position)?;
-            // Skip zeros. A frame never begins with 8 zero bytes, because the kind 0 is invalid.
+            // Skip zeros. A frame cannot start there: its first 8 bytes include the `kind` field,
+            // which is never 0.
             let zeros = leading_zero_words(bytes);
             if zeros > 0 {
                 let all = zeros * 8 == bytes.len();

@@ -91,8 +91,8 @@ impl Log {
         self.submit_where(None, records)
     }
 
-    /// Submits several records only if the log's next offset is `expected`. Does not wait for the
-    /// disk. See [`Log::append_at`] and [`Log::submit`].
+    /// Submits a batch of records, but only if the log's next offset equals `expected`. Does not
+    /// wait for the disk. See [`Log::append_at`] and [`Log::submit`].
     pub fn submit_at<I, R>(&self, expected: u64, records: I) -> Submit
     where
         I: IntoIterator<Item = R>,

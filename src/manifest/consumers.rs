@@ -1,8 +1,8 @@
 //! Reads the consumers of a log. Each consumer has one or two named values in the MANIFEST.
 //!
 //! The key `consumer/NAME` stores the consumer's position. If the key `hold/NAME` exists, the log
-//! keeps all records from that position onwards. The keys are separate, so that two workers can
-//! change them independently.
+//! keeps all records from that position onwards. With separate keys, one worker can update the
+//! position while another changes the hold.
 
 use std::collections::BTreeMap;
 

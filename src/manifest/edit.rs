@@ -20,9 +20,9 @@ pub const MAX_META_BYTES: usize = 4 << 20;
 pub const MAX_META_VALUE_BYTES: usize = 64 << 10;
 
 /// Describes the durable records that a segment already has when its `Create` edit is written. A
-/// new segment is normally empty, but there are two exceptions. A copy of another segment starts
-/// with the copied records. And when a closed log is reopened, the existing active segment gets a
-/// new `Create` edit.
+/// new segment is normally empty, but there are two exceptions. First, a copy of another segment
+/// already contains the copied records. Second, when a closed log is reopened, the existing active
+/// segment gets a new `Create` edit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Born {
     /// The offset after the last durable record.
@@ -55,8 +55,8 @@ pub struct Close {
     pub next_offset: u64,
 }
 
-/// One change of the log's state, stored in the manifest. The change takes effect when the edit is
-/// durable.
+/// An edit is a manifest entry that describes one change to the log's state. The change takes
+/// effect when the edit is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Edit {
     /// The first edit of every manifest. It contains the log's immutable properties, and the

@@ -37,8 +37,8 @@ pub(crate) const MAX_FILE_BYTES: u64 = 64 << 20;
 /// A new manifest has at least this many free bytes for later edits.
 const ROOM_BYTES: u64 = 32 << 10;
 /// When a MANIFEST is full, Stonelog writes a new one with extra space for future edits. The extra
-/// space makes rewrites less frequent. Stonelog pads the new file to a length of at most
-/// `BUSY_BYTES`.
+/// space makes rewrites less frequent. Stonelog pads the new file with zeros, but not beyond
+/// position `BUSY_BYTES`.
 const BUSY_BYTES: u64 = 256 << 10;
 
 /// The bytes after the last complete batch of edits.
@@ -125,7 +125,7 @@ pub struct Remains {
     pub uuid: Option<[u8; 16]>,
     /// The generation, if the start of the file is intact.
     pub generation: Option<u64>,
-    /// All intact edits, in order. Damaged edits are not in this list.
+    /// All intact edits, in order.
     pub edits: Vec<Edit>,
 }
 
@@ -373,8 +373,8 @@ pub(crate) enum Failure {
 
 impl Failure {
     /// Wraps an error that happened before the manifest changed. Most errors become `Refused`. A
-    /// failed sync becomes `Unknown`, which poisons the log. Poisoning is necessary because the
-    /// log's other files may have lost data too.
+    /// failed sync becomes `Unknown`, which poisons the log. When one sync fails, the log's other
+    /// files may have lost data too.
     pub(crate) fn before_any_change(error: Error) -> Failure {
         if error.is_failed_sync() { Failure::Unknown(error) } else { Failure::Refused(error) }
     }
@@ -386,7 +386,7 @@ impl Failure {
     }
 }
 
-/// The MANIFEST that this process wrote, open for appending.
+/// An open MANIFEST file. This process created the file, and appends edits to it.
 #[derive(Debug)]
 pub(crate) struct ManifestFile {
     disk: Arc<dyn Disk>,
@@ -418,8 +418,8 @@ impl ManifestFile {
     }
 
     /// Like [`ManifestFile::create`], but appends zeros until the file's length reaches `padded`.
-    /// The first write to a preallocated block is slow. The padding does this slow write in
-    /// advance, so future edits are faster.
+    /// The first write to a preallocated block is slow. Future edits only overwrite the zeros, so
+    /// they avoid that delay.
     fn create_padded(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -510,8 +510,8 @@ impl ManifestFile {
         &self.state
     }
 
-    /// Whether the file has space for `edits` and for some additional edits. `others` is the number
-    /// of additional edits.
+    /// Whether `edits` fit into the file. `others` is the number of additional edits that must fit
+    /// too.
     pub(crate) fn has_room_for(&self, edits: &[Edit], others: usize) -> bool {
         const LARGEST_OTHER: u64 = 64;
         const AND_A_FEW: u64 = 16;
@@ -526,9 +526,9 @@ impl ManifestFile {
         let bytes = encode_batch(&edits, self.ordinal, self.seed);
         let count = u32::try_from(edits.len()).unwrap_or(u32::MAX);
         let has_room = self.position + bytes.len() as u64 <= self.reserved;
-        // Named values change often, so `Meta` edits have a fast path. Other edits are first
-        // validated on a clone of the state, which is slow. `Meta` edits need no validation,
-        // because they are always valid while the log is open.
+        // Named values change often, so `Meta` edits have a fast path. Other edits are slower,
+        // because they are first validated on a clone of the state. `Meta` edits need no
+        // validation, because they are always valid while the log is open.
         let values_only = edits.iter().all(|edit| matches!(edit, Edit::Meta { .. }));
         if has_room && values_only && self.state.closed.is_none() {
             self.write(&bytes, count)?;
@@ -558,8 +558,8 @@ impl ManifestFile {
 
     /// Appends and syncs `bytes`. `edits` is the number of edits in `bytes`.
     fn write(&mut self, bytes: &[u8], edits: u32) -> Result<(), Failure> {
-        // Open the file as a separate step. If no file descriptor is available, the call fails
-        // here, before the MANIFEST changes.
+        // Make sure that the file is open before the write starts. If no file descriptor is
+        // available, the call fails here, before the MANIFEST changes.
         let _hold = self.hold()?;
         disk::write_all_at(self.file.as_ref(), bytes, self.position).map_err(|error| {
             Failure::Unknown(Error::io("writing", &self.path, Some(self.position), error))
@@ -584,7 +584,8 @@ impl ManifestFile {
         let fresh =
             ManifestFile::create_padded(self.disk.clone(), &self.directory, state, generation, padded);
         *self = fresh.inspect_err(|_| {
-            // The failed attempt may have deleted `MANIFEST.next`, so reserve the space again.
+            // `MANIFEST.next` reserves disk space. The failed call may have deleted that file, so
+            // create it again.
             self.ballast = 0;
             self.restock();
         })?;
@@ -639,7 +640,7 @@ impl ManifestFile {
     }
 }
 
-/// Rejects an edit if an id or an offset is too large. The decoder could not read that edit back.
+/// Rejects an edit if an id or an offset is too large. `Edit::decode` would fail on that edit.
 fn check_readable(directory: &Path, edits: &[Edit]) -> Result<(), Failure> {
     let unreadable = edits.iter().find_map(|edit| Edit::decode(&edit.encode()).err());
     unreadable.map_or(Ok(()), |defect| {

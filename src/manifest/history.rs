@@ -13,7 +13,7 @@ use crate::position::{Misfit, Position};
 pub struct Epoch {
     /// The id of the epoch, which is a random number.
     pub id: u64,
-    /// The log's next offset at the time when this epoch began.
+    /// The offset at which this epoch's records start.
     pub start: u64,
 }
 

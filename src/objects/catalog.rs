@@ -14,7 +14,7 @@ use crate::manifest::{self, Reading, State};
 
 /// The format version that this build writes and reads.
 const VERSION: u32 = 1;
-/// The text that precedes the version at the start of a catalog.
+/// A catalog starts with this text, followed by the version number.
 const TITLE: &str = "stonelog backup, version ";
 /// The maximum size of a catalog. The MANIFEST inside it takes at most 64 MiB.
 pub(super) const MOST_BYTES: u64 = 128 << 20;

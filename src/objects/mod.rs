@@ -86,14 +86,14 @@ impl ObjectBackups {
     /// snapshot of the log's records and named values. The call uploads only new data and checks
     /// each record before the upload.
     ///
-    /// A failed call does not change the existing backups. To finish the new backup, call this
+    /// A failed call does not change the existing backups. To resume a failed backup, call this
     /// method again. It skips the objects that are already uploaded.
     ///
     /// # Errors
     /// Returns [`Error::BackupRefused`] if the prefix belongs to another log. Returns the same
     /// error if another process saves a backup under this prefix at the same time. [`Error::Io`]
-    /// contains the path of the object. [`Error::Damaged`] contains the path of the damaged file.
-    /// Other errors are [`Error::Poisoned`] and [`Error::Closed`].
+    /// contains the path of the object that caused the error. [`Error::Damaged`] contains the path
+    /// of the damaged file. Other errors are [`Error::Poisoned`] and [`Error::Closed`].
     pub fn save(&self, log: &Log) -> Result<Backup> {
         self.save_with(log, |_, _| {})
     }
@@ -108,8 +108,8 @@ impl ObjectBackups {
     }
 
     /// Restores a backup into a new directory. If `end` is `None`, the call restores the newest
-    /// backup. If `end` is `Some(100)`, it restores only the records below offset 100. The call
-    /// then uses the newest backup that contains these records.
+    /// backup. If `end` is `Some(100)`, it restores only the records below offset 100. These
+    /// records come from the newest backup that contains them.
     ///
     /// This method checks every object and every record. After an error, call the method again to
     /// continue.
@@ -117,8 +117,8 @@ impl ObjectBackups {
     /// # Errors
     /// Returns [`Error::NoLog`] if there is no backup. Returns [`Error::OutOfRange`] if no backup
     /// contains the records up to `end`. Returns [`Error::BackupRefused`] if the directory is not
-    /// empty. [`Error::Damaged`] contains the path of the damaged object. Other errors are
-    /// [`Error::NoSpace`] and [`Error::Io`].
+    /// empty. If an object is damaged, returns [`Error::Damaged`] with the object's path. Other
+    /// errors are [`Error::NoSpace`] and [`Error::Io`].
     pub fn restore(&self, directory: impl AsRef<FilePath>, end: Option<u64>) -> Result<Backup> {
         self.restore_with(directory, end, |_, _| {})
     }
@@ -178,8 +178,8 @@ impl ObjectBackups {
     }
 }
 
-/// Runs `requests` on a separate thread. The calling thread may already run an async runtime, and
-/// one thread cannot run two async runtimes.
+/// Runs `requests` on a separate thread. The caller might already be inside an async runtime, and
+/// runtimes cannot be nested.
 fn wait<T: Send>(requests: impl Future<Output = Result<T>> + Send) -> Result<T> {
     let failed = |error| Error::io("starting", FilePath::new("a thread for requests"), None, error);
     scoped::scope(|scope| {

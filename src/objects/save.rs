@@ -111,8 +111,8 @@ impl Upload<'_> {
         Ok((stores, backup))
     }
 
-    /// Searches the newest backup for the store that `part` describes. Returns `None` if the store
-    /// is missing there, or may have changed since that backup.
+    /// Searches the newest backup for the store that `part` describes. Returns `None` if the backup
+    /// does not contain the store, or if the store may have changed since the backup.
     fn known(&self, part: &Part<'_>, snapshot: &Snapshot) -> Option<StoreObject> {
         let earlier = self.earlier?;
         let same_to = snapshot.state.history.holds_to(earlier.state.history.current().id)?;
@@ -191,8 +191,9 @@ impl Upload<'_> {
         let mode = if mutant::on(Mutant::ObjectReplaced) { PutMode::Overwrite } else { PutMode::Create };
         match backups.store.put_opts(&path, payload, mode.into()).await {
             Ok(_) => Ok(()),
-            // The client repeats an upload if the response is lost. The existing object may come
-            // from the client's first attempt. So treat identical content as success.
+            // The object storage client retries an upload if the response is lost. The existing
+            // object may come from the client's first attempt. So treat identical content as
+            // success.
             Err(object_store::Error::AlreadyExists { .. })
                 if backups.small_object(&path).await.is_ok_and(|there| there == bytes) =>
             {

@@ -85,11 +85,11 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     let mut unlinked = Vec::new();
     for name in &plan.remove {
         let path = directory.join(name);
-        // Keeping the file open makes the deletion fast, but the space stays in use. The next
-        // recovery may need that space for its manifest. So keep the file open only if space for
-        // that manifest is already reserved in `MANIFEST.next`.
+        // Deleting an open file is fast, because the OS frees its space only when the file is
+        // closed. The next recovery may need that space for its manifest. So keep the file open
+        // only if space for that manifest is already reserved in `MANIFEST.next`.
         if manifest.has_ballast() && unlinked.len() < MOST_UNLINKED && names::id_of_store(name).is_some() {
-            // Delete the file even if it cannot be opened.
+            // Ignore an error from `open`, because the file must be deleted anyway.
             unlinked.extend(disk.open(&path, OpenMode::Read).ok());
         }
         remove_if_present(disk.as_ref(), &path)?;
@@ -165,9 +165,9 @@ pub(crate) fn copy_records(
         id: copy.id,
         created_millis: disk.now_millis(),
     };
-    // Sync the store's head before writing any frame. With this order, a crash cannot leave a store
-    // with frames but an invalid head. So recovery can treat an invalid head as damage if the store
-    // has frames.
+    // Sync the store's head before writing any frame. Then a store that has frames also has a valid
+    // head, even after a crash. So recovery can treat an invalid head as damage if the store has
+    // frames.
     let fresh = Store::create(disk, target, head, copy.bytes())?;
     fill_copy(disk, directory, target, state, copy, fresh).inspect_err(|_| {
         // Remove the incomplete copy. The next attempt writes a new copy.

@@ -20,7 +20,7 @@ pub enum Verdict {
     Damage,
 }
 
-/// The proof that records were durable.
+/// Says how recovery knows that the records below `proven_end` were durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proof {
     /// No record is known to be durable, so `proven_end` is the log's first offset.
@@ -38,19 +38,19 @@ pub enum Proof {
         /// The id of the segment.
         id: u64,
     },
-    /// The proof comes from a frame. Every frame says which records were durable when it was
-    /// written.
+    /// The proof comes from a frame. A frame's header says which records were already durable when
+    /// the frame was written.
     Watermark {
         /// The id of the segment.
         id: u64,
         /// The frame's position in its store.
         position: u64,
     },
-    /// The manifest lists records as damaged or lost. Only acknowledged records get into these
-    /// lists.
+    /// The proof comes from the manifest's lists of damaged and lost records. Only acknowledged
+    /// records get into these lists.
     Declared,
-    /// The proof comes from an unfinished copy, left by an interrupted recovery. Recovery starts a
-    /// copy at offset N only if all records below N are durable.
+    /// The proof comes from an unfinished copy, left by an interrupted recovery. If the copy begins
+    /// at offset N, all records below N were already durable.
     LeftoverCopy {
         /// The store's id.
         id: u64,
@@ -97,7 +97,7 @@ pub struct Assessment {
     pub valid_end: u64,
     /// The condition of the whole log.
     pub verdict: Verdict,
-    /// The unsealed segments whose first offset is known, in order.
+    /// An ordered list of the unsealed segments whose first offset is known.
     pub placed: Vec<Placed>,
     /// Unsealed segments that contain data, but whose first offset is unknown.
     pub unplaced: Vec<u64>,
@@ -123,8 +123,8 @@ pub struct Placed {
     /// offsets.
     pub limit: Option<u64>,
     /// The file position of the record at offset `limit`, if this store contains that record. The
-    /// store's data from this position onwards is ignored, because those offsets belong to the next
-    /// segment.
+    /// store's data from this position onwards is ignored, because the next segment begins at
+    /// offset `limit`.
     pub limit_position: Option<u64>,
     /// The intact frames, grouped into runs. A run is a sequence of frames without a gap.
     pub runs: Vec<Run>,
@@ -132,7 +132,7 @@ pub struct Placed {
     pub tail: Option<Range<u64>>,
 }
 
-/// The kind of damage. `log-repair` reports each kind with an error code that does not change.
+/// The kind of damage. In the output of `log-repair`, each kind has a stable error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DamageKind {

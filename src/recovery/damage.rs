@@ -12,7 +12,7 @@ use crate::format::scan::{Broken, Defect, Run};
 use crate::manifest::State;
 use crate::segment::store::FIRST_FRAME;
 
-/// A range of records without intact frames.
+/// A range of records whose frames are damaged or missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
     /// The offsets of the records.

@@ -152,10 +152,9 @@ pub struct UnnamedStore {
     /// Whether the store contains a valid frame of this log. The inspection looks for frames only
     /// if `id` is higher than the manifest's last id.
     pub has_frames: bool,
-    /// Whether the log has used this store. The evidence is a frame that marks one of the store's
-    /// records as durable. The log writes that frame only after it has added the store to the
-    /// manifest. The inspection looks for that frame only if `id` is above the manifest's
-    /// `last_id`.
+    /// Whether the log has used this store. `true` if a frame marks one of the store's records as
+    /// durable. The log writes that frame only after it has added the store to the manifest. The
+    /// inspection looks for that frame only if `id` is above the manifest's `last_id`.
     pub in_service: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Reads a log directory, without changing it.
 //!
-//! An inspection takes no lock, so it works while the log is in use. It also works on a read-only
-//! or failing disk, because it writes nothing and uses `pread` instead of memory maps. If a store
-//! is unreadable, the inspection reports the store and continues.
+//! An inspection takes no lock, so it works while the log is in use. It writes nothing, so it works
+//! on a read-only disk. It uses `pread` instead of memory maps, so a failing disk cannot crash the
+//! process. If a store is unreadable, the inspection reports the store and continues.
 //!
 //! [`Depth`] decides how much the inspection reads. Opening a cleanly closed log needs no scan.
 //! Opening a log after a crash needs a scan of all unsealed segments.
@@ -36,8 +36,8 @@ pub enum Depth {
 ///
 /// Up to eight threads scan the segments. The result is the same for any number of threads. Each
 /// thread needs about 1.5 MiB of memory, plus up to 16 MiB for a malicious file (see
-/// [`scan`](crate::format::scan)). The result also needs memory for each run (a sequence of intact
-/// frames). An intact segment has one run, and a damaged segment has at most
+/// [`scan`](crate::format::scan)). The size of the result grows with the number of *runs*
+/// (sequences of intact frames). An intact segment has one run, and a damaged segment has at most
 /// [`MOST_RUNS`](crate::format::scan::MOST_RUNS).
 ///
 /// # Errors
@@ -212,9 +212,9 @@ impl Inspector<'_> {
         sectors(self.disk, self.directory, id, self.seed(id))
     }
 
-    /// Opens a store. Returns `None` if the file is missing or unreadable. Returns an error if the
-    /// OS refuses access, for example with "permission denied". In that case, the store may still
-    /// contain intact, acknowledged records, so recovery must not skip it.
+    /// Opens a store. Returns `None` if the file is missing or unreadable. Exception: returns an
+    /// error if the OS refuses access, for example with "permission denied". In that case, the
+    /// store may still contain intact, acknowledged records, so recovery must not skip it.
     fn open(&self, id: u64) -> Result<Option<(Arc<dyn DiskFile>, u64)>> {
         match open(self.disk, self.directory, id) {
             Err(error) if disk::is_refusal(&error) => {
@@ -279,8 +279,8 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// Scans the frames of a segment. If `next_base` is known, the scan stops before this offset.
-    /// Returns `None` if the segment's store cannot be opened.
+    /// Scans the frames of a segment. Stops before `next_base`, the first offset of the next
+    /// segment (if known). Returns `None` if the segment's store cannot be opened.
     fn scan_one(&self, segment: &SegmentFindings, next_base: Option<u64>) -> Result<Option<Scanned>> {
         let ordinal_end = match (segment.base, next_base) {
             (Some(base), Some(next)) => u32::try_from(next.saturating_sub(base)).ok(),
@@ -392,8 +392,8 @@ impl Inspector<'_> {
     }
 }
 
-/// Sets `proven_position` and each `limit_position` by reading frames. A store needs a
-/// `limit_position` only if its offsets overlap with the next segment.
+/// Reads frames to compute `assessment.proven_position`, and the `limit_position` of each store. A
+/// store needs a `limit_position` only if its offsets overlap with the next segment.
 pub(crate) fn find_positions(
     disk: &dyn Disk,
     directory: &Path,

@@ -20,9 +20,9 @@ use crate::mutant::{self, Mutant};
 use crate::options::DamagePolicy;
 use crate::segment::store::{FIRST_FRAME, Origin};
 
-/// Recovery copies the last segment instead of sealing it, if it has at most this many bytes.
-/// Without this rule, repeated power cuts could leave many tiny sealed segments. The rule applies
-/// only to an intact segment.
+/// If the last segment has at most this many bytes, recovery copies the segment instead of sealing
+/// it. Without this rule, repeated power cuts could leave many tiny sealed segments. The rule
+/// applies only to an intact segment.
 pub(crate) const COPY_WHOLE_BYTES: u64 = 1 << 20;
 
 /// What recovery must do with a log directory.
@@ -89,7 +89,7 @@ pub struct Plan {
     pub state: State,
     /// The generation of the new manifest.
     pub generation: u64,
-    /// Empty segments. If the disk is full, recovery removes them before all other steps.
+    /// Empty segments. If the disk is full, recovery removes them in its first step.
     pub unused: Vec<u64>,
     /// Unfinished copies from an interrupted recovery. If the disk is full, the recovery shortens
     /// these files to free space.
@@ -184,14 +184,14 @@ fn begin(findings: &Findings) -> Result<Planned> {
     .into())
 }
 
-/// Whether the manifest has lost the edit that added `store`. The result is `true` if two facts
-/// contradict each other. The store's id is above `state.last_id`, which suggests that the manifest
-/// never listed the store. But the store's frames prove that the manifest did list it.
+/// Whether the manifest has lost the edit that added `store`. Two conditions must be true. First,
+/// the store's id is above `state.last_id`, so the manifest does not know the store. Second, the
+/// store's frames prove that the manifest listed it in the past.
 ///
-/// Stonelog normally adds a store to the manifest before writing frames to the store. So any frame
-/// proves that the manifest listed the store. But when Stonelog copies a store, it writes the
-/// frames first and updates the manifest afterwards. In a copied store, a frame counts as proof
-/// only if it marks one of the store's records as durable.
+/// Stonelog normally adds a store to the manifest before writing frames to the store. So if a
+/// normal store contains a frame, the manifest must have listed the store. But when Stonelog copies
+/// a store, it writes the frames first and updates the manifest afterwards. So a copied store needs
+/// stronger proof: a frame must say that a record in this store is durable.
 fn proves_a_lost_edit(store: &UnnamedStore, state: &State) -> bool {
     let may_be_copy = store.head.is_none_or(|head| head.origin == Origin::Copy && head.uuid == state.uuid);
     let was_named = store.in_service || (store.has_frames && !may_be_copy);
@@ -215,7 +215,8 @@ pub(crate) fn lost_edit(findings: &Findings, state: &State) -> Option<Damage> {
     })
 }
 
-/// Chooses the damage to report when Stonelog refuses to open the log.
+/// When Stonelog refuses to open a damaged log, the error reports one problem. This function
+/// chooses that problem.
 pub(crate) fn standing_damage(findings: &Findings, state: &State, assessment: &Assessment) -> Option<Damage> {
     if assessment.verdict == Verdict::Damage {
         let first =
@@ -447,7 +448,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the store length that is needed to keep the records below offset `end`.
+    /// Returns the store's length in bytes, for a `Seal` at offset `end`.
     fn sealed_length(&self, segment: &SegmentFindings, place: Option<&Placed>, end: u64) -> u64 {
         let file = segment.store.length().unwrap_or(0);
         let Some(place) = place else { return FIRST_FRAME.min(file) };
@@ -571,8 +572,8 @@ impl Planner<'_> {
         plan.remove = remove;
     }
 
-    /// Whether the head of store `id` belongs to another segment or another log. Applies only to
-    /// stores that are not in the manifest.
+    /// Whether the head of store `id` belongs to another segment or another log. Always returns
+    /// `false` for a store that is listed in the manifest.
     fn is_anothers(&self, id: u64) -> bool {
         let head = self.findings.unnamed.iter().find(|store| store.id == id).and_then(|store| store.head);
         head.is_some_and(|head| head.id != id || head.uuid != self.old.uuid)

@@ -43,7 +43,8 @@ pub struct Recovery {
     /// Records that were intact, but not known to be durable. Recovery copied them into a new
     /// segment to make them durable.
     pub copied: Range<u64>,
-    /// Bytes that were removed from the log, because nothing proves that they were acknowledged.
+    /// The byte ranges that recovery dropped from the log. There was no proof that their data was
+    /// acknowledged.
     pub cut: Vec<CutTail>,
     /// The files that recovery deleted. Each file was either left by an interrupted operation, or
     /// replaced by a copy.

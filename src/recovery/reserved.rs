@@ -33,10 +33,10 @@ pub(super) fn unused<'a>(
 ) -> Vec<Shortened> {
     let shortened = |segment: &SegmentFindings| {
         let sealed = state.segments.get(&segment.id).and_then(|after| after.seal).map(|seal| seal.length);
-        // The recovery report lists byte ranges in `Recovery::cut`, and these bytes must stay in
-        // the file. If a quarantined store has a tail (non-zero bytes after the last complete
-        // batch), the report covers only the tail. If the store has no tail, the reported range
-        // extends to the end of the file. In that case, the store cannot be shortened.
+        // Never remove bytes that the recovery report (`Recovery::cut`) points to. If a quarantined
+        // store has a tail (non-zero bytes after the last complete batch), the report covers only
+        // the tail. If the store has no tail, the reported range extends to the end of the file. In
+        // that case, the store cannot be shortened.
         let has_tail = segment.scan.as_ref().is_some_and(|scan| scan.tail.is_some());
         if sealed.is_none() && !(has_tail && state.quarantined.contains(&segment.id)) {
             return None;

@@ -1,9 +1,10 @@
 //! Decides whether a log is damaged, or only has an unfinished write at its end. All functions are
 //! pure.
 //!
-//! The decision depends on two offsets. There is proof that all records below the *proven end* were
-//! durable. The *valid end* is the end of the last complete batch before any gap. [`assess`] finds
-//! both offsets, and all damage. [`judge`] compares the offsets, using a decision table.
+//! The decision depends on two offsets. The *proven end* is the offset after the last record that
+//! is proven durable. The *valid end* is the end of the last complete batch before any gap.
+//! [`assess`] finds both offsets, and all damage. [`judge`] compares the offsets, using a decision
+//! table.
 //!
 //! Two rules make the decision safe. First, if several proofs give different offsets, the proven
 //! end is the highest one. Second, a frame can serve as a proof only if its offset is known.
@@ -55,14 +56,15 @@ impl Reach {
     }
 }
 
-/// The kind of bytes after the valid end.
+/// Describes the bytes that follow the valid end of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rest {
     /// There are no bytes, or only zeros.
     Zeros,
     /// At least one byte is not zero.
     Bytes,
-    /// The disk cannot read some of the bytes. A crash does not cause read errors.
+    /// The disk cannot read some of the bytes. A read error counts as damage, because a crash
+    /// cannot cause it.
     Unreadable,
 }
 
@@ -197,8 +199,8 @@ impl<'a> Walk<'a> {
         (was_complete && self.gapless && self.ended).then_some(self.valid_end)
     }
 
-    /// Adds a segment that starts at offset `base`. Advances `valid_end` over the segment's intact
-    /// batches, but never across a gap.
+    /// Adds a segment that starts at offset `base`. Advances `valid_end` past each intact batch,
+    /// and stops at the first gap.
     fn place(&mut self, id: u64, base: u64, scan: &Outcome) {
         if base > self.valid_end && base <= self.state.front {
             // The gap before this segment is not damage: `truncate_front` removed those records.
@@ -232,7 +234,7 @@ impl<'a> Walk<'a> {
 }
 
 /// If `offset` is in a range that a repair marked as lost, returns the end of that range. Otherwise
-/// returns `offset`. A known loss is not new damage.
+/// returns `offset`. Recovery skips lost ranges, so that it does not report them as damage again.
 fn after_lost(state: &State, offset: u64) -> u64 {
     state.lost.end_of(offset).filter(|_| !mutant::on(Mutant::RepairLostMissed)).unwrap_or(offset)
 }
@@ -426,8 +428,8 @@ fn check_sealed_file(
         None => (kind_of_file(&segment.store), None, records, described()),
         Some(length) if length < seal.length => {
             let what = format!("the store has only {length} of its {} bytes", seal.length);
-            // Without a scan, report all the segment's records as affected. With a scan, a separate
-            // check reports exactly which records are missing.
+            // If the store was not scanned, report all its records as affected. Otherwise, a
+            // separate check reports exactly which records are missing.
             let records = records.filter(|_| segment.scan.is_none());
             (DamageKind::StoreShort, Some(length), records, what)
         }
@@ -466,7 +468,7 @@ fn most_records(length: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Tests guarantee G5 by checking every row of the table in docs/RECOVERY.md.
+    /// Checks every row of the table in docs/RECOVERY.md (guarantee G5).
     #[test]
     fn the_decision_table_row_by_row() {
         use Reach::{Beyond, Exact, Short};

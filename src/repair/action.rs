@@ -1,7 +1,7 @@
 //! Describes the steps of a repair, and the records that will be lost. All functions are pure.
 //!
-//! An operator reads these descriptions. Each description contains the name of the file. If a step
-//! affects records, its description contains their offsets.
+//! An operator reads these descriptions. Each description names the file that the step affects. If
+//! a step affects records, its description contains their offsets.
 
 use std::fmt;
 use std::ops::Range;
@@ -98,7 +98,7 @@ impl fmt::Display for LossRefused {
 /// One step of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Build a new MANIFEST from the stores. Or build it from a MANIFEST that was renamed or moved.
+    /// Build a new MANIFEST from the stores, or from a MANIFEST that was renamed or moved.
     RebuildManifest {
         /// The defect of the old MANIFEST.
         why: String,

@@ -42,8 +42,8 @@ pub enum How {
     /// The records are intact, and still at their original position. The first scan missed them
     /// because of out-of-order frames earlier in the file.
     Hidden,
-    /// A frame was rebuilt from two halves. One half was misplaced. The values are the file and the
-    /// position where that half was found.
+    /// A frame was rebuilt from two halves. One half was misplaced. The fields say where that half
+    /// was found: `(file, position)`.
     Joined(FileAt, u64),
     /// A frame was reassembled from fragments.
     Reassembled {
@@ -56,8 +56,9 @@ pub enum How {
     Corrected {
         /// The position of the corrected byte in the store.
         position: u64,
-        /// The chance that the correction is wrong is 1 in `odds`. It can be wrong because damage
-        /// to several bits can look like one flipped bit. The risk grows with the frame's length.
+        /// The chance of a wrong correction is 1 in `odds`. A correction can be wrong because
+        /// damage to several bits can look like one flipped bit. The risk grows with the frame's
+        /// length.
         odds: u64,
     },
 }
@@ -137,9 +138,9 @@ pub(super) fn assemble(
 ) -> Option<Assembled> {
     let mut assembler = Assembler::new(reach, own, lacking, pieces, frames)?;
     assembler.run();
-    // The rebuilt store is longer than expected, so a scan would not reach its last frames. The
-    // first attempt may have made a gap too long because of a misplaced disk block. Try again, and
-    // make each gap as short as possible.
+    // Scans stop at the store's expected length, so they would miss the last frames of a longer
+    // store. A misplaced disk block may have caused the assembler to overestimate the size of a
+    // gap. Try again, and make each gap as short as possible.
     if lacking.length.is_some_and(|length| assembler.position > length) {
         assembler = Assembler { is_shifted: true, ..Assembler::new(reach, own, lacking, pieces, frames)? };
         assembler.run();
@@ -264,7 +265,7 @@ impl<'a> Assembler<'a> {
         self.has_own && stream == OWN
     }
 
-    /// Returns the position of record `ordinal` in the file of `part`.
+    /// Returns the byte position of record `ordinal` in the file that contains `part`.
     fn locate(&self, part: &Part, ordinal: u32) -> Option<u64> {
         let block = &part.block;
         if ordinal == block.ordinals.start {
@@ -290,7 +291,7 @@ impl<'a> Assembler<'a> {
         let Some((part, stream)) = best else { return false };
         let mut end = part.block.ordinals.end;
         if !self.is_own(stream) {
-            // Prefer the store's own file: switch back to that file at its next intact frame.
+            // Use the copy only until the store's own file has an intact frame again.
             let next = self.parts.iter().skip(self.seen).find(|part| part.file == 0 && self.has_own);
             end = end.min(next.map_or(end, |next| next.block.ordinals.start));
         }
@@ -373,8 +374,9 @@ impl<'a> Assembler<'a> {
         false
     }
 
-    /// Checks that `lag` is at most the record's offset. The lag counts the unsynced records before
-    /// a frame. For example, the record at offset 5 has at most 5 records before it.
+    /// Checks that `lag` does not exceed the record's offset. The lag counts the unsynced records
+    /// before a frame. For example, at most 5 records come before offset 5, so a lag of 6 is
+    /// impossible there.
     fn is_plausible(&self, lag: Option<u32>) -> bool {
         match (self.lacking.base, lag) {
             (Some(base), Some(lag)) => u64::from(lag) <= base.saturating_add(u64::from(self.ordinal)),
@@ -390,7 +392,7 @@ impl<'a> Assembler<'a> {
             let Some(half) = self.half(first) else { continue };
             let Some(length) = fix_frame::frame_bytes(&half) else { continue };
             let end = self.position.saturating_add(length);
-            // The second half ends at the position where the next record begins.
+            // Also look for the frame's second half just before each copy of the next record.
             let next = self.parts.iter().skip(self.seen);
             let next = next.take_while(|part| part.block.ordinals.start == self.ordinal + 1);
             let next = next.map(|part| Stream::of(part.file, end, part.block.positions.start));
@@ -455,8 +457,9 @@ impl<'a> Assembler<'a> {
         // case, use `least`, the lowest possible position.
         let position =
             position.filter(|at| !self.is_shifted && at.is_multiple_of(ALIGNMENT)).unwrap_or(least);
-        // Fill the gap with zeros. Otherwise, the gap could still contain out-of-order frames. A
-        // scan could accept those frames, and then miss the frames after the gap.
+        // Fill the gap with zeros. Otherwise, the gap could still contain frames that belong at
+        // another position. A scan could accept those frames, and then miss the frames after the
+        // gap.
         let is_here = |part: &Part| {
             let at = &part.block.positions;
             part.file == 0 && at.start < position && self.position < at.end

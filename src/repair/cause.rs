@@ -191,8 +191,8 @@ fn other_log(state: &State, segment: &SegmentFindings) -> Option<Cause> {
     Some(Cause::OtherLog { id: segment.id, uuid: head.uuid })
 }
 
-/// Detects a store that was replaced by an old copy of itself. That copy ends with a `Mark` frame,
-/// which Stonelog writes at the end of the log. But the MANIFEST expects more records after that
+/// Detects a store that was replaced by an old copy of itself. The copy's last frame is a `Mark`,
+/// which shows that the log once ended there. But the MANIFEST expects more records after that
 /// frame.
 fn older_copy(state: &State, segment: &SegmentFindings) -> Option<Cause> {
     let run = segment.scan.as_ref()?.chain()?;

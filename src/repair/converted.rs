@@ -1,4 +1,4 @@
-//! Reads a store that another program has converted, for example FTP, Git, or an editor.
+//! Reads a store that was converted by another program, such as an FTP client, Git, or an editor.
 //!
 //! A conversion changes the line endings, the text encoding, or the byte order. [`Original`] undoes
 //! the conversion. The checksums of the frames show whether the result is correct.
@@ -34,7 +34,7 @@ pub(super) enum Conversion {
     LineEndings,
     /// The file was read as Latin-1, and saved as UTF-8.
     Utf8,
-    /// Each pair of bytes was swapped, for example by `dd conv=swab`.
+    /// The two bytes of each 16-bit word were swapped, for example by `dd conv=swab`.
     ByteOrder,
 }
 
@@ -69,12 +69,12 @@ impl Conversion {
     }
 }
 
-/// Wraps a converted file. Reads return the file's original content.
+/// Wraps a converted file. Reading from this wrapper returns the file's original content.
 #[derive(Debug)]
 pub(super) struct Original {
     copy: Arc<dyn DiskFile>,
     conversion: Conversion,
-    /// `starts[i]` is the position in the original file that corresponds to block `i` of `copy`.
+    /// Maps each block of `copy` to its start position in the original file.
     starts: Vec<u64>,
     length: u64,
 }

@@ -53,10 +53,10 @@ pub(super) fn corrected(
         fits.then_some(Corrected { flip, bytes, lag: header.lag.records(), odds })
     };
     let length = u64::from(length_of(&bytes));
-    // A flipped bit in the ordinal needs an extra check, because the checksum also covers the
-    // segment id. Suppose another segment's id differs from this segment's id in one bit. An intact
-    // frame of that segment can then look like our frame with a flipped ordinal bit. So also check
-    // that the record `ordinal + 1` follows the frame.
+    // A flipped bit in the ordinal needs an extra check. The checksum covers both the ordinal and
+    // the segment id. Suppose another segment's id differs from this segment's id in one bit. An
+    // intact frame of that segment can then look like our frame with a flipped ordinal bit. So also
+    // check that the record `ordinal + 1` follows the frame.
     let follows = |header: &Header| {
         let behind = at.saturating_add(header.frame_bytes());
         let next = || scan::frame_at(source, seed, behind, source.length()).ok().map(|next| next.ordinal);
@@ -75,8 +75,8 @@ pub(super) fn corrected(
         return Some(corrected);
     }
     // The flipped bit may be in the length field, so try flipping each bit of that field. Compute
-    // the checksum only if the frame then ends exactly at `end`, or at the start of the next
-    // record.
+    // the checksum only for plausible lengths. The frame must end exactly at `end`, or at the start
+    // of the next record.
     for bit in 0..u32::BITS - MAX_PAYLOAD_BYTES.leading_zeros() {
         let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
         let Some(header) = flipped(&bytes, flip) else { continue };
@@ -141,8 +141,8 @@ impl Half<'_> {
             }
             _ => None,
         };
-        // Use 0 as a placeholder for a chunk beyond the end of the file. That chunk can never be
-        // part of the joined frame.
+        // Use 0 as a placeholder for a chunk beyond the end of the file. The repaired frame never
+        // uses that chunk.
         edges.windows(2).map(piece).map(Option::unwrap_or_default).collect()
     }
 
@@ -164,15 +164,14 @@ impl Half<'_> {
 }
 
 /// Reads the frame's size from the first half of the frame. That half always contains the length
-/// field. The field is in the frame's first 8 bytes, and these 8 bytes never cross a block
-/// boundary.
+/// field. The field is in the frame's first 8 bytes, which a block boundary never splits.
 pub(super) fn frame_bytes(half: &Half<'_>) -> Option<u64> {
     half.header().map(|bytes| frame::frame_bytes(length_of(&bytes)))
 }
 
-/// Finds the point at which a frame was split in two. For each candidate point, joins the start of
-/// the frame from `first` with the rest from `second`. Accepts the point if the joined frame has a
-/// valid checksum. The frame starts at `position` in its store.
+/// Finds the point at which a frame was split in two. For each candidate point, joins two parts:
+/// `first` supplies the bytes before the point, and `second` supplies the rest. Accepts the point
+/// if the joined frame has a valid checksum. The frame starts at `position` in its store.
 pub(super) fn cut(
     first: &Half<'_>,
     second: &Half<'_>,
@@ -205,8 +204,8 @@ pub(super) fn cut(
         .map(|number| (position / step + number) * step)
         .take_while(|cut| *cut < end)
         .filter(|cut| *cut >= position + 8)
-        // Skip a split point that lies before the start of the second file. That file must contain
-        // all bytes after the split point, even if they are zeros.
+        // The second file must contain the rest of the frame, even if those bytes are zeros. So
+        // skip a split point if its position in that file would be negative.
         .filter(|cut| second.at.saturating_add_unsigned(cut - position) >= 0)
         .collect();
     let inner: Vec<u64> = cuts.iter().copied().filter(|cut| *cut > start).collect();

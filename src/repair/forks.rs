@@ -2,8 +2,9 @@
 //! original.
 //!
 //! Checksums and epochs cannot always reveal a fork, so this module compares records. Invariant: if
-//! a file disagrees with an intact record of the log, the repair ignores that file. Exception: the
-//! MANIFEST may prove that this file is the original, and that the log's current store is the fork.
+//! a file and the log have different intact records at the same offset, the repair ignores that
+//! file. Exception: the MANIFEST may prove that this file is the original, and that the log's
+//! current store is the fork.
 
 use std::collections::BTreeSet;
 
@@ -34,8 +35,8 @@ fn fingerprint(reach: Reach<'_>, block: &Block, ordinal: u32) -> Option<(u32, u3
 }
 
 /// Whether two `Block`s of one segment contain different records for the same ordinal. A fork
-/// differs from the original only in its later records. So this function compares only the records
-/// at the highest ordinal that both blocks contain.
+/// begins with the same records as the original, but ends with different records. So this function
+/// compares only the last record of the blocks' overlap.
 fn differ(reach: Reach<'_>, one: &Block, other: &Block) -> bool {
     let last = one.ordinals.end.min(other.ordinals.end).saturating_sub(1);
     let overlap = one.ordinals.contains(&last) && other.ordinals.contains(&last);
@@ -69,7 +70,7 @@ pub(super) fn remove_rivals(reach: Reach<'_>, pieces: &mut Pieces) -> Vec<FileAt
     if has_rivals { pieces.remove_files(|_| true) } else { Vec::new() }
 }
 
-/// Whether the segment `later` overlaps the end of the log, and has different records there. `last`
+/// Whether the segment `later` and the log have different records at the same offset. `last`
 /// contains the log's last intact records. `base` is the first offset of the segment that contains
 /// `last`.
 ///
@@ -89,8 +90,8 @@ pub(super) fn replaces(reach: Reach<'_>, (base, last): &(u64, Block), later: &Pi
 /// the original store, which is one of the files in `others`.
 ///
 /// A file counts as the original if three conditions hold. First, its record count and length match
-/// the MANIFEST exactly. Second, the log's current store has no gaps. Third, if the current store
-/// has n records, their total size differs from the size of the file's first n records.
+/// the MANIFEST exactly. Second, the log's current store has no gaps. Third, the two files differ
+/// in the total size of their first n records. Here, n is the record count of the current store.
 pub(super) fn original(
     reach: Reach<'_>,
     store: &Lacking,
@@ -113,9 +114,9 @@ pub(super) fn original(
     pieces.blocks.iter().find(is_original).filter(|_| has_no_gap).map(|block| block.file.clone())
 }
 
-/// Returns the files that disagree with the log's last record: they have a different record at the
-/// same offset. The function checks files with any segment id, because crash recovery can move a
-/// record to a new segment.
+/// Compares the log's last record with the record at the same offset in each file. Returns the
+/// files in which the record differs. The function also checks the files of other segments, because
+/// crash recovery can move a record to a new segment.
 pub(super) fn with_other_last_record(
     reach: Reach<'_>,
     (base, last): &(u64, Block),

@@ -34,8 +34,8 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    /// Returns the first and the last `EDGE_BYTES` bytes as two gaps. A gap of at most `2 *
-    /// EDGE_BYTES` bytes is returned whole.
+    /// Returns two smaller gaps: the start and the end of this gap, each `EDGE_BYTES` long. A gap
+    /// of at most `2 * EDGE_BYTES` bytes is returned whole.
     pub(super) fn edges(self) -> Vec<Gap> {
         let Range { start, end } = self.bytes;
         if end - start <= 2 * EDGE_BYTES {
@@ -143,8 +143,8 @@ impl Fragments {
         Fragments { starts, ..fragments }
     }
 
-    /// Finds everything that looks like a header in one fragment. A header at the end of the
-    /// fragment may continue in the next fragment.
+    /// Searches one fragment for possible frame headers. A header at the end of the fragment may
+    /// continue in the next fragment.
     fn headers(&self, start: Cursor) -> impl Iterator<Item = (u32, Cursor)> {
         let (bytes, next) = (self.rest(start), Cursor { fragment: start.fragment + 1, at: 0 });
         (0..bytes.len()).filter_map(move |at| {

@@ -31,7 +31,7 @@ pub(super) struct Known {
     pub(super) entries_in: Option<String>,
     /// If the log's MANIFEST was renamed or moved, this field contains its new path.
     pub(super) found_in: Option<String>,
-    /// The uuid of the log, if any file contains it.
+    /// The log's uuid. `None` if no file contains the uuid.
     pub(super) uuid: Option<[u8; 16]>,
     /// The stores that were renamed, or moved to a subdirectory.
     pub(super) misnamed: Misnamed,
@@ -79,8 +79,8 @@ impl Known {
             known.entries_in = None;
         }
         let mut known = looker.without_manifest(&strays, known)?;
-        // This directory may have no stores of its own, but contain a log in a subdirectory. In
-        // that case, the caller probably passed the log's parent directory by mistake.
+        // Check whether this directory has no stores, but one of its subdirectories contains a log.
+        // In that case, the caller probably passed the log's parent directory by mistake.
         let is_parent = listing.stores.is_empty() && strays.stores.iter().any(|stray| stray.is_in_log);
         if known.uuid.is_none() && !is_parent {
             known.uuid = Traces::of(reach).uuid();
@@ -147,8 +147,8 @@ impl Looker<'_> {
         Ok(known)
     }
 
-    /// Reads the MANIFEST that `found` points to. Returns `None` if it is damaged, or if one of its
-    /// stores is missing.
+    /// Reads the MANIFEST at `found.path`. Returns `None` if it is damaged, or if one of its stores
+    /// is missing.
     fn complete(&self, strays: &Strays, found: &StrayManifest) -> Result<Option<(Reading, Names)>> {
         // Ignore files that cannot be read, and files from a newer version of Stonelog.
         let Ok(reading) = manifest::read_from(self.disk, self.directory, &found.path) else {
@@ -220,8 +220,8 @@ fn identity(
     for id in listing.stores.keys() {
         let found = sectors(disk, directory, *id, Seed::of_segment(&[0; 16], *id))?;
         if let Some(head) = found.head().copied().or_else(|| head_of_text_copy(disk, directory, *id)) {
-            // A store's vote counts more if its file name matches its segment id. The extra weight
-            // breaks ties between uuids.
+            // Each store votes for the uuid in its head. A store with the correct file name gets
+            // extra weight. The extra weight breaks ties between uuids.
             *votes.entry(head.uuid).or_default() += if head.id == *id { 3 } else { 2 };
         }
     }

@@ -96,7 +96,7 @@ impl Journal {
         text + &format!("end {checksum:08x}\n")
     }
 
-    /// Parses a journal. The error describes the defect of the journal.
+    /// Parses a journal. If the journal is invalid, the error says why.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Journal, String> {
         let text = str::from_utf8(bytes).map_err(|_| "it is not text".to_string())?;
         let (body, end) = text
@@ -188,8 +188,8 @@ mod tests {
         }
     }
 
-    /// G9: the parser rejects the names of unrelated files, even if the journal's checksum is
-    /// valid.
+    /// G9: a journal may list only stores, indexes, and the MANIFEST. The parser rejects other file
+    /// names, even if the checksum is valid.
     #[test]
     fn a_forged_journal_cannot_name_other_files() {
         for name in

@@ -67,9 +67,9 @@ pub(super) fn unplaced<'a>(directory: &Path, files: impl Iterator<Item = &'a Fil
     files.take(MOST).map(describe).collect()
 }
 
-/// Returns a message if the search found records with the same offsets as lost records. For
-/// example, crash recovery may have copied the records to another segment. The repair does not use
-/// these search results, because they may be outdated.
+/// Returns a message if the search found possible copies of lost records. An offset can occur in
+/// two segments, for example because crash recovery copies records. The repair does not use these
+/// search results, because they may be outdated.
 pub(super) fn substitutes(
     directory: &Path,
     seen: &[(Range<u64>, FileAt)],

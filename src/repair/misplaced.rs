@@ -15,8 +15,8 @@ use crate::segment::store::{FIRST_FRAME, Head};
 
 /// The maximum depth of subdirectories that are searched.
 const MOST_DEPTH: usize = 8;
-/// The maximum number of files that are read. The limit keeps planning fast in a directory with
-/// many unrelated files.
+/// The maximum number of files that are read. Without this limit, a directory with many unrelated
+/// files would make the search slow.
 const MOST_FILES: usize = 100_000;
 
 /// A store that was renamed, or moved to a subdirectory.
@@ -106,7 +106,7 @@ fn sorted(mut found: Strays) -> Strays {
     found
 }
 
-/// Adds a file to `found` if the file begins like a store or a MANIFEST.
+/// Adds a file to `found` if the file starts with a store header or a MANIFEST header.
 fn add(disk: &dyn Disk, directory: &Path, path: String, length: u64, is_in_log: bool, found: &mut Strays) {
     let Ok(file) = disk::retry_interrupted(|| disk.open(&directory.join(&path), OpenMode::Read)) else {
         return;
@@ -124,7 +124,7 @@ fn add(disk: &dyn Disk, directory: &Path, path: String, length: u64, is_in_log: 
     }
 }
 
-/// Data from the MANIFEST that identifies the missing stores.
+/// The stores to search for, according to the MANIFEST.
 pub(super) struct Wanted<'a> {
     /// The segments that are listed in the MANIFEST but have no store.
     pub(super) missing: BTreeSet<u64>,
@@ -132,8 +132,8 @@ pub(super) struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// Whether `stray` is one of the log's missing stores. Returns `false` if it has an epoch that
-    /// is not in `history`.
+    /// Whether `stray` is one of the log's missing stores. Returns `false` if `stray` has an epoch
+    /// that is not in `history`.
     fn is(&self, stray: &Stray) -> bool {
         let is_of_this_log = stray.epoch.is_none_or(|epoch| self.history.holds_to(epoch).is_some());
         is_of_this_log && self.missing.contains(&stray.head.id)
@@ -145,7 +145,7 @@ impl Wanted<'_> {
 ///
 /// `held` lists the segments that already have a store. Two extra rules apply if there is no
 /// MANIFEST (`wanted` is `None`). First, a store from a subdirectory cannot become the newest
-/// segment, because it may be outdated. So that store's id must be below the highest id in `held`.
+/// segment, because it may be outdated. Its id must therefore be below the highest id in `held`.
 /// Second, a subdirectory that contains a complete log is ignored, because the user may have
 /// specified the wrong directory.
 pub(super) fn choose<'a>(

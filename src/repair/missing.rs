@@ -72,7 +72,7 @@ impl Lacking {
     }
 }
 
-/// Returns the records for which the repair must search.
+/// Lists the missing records that the repair needs to find.
 pub(super) fn wanted(lacking: &[Lacking]) -> Wanted {
     let mut wanted = Wanted::default();
     for store in lacking {

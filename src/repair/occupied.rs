@@ -1,8 +1,9 @@
 //! Detects an unexpected file or directory named `LOCK` or `MANIFEST`. The operator must rename it
 //! before a repair.
 //!
-//! A large file named `LOCK` may be a misnamed store, and taking the lock would overwrite it.
-//! Invariant: a repair never takes the lock if `LOCK` is large or contains binary data.
+//! A large file named `LOCK` may be a misnamed store. Taking the lock would overwrite that store
+//! with a process id. Invariant: a repair never takes the lock if `LOCK` is large or contains
+//! binary data.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest;
 
-/// Checks that a repair can use the names `LOCK` and `MANIFEST` in `directory`.
+/// Checks that `directory` has no unexpected entry named `LOCK` or `MANIFEST`.
 ///
 /// # Errors
 /// [`Error::RepairRefused`] if `LOCK` or `MANIFEST` is a directory, or if `LOCK` is large or

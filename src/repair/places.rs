@@ -31,7 +31,7 @@ impl Places {
         self.0.push(Place { disk, path: path.into() });
     }
 
-    /// Whether only the log's directory is searched.
+    /// Whether the list is empty. If so, the search covers only the log's directory.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -50,8 +50,8 @@ pub struct FileAt {
 }
 
 impl FileAt {
-    /// Whether this is `repair/N/new`. A repair must not use records from that directory, because
-    /// it will delete the files there.
+    /// Whether this is `repair/N/new`. The repair will delete the files in that directory, so it
+    /// must not use their records.
     fn is_staging(&self) -> bool {
         self.within().is_some_and(|path| {
             path.ends_with("new") && path.ancestors().nth(2) == Some(Path::new(names::REPAIR))
@@ -63,7 +63,7 @@ impl FileAt {
         FileAt { place: None, path: path.into(), conversion: None }
     }
 
-    /// Returns a `FileAt` that reads the same file but undoes `conversion`.
+    /// Returns a view of this file's original content, as it was before the text conversion.
     pub(super) fn original(&self, conversion: Conversion) -> FileAt {
         FileAt { conversion: Some(conversion), ..self.clone() }
     }

@@ -48,7 +48,7 @@ pub struct Plan {
     /// the repaired log ends before the gap. The repair does not delete the files that contain
     /// these records.
     pub beyond: Vec<Range<u64>>,
-    /// Whether the repaired log excludes some intact records, because their offsets are unknown.
+    /// Whether any intact records have unknown offsets. The repaired log excludes these records.
     pub has_unplaced: bool,
     pub(super) state: State,
     pub(super) generation: u64,
@@ -103,11 +103,11 @@ impl Plan {
 
 /// Makes a plan.
 ///
-/// If the files do not show where the log ended, you must pass that offset as `end`. The plan
-/// treats all records below `end` as acknowledged. Without `end`, a record counts as acknowledged
-/// only if the files prove that it was durable. You can also use `end` to keep the intact records
-/// that follow a gap ([`Plan::beyond`]). For example, if records 5 and 6 are missing, set `end` to
-/// 7, the first offset after the gap.
+/// If the files do not show where the log ended, you must set `end` to the log's end offset. The
+/// plan treats all records below `end` as acknowledged. Without `end`, a record counts as
+/// acknowledged only if the files prove that it was durable. You can also use `end` to keep the
+/// intact records that follow a gap ([`Plan::beyond`]). For example, if records 5 and 6 are
+/// missing, set `end` to 7, the first offset after the gap.
 ///
 /// # Errors
 /// [`Error::RepairRefused`] if there is no log, or if `end` is not a possible end offset for this
@@ -145,8 +145,8 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
         let limit = (!open).then(|| reach.saturating_add(room_for_records(survey)));
         check_stated_end(assessment, end, reach, limit)?;
     }
-    // Find the last intact record. Up to that record, the repair knows exactly which records are
-    // lost. If the log's end is unknown, the repair cannot tell how many later records are lost.
+    // Find the last intact record. The repair knows exactly which earlier records are lost. If the
+    // log's end is unknown, the repair cannot tell how many later records are lost.
     let intact = assessment.placed.iter().flat_map(|place| {
         place.runs.iter().map(|run| place.base.saturating_add(u64::from(run.ordinals.end)))
     });
@@ -167,8 +167,8 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
     planner.plan()
 }
 
-/// Returns the damaged or missing records that the repair restores. The closure `runs` returns the
-/// intact frames of a segment.
+/// Returns the damaged or missing records that the repair restores. `runs(id)` must return the
+/// intact frames of segment `id`.
 fn recovered<'a>(mends: &[Mend], offsets: &Range<u64>, runs: impl Fn(u64) -> &'a [Run]) -> Vec<Recovered> {
     let mut all: Vec<Recovered> = Vec::new();
     for mend in mends {
@@ -375,7 +375,7 @@ impl Planner<'_> {
         gone
     }
 
-    /// Finds stores that are shorter than the length in their `Seal` edit. Changes each edit, so
+    /// Finds stores that are shorter than the length in their `Seal` edit. Reduces that length, so
     /// that the segment ends after its last intact frame.
     fn seal_short(&self, core: &mut Core) {
         let ids: Vec<u64> = core.state.segments.keys().copied().collect();
@@ -405,8 +405,8 @@ impl Planner<'_> {
             let Some(base) = segment.base else { continue };
             for run in self.runs(segment.id) {
                 let offset = |ordinal: u32| base.saturating_add(u64::from(ordinal));
-                // Report only records that follow a gap. Intact records that start exactly at
-                // `next_offset` belong to an unfinished batch, so ignore them.
+                // Report only records that follow a gap. If `run` starts exactly at `next_offset`,
+                // there is no gap: its records belong to an unfinished batch.
                 if offset(run.ordinals.start) > next_offset {
                     beyond.insert(offset(run.ordinals.start)..offset(run.whole_ordinal));
                 }

@@ -17,7 +17,7 @@ pub(super) trait Content: Send + Sync + fmt::Debug {
     }
 }
 
-/// A read-only file with the content `C`.
+/// A read-only file whose bytes come from a `Content` value.
 #[derive(Debug)]
 pub(super) struct ReadOnly<C>(pub(super) C);
 

@@ -41,14 +41,14 @@ pub(super) struct Reassembled {
     pub(super) odds: u64,
 }
 
-/// Reassembles frames. It limits its running time, its memory use, and the risk of a false checksum
-/// match.
+/// Reassembles frames. Budgets limit the running time, the memory use, and the risk of a false
+/// checksum match.
 pub(super) struct Reassembler<'a> {
     fragments: &'a Fragments,
     /// How many more bytes the reassembler may hash or copy. This budget limits the running time.
     work: u64,
-    /// A separate budget for `consecutive_files`. That fast method can then run even after slower
-    /// methods have used up `work`.
+    /// A separate budget for the fast method `consecutive_files`. The method can still run when
+    /// slower methods have spent the whole `work` budget.
     quick_work: u64,
     failed: u64,
     bytes: usize,
@@ -77,8 +77,8 @@ impl<'a> Reassembler<'a> {
     pub(super) fn frame(&mut self, seed: Seed, ordinal: u32, near: Option<&FileAt>) -> Option<Reassembled> {
         let fragments = self.fragments;
         let starts = fragments.starts.get(&ordinal).filter(|_| self.bytes < MOST_BYTES)?;
-        // A frame with this ordinal could belong to any store. So try the files closest to `near`
-        // first.
+        // Other stores can have a frame with the same ordinal. So first try the files that are
+        // closest to `near` in name order.
         let home = fragments.all.partition_point(|it| Some(&it.gap.file) < near);
         let mut starts = starts.clone();
         starts.sort_by_key(|start| start.fragment.abs_diff(home));
@@ -191,7 +191,7 @@ impl Attempt<'_> {
         self.verify(joined().take(size).collect())
     }
 
-    /// Handles the case where a header spans two sectors and one of them is at the wrong position.
+    /// Handles a header that spans two sectors. One of the two sectors is at the wrong position.
     fn header_across_sectors(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let (fragments, second) = (self.fragments, start.plus(8));
         let has_ordinal = fragments.rest(second).starts_with(&self.ordinal.to_le_bytes());
@@ -218,8 +218,8 @@ impl Attempt<'_> {
         let header = fragments.copy(start, HEADER_LENGTH);
         let mut others = self.endings(HEADER_LENGTH + length_of(header.first_chunk()?) as usize);
         others.extend(fragments.starts.get(&self.ordinal)?);
-        // Try two more places for the rest of the frame. Inserted data may have shifted the rest by
-        // 1 to 128 bytes. Or the rest may be at the start of another file.
+        // Look for the frame's second part in two more places. Inserted data may have shifted that
+        // part by 1 to 128 bytes. Or that part may be at the start of another file.
         others.extend((1..=128).map(|inserted| start.plus(inserted)));
         let kept = fragments.rest(start).len();
         others.extend(fragments.cursors().take_while(|_| kept <= HEADER_LENGTH).map(|at| at.minus(kept)));
@@ -273,8 +273,8 @@ impl Attempt<'_> {
         others.into_iter().find_map(|other| self.join(&first, other, 0..=kept))
     }
 
-    /// Tries each split point in `cuts`. The bytes before the point come from `first`, and the rest
-    /// comes from `other`. The caller must pass `cuts` in ascending order.
+    /// Tries each split point in `cuts`. The bytes before the split point come from `first`, and
+    /// the rest comes from `other`. The caller must pass `cuts` in ascending order.
     fn join(&mut self, first: &[u8], other: Cursor, cuts: impl Iterator<Item = usize>) -> Option<Vec<u8>> {
         self.spend(0, 3 * first.len())?;
         let possible = HEADER_LENGTH.max(other.at.min(0).unsigned_abs())..first.len();
@@ -400,9 +400,8 @@ impl Attempt<'_> {
         for inserted in (1..=MOST_INSERTED.min(extra)).filter(|inserted| extra.is_multiple_of(*inserted)) {
             let count = extra / inserted;
             for page in (9..=16).flat_map(|power| [1 << power, (1 << power) - inserted]) {
-                // `cut` is the position of the first insertion, and another insertion follows every
-                // `page` bytes. Try only the values of `cut` that put exactly `count` insertions
-                // inside the frame.
+                // The first insertion is at `cut`, and the insertions are `page` bytes apart. Try
+                // only the values of `cut` that put exactly `count` insertions inside the frame.
                 let last = size.next_multiple_of(8).saturating_sub((count - 1).saturating_mul(page));
                 let cuts = last.saturating_sub(page).max(HEADER_LENGTH)..=last.min(page);
                 // Pages are usually aligned to the start of the file, so try the aligned values of
@@ -503,7 +502,7 @@ impl<'a> Splice<'a> {
         Some(())
     }
 
-    /// Whether the frame would be valid with the payload checksum `self.checksum ^ difference`.
+    /// Verifies the frame, using `self.checksum ^ difference` as the payload checksum.
     fn matches(&self, difference: u32, seed: Seed) -> bool {
         let payload = PayloadChecksum::from_value(self.checksum ^ difference);
         self.first.first_chunk().is_some_and(|header| frame::verifies(header, payload, seed))

@@ -4,7 +4,7 @@
 //! Each segment ends where the next segment begins. If a store has records beyond the end of its
 //! segment, the rebuild ignores them. A record counts as lost only if a later segment or a frame
 //! proves that the record existed. The rebuild also uses the intact edits of a damaged MANIFEST.
-//! It reconstructs missing edits from the stores, except for `put_meta` values and some
+//! It infers the missing edits from the stores, but cannot infer `put_meta` values or some
 //! truncations.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -167,8 +167,8 @@ impl Settled {
         };
         let is_copy = |place: &Place| {
             let head = segment(place.id).and_then(|segment| segment.store.head());
-            // If any record in a copied store is proven durable, do not discard that store. In that
-            // case, the recovery finished copying, and the copy became part of the log.
+            // If any record in a copied store is proven durable, do not discard that store. The
+            // durable record shows that the copy was completed and added to the log.
             head.is_some_and(|head| head.origin == Origin::Copy)
                 && !hints.bases.contains_key(&place.id)
                 && place.proven <= place.base
@@ -199,8 +199,7 @@ impl Settled {
         self.unplaced.first().is_some_and(|id| first.is_none_or(|first| *id < first))
     }
 
-    /// Whether a store in `unplaced` comes after all stores in `places`. If so, the end of the log
-    /// is unknown.
+    /// Whether the newest store has an unknown first offset. If so, the end of the log is unknown.
     pub(super) fn unplaced_behind(&self) -> bool {
         let last = self.places.last().map(|place| place.id);
         self.unplaced.last().is_some_and(|id| last.is_none_or(|last| *id > last))
@@ -231,8 +230,8 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
             id: segment.id,
             base,
             end: base.saturating_add(u64::from(whole)),
-            // Ignore a backup's `Seal` edit if the store has more records than the edit says. The
-            // last segment is sealed in the backup, but keeps growing in the original log.
+            // Ignore a backup's `Seal` edit if the store has more records than the edit says. A
+            // backup seals its last segment, but the original log keeps appending to that segment.
             limit: hinted.map(|seal| seal.next_offset).filter(|end| {
                 let is_current =
                     hints.epochs.last().is_none_or(|epoch| segment.store.epoch() == Some(epoch.id));
@@ -257,10 +256,10 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         settled.places.into_iter().partition(|place| place.limit.is_none_or(|limit| place.base < limit));
     settled.places = kept;
     settled.superseded.extend(superseded.into_iter().map(|place| place.id));
-    // Compute `proven`: all records below this offset were durable. Each segment ends at `limit`,
-    // so it can raise `proven` only up to `limit`. If a store has records beyond `limit`, the log
-    // must have been truncated at `limit`, and the truncation was durable. In that case, all
-    // records below `limit` were durable too.
+    // Compute `proven`: all records below this offset were durable. A segment proves nothing about
+    // offsets beyond its own end (`limit`). If a store has records beyond `limit`, a durable
+    // truncation has removed them from the log. A truncation first syncs the records that it keeps,
+    // so all records below `limit` were durable too.
     let mut proven = 0;
     for place in &settled.places {
         let limit = place.limit.unwrap_or(u64::MAX);
@@ -282,9 +281,9 @@ pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
 /// has a damaged base sector, this function uses the end of segment N-1. This fallback needs two
 /// intact edits: the Create edit of N, and the Seal edit of N-1.
 ///
-/// Without the Create and Seal edits, do not assume that a segment begins where the previous one
-/// ends. The previous segment may have been truncated, or a store between the two may be lost. The
-/// fallback would then give wrong offsets to all records in segment N.
+/// If either edit is missing, segment N might not begin at the end of the previous store. The
+/// previous segment may have been truncated, or a store between the two may be lost. The fallback
+/// would then give wrong offsets to all records in segment N.
 fn bases(hints: &Hints, segments: &[SegmentFindings]) -> Vec<Option<u64>> {
     let before = |id: u64| {
         let follows = hints.bases.get(&id)?.is_none();
@@ -348,8 +347,8 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     state.copied =
         hints.copied.filter(|end| settled.places.iter().all(|it| it.limit.unwrap_or(it.end) <= *end));
     // The stores show the latest epoch, but not where the log was truncated. So assume the worst
-    // case: the truncation removed every record, and the latest epoch starts at `state.front`. If a
-    // reader saved a position above `state.front` in an older epoch, that position becomes invalid.
+    // case: the truncation removed every record, and the latest epoch starts at `state.front`.
+    // Saved positions from older epochs then become invalid if they are above `state.front`.
     let of_store = settled.epoch.filter(|id| !hints.epochs.iter().any(|epoch| epoch.id == *id));
     let current = of_store.filter(|id| *id != state.history.current().id);
     if let Some(id) = current.or(hints.epochs.last().map(|epoch| epoch.id)) {

@@ -203,9 +203,8 @@ fn is_as_left(disk: &dyn Disk, directory: &Path, file: &PutIn) -> Result<Option<
 
 /// Checks that all old files still exist, so that an unfinished repair can be undone.
 ///
-/// Each old file must be in `old/`, or still in the log directory. A new file with the same name
-/// does not count. After the new file has moved into the log directory, the old file must be in
-/// `old/`.
+/// Each old file must be in `old/`, or still in the log directory. If the repair has already
+/// installed a new file with the same name, the old file must be in `old/`.
 pub(super) fn check_kept(disk: &dyn Disk, directory: &Path, number: u64, journal: &Journal) -> Result<()> {
     if mutant::on(Mutant::RepairUndoUnkept) {
         return Ok(());

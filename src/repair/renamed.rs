@@ -1,8 +1,8 @@
 //! Finds stores that have the wrong segment id in their file name.
 //!
 //! Checksums depend on the segment id, so they prove which segment a file contains. If the store's
-//! head is intact, this module needs to check only the base sector. Otherwise, it checks the
-//! frames. A misnamed file is ignored if its segment also has a correctly named store.
+//! head is intact, the checksum of the base sector is enough proof. Otherwise, this module checks
+//! the frames. A misnamed file is ignored if its segment also has a correctly named store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -29,7 +29,7 @@ pub(super) struct Restored {
     pub(super) notes: BTreeSet<String>,
     /// Segments whose records were found, but whose first offset is unknown.
     pub(super) unplaced: BTreeMap<u64, FileAt>,
-    /// Files that contradict the log, or contradict another copy.
+    /// Store copies that conflict with the log or with each other.
     pub(super) forks: BTreeSet<FileAt>,
     pub(super) skipped: BTreeSet<Skipped>,
     /// The offsets of all found records, including records of removed segments.
@@ -128,8 +128,9 @@ impl Restorer<'_> {
         seen
     }
 
-    /// The repair does not need the forks of an intact store. But a fork contains records that are
-    /// not in the log. So warn the operator before somebody deletes the fork.
+    /// Finds the *forks* (diverged copies) of intact stores. The repair does not need them, but a
+    /// fork contains records that are not in the log. So warn the operator before somebody deletes
+    /// the fork.
     fn find_forks_of_intact_stores(&self, lacking: &[Lacking], found: &mut Found) {
         for segment in &self.findings.segments {
             if lacking.binary_search_by_key(&segment.id, |store| store.id).is_err()
@@ -181,9 +182,9 @@ impl Restorer<'_> {
         files
     }
 
-    /// A fork may have segments that come after this log's last record. This function removes them
-    /// from `found`. If a file belongs to a fork, assume that all later segments in the same
-    /// directory belong to the fork too.
+    /// A fork (a diverged copy of the log) may have extra segments after this log's last record.
+    /// This function removes the extra segments from `found`. If a file belongs to a fork, assume
+    /// that all later segments in the same directory belong to the fork too.
     fn remove_later_forks(&self, found: &mut Found) {
         let last = self.findings.segments.iter().rev().find_map(|segment| {
             let run =

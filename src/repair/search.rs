@@ -84,8 +84,8 @@ impl Pieces {
         others.map(|block| block.file).collect()
     }
 
-    /// Removes every result whose file matches `is_removed`. Returns the files in which the removed
-    /// frames were found.
+    /// Removes a file's search results if `is_removed(file)` returns `true`. Returns the files in
+    /// which the removed frames were found.
     pub(super) fn remove_files(&mut self, is_removed: impl Fn(&FileAt) -> bool) -> Vec<FileAt> {
         self.heads.retain(|(file, _)| !is_removed(file));
         self.bases.retain(|(file, _)| !is_removed(file));
@@ -103,8 +103,8 @@ impl Pieces {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Found {
     pub(super) pieces: BTreeMap<u64, Pieces>,
-    /// Files from a fork of this log. Someone copied the log, and then appended different records
-    /// to the copy.
+    /// Files from a fork of this log. A fork is a copy of the log to which someone has appended
+    /// different records.
     pub(super) forks: BTreeSet<FileAt>,
     pub(super) skipped: BTreeSet<Skipped>,
     /// Whether the search dropped results because of `MOST_PIECES`.
@@ -143,11 +143,11 @@ impl Found {
 /// Maps each scanned store file to its intact frames. The search skips these frames.
 pub(super) type Scanned<'a> = BTreeMap<FileAt, &'a [Run]>;
 
-/// Searches for parts of the log's stores. For the stores in `lacking`, the search finds a frame
-/// even if no other frame is nearby.
+/// Searches for parts of the log's stores. The search normally ignores isolated frames, but accepts
+/// them for the stores in `lacking`.
 pub(super) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_>, state: &State) -> Found {
-    /// The number of files per batch. All results of a batch must fit in memory, because the limit
-    /// `MOST_PIECES` is applied after the batch.
+    /// The number of files per batch. All results of a batch must fit in memory, because the search
+    /// enforces `MOST_PIECES` only at the end of each batch.
     const BATCH: usize = 64;
     let ids = lacking.iter().map(|store| (store.seed.value(), store.id)).collect();
     let seeker = Seeker { reach, wanted: wanted(lacking), ids, state };
@@ -169,7 +169,7 @@ pub(super) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_
 struct Seeker<'a> {
     reach: Reach<'a>,
     wanted: Wanted,
-    /// The ids of the stores with missing records, keyed by checksum seed.
+    /// Maps checksum seeds to store ids. Contains only the stores with missing records.
     ids: BTreeMap<u32, u64>,
     state: &'a State,
 }

@@ -50,7 +50,7 @@ pub struct Undone {
     pub number: u64,
     /// The files that were restored.
     pub back: Vec<String>,
-    /// The files that the repair created and the undo then removed.
+    /// The repair's new files, which the undo has removed.
     pub gone: Vec<String>,
 }
 
@@ -132,8 +132,8 @@ impl Session {
     ///
     /// # Errors
     /// [`Error::Locked`] if another program has opened the log for writing.
-    /// [`Error::RepairRefused`] if the directory does not exist or contains no log. A refused call
-    /// creates no lock file.
+    /// [`Error::RepairRefused`] if the directory does not exist or contains no log. When it returns
+    /// `RepairRefused`, this call does not create a lock file.
     pub fn lock(disk: Arc<dyn Disk>, directory: &Path) -> Result<Session> {
         Session::lock_with(disk, directory, Places::default())
     }
@@ -281,8 +281,8 @@ impl Session {
                 })
             }
             staged => staged.inspect_err(|_| {
-                // Remove the new files to free their space. Removing them is safe, because the
-                // repair has no journal yet.
+                // Remove the new files to free their space. Removing them is safe, because no
+                // journal refers to them yet.
                 let _ = self.clear(number);
             }),
         }
@@ -365,8 +365,8 @@ impl Session {
         }
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in &journal.put_in {
-            // The old file and the new file can have the same name. If `old/` does not contain that
-            // name, the file in the log directory is still the old one.
+            // The old file and the new file can have the same name. Until the old file is moved to
+            // `old/`, that name in the log directory refers to the old file.
             let in_place = !out.contains(file.name.as_str()) || exists(disk, &old.join(&file.name))?;
             let here = in_place && exists(disk, &self.directory.join(&file.name))?;
             if !here && !exists(disk, &new.join(&file.name))? {
@@ -435,8 +435,8 @@ impl Session {
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in &journal.put_in {
             let (here, aside) = (self.directory.join(&file.name), new.join(&file.name));
-            // Do not mistake an old file for a new file with the same name. If `old/` does not
-            // contain that name, the file in the log directory is still the old one.
+            // Do not mistake an old file for a new file with the same name. Until the old file is
+            // moved to `old/`, that name in the log directory refers to the old file.
             let replaced = !out.contains(file.name.as_str()) || exists(disk, &old.join(&file.name))?;
             if replaced && !exists(disk, &aside)? && exists(disk, &here)? {
                 rename(disk, &here, &aside)?;
@@ -463,7 +463,7 @@ impl Session {
         Ok(Undone::of(number, journal))
     }
 
-    /// Writes the old content of LOCK back. Ignores errors, because the lock does not depend on the
+    /// Restores the old content of LOCK. Ignores errors, because the lock does not depend on the
     /// file's content.
     fn restore_lock(&self, old: Option<&OldLock>) {
         let path = self.directory.join(names::LOCK);
@@ -546,7 +546,7 @@ impl Session {
     }
 
     /// Recreates `MANIFEST.next`, which reserves space for the next MANIFEST. Ignores errors,
-    /// because the log works without this reserve.
+    /// because the log itself recreates the file later.
     fn lay_ballast(&self, length: Option<u64>) {
         let Some(length) = length else { return };
         let path = self.directory.join(manifest::NEXT_NAME);

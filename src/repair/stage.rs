@@ -139,7 +139,8 @@ fn rewrite(disk: &dyn Disk, directory: &Path, target: &Path, state: &State, mend
     Ok(length)
 }
 
-/// Fills `bytes` from `file` at `position`. Uses zeros for sectors that the disk cannot read.
+/// Reads `file` into the buffer `bytes`, starting at `position`. Uses zeros for sectors that the
+/// disk cannot read.
 fn read_what_can_be_read(file: &dyn DiskFile, bytes: &mut [u8], position: u64) {
     bytes.fill(0);
     if disk::read_exact_at(file, bytes, position).is_ok() {

@@ -17,7 +17,7 @@ pub(super) fn room_for_records(survey: &Survey) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-/// Returns an error if the intact records show that the log cannot end at offset `end`.
+/// Checks that `end` is a possible end offset for the log.
 ///
 /// `reach` is the offset at which the existing records end. `limit` is the highest end offset that
 /// is possible, given the file sizes. Without `limit`, a typo in `end` could mark a huge range of
@@ -69,7 +69,7 @@ pub(super) fn check_stated_end(
     }
 }
 
-/// Returns a copy of `findings`, changed as if the log had been closed at offset `end`.
+/// Returns a modified copy of `findings`. The copy says that the log was closed at offset `end`.
 pub(super) fn with_end(findings: &Findings, before: &Assessment, end: u64) -> Findings {
     let mut findings = findings.clone();
     let Reading::Whole { state, .. } = &mut findings.manifest else { return findings };

@@ -3,7 +3,7 @@
 //!
 //! The survey lists the stores that must be rewritten ([`Mend`]). If only the head of a store is
 //! damaged, the store counts as intact, because a rewrite can fix the head. The survey changes no
-//! files. [`plan`](super::plan()) decides what to do.
+//! files. [`plan`](super::plan()) turns the survey's results into repair steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -55,8 +55,8 @@ pub struct Mend {
     pub head_gone: bool,
     /// Whether the store's base sector is damaged.
     pub base_gone: bool,
-    /// The current path of the store, if the store is misnamed or misplaced. The path is relative
-    /// to the log's directory.
+    /// If the store is misnamed or misplaced, this field holds its current path. The path is
+    /// relative to the log's directory.
     pub misnamed: Option<String>,
     /// Whether the store may contain unsynced records. If so, the repair rewrites the store,
     /// because only durable records may be sealed.
@@ -84,7 +84,7 @@ impl Mend {
         }
     }
 
-    /// Whether the file with this name currently contains the store.
+    /// Whether `name` is the store's current file name.
     pub(super) fn is_in(&self, name: &str) -> bool {
         match &self.misnamed {
             Some(path) => path == name,
@@ -93,12 +93,12 @@ impl Mend {
     }
 }
 
-/// Describes why the log's own MANIFEST was not used. Instead, the survey gets the log's state from
-/// the stores, or from a MANIFEST found at another path.
+/// Describes why the log's own MANIFEST was not used. Without that MANIFEST, the survey gets the
+/// log's state from the stores, or from a MANIFEST found at another path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rebuilt {
-    /// The defect of the log's own MANIFEST.
+    /// What is wrong with the log's own MANIFEST.
     pub why: String,
     /// The path of the substitute MANIFEST, if the survey found one. The path is relative to the
     /// log's directory.
@@ -149,12 +149,12 @@ pub struct Survey {
     pub(super) arranged: Arrangement,
     /// The segment ids in the names of the store files.
     pub(super) files: BTreeSet<u64>,
-    /// The unmodified results of the first scan. They still show the damage of the stores in
-    /// `mends`.
+    /// The unmodified results of the first scan. In these results, the stores listed in `mends`
+    /// still appear as damaged.
     pub(super) scanned: Vec<SegmentFindings>,
     /// The segments in which the first scan found damage.
     pub(super) hit: BTreeSet<u64>,
-    /// The ids of misplaced stores whose correct path is taken by another file.
+    /// The ids of stores that are at a wrong path, while another file occupies the correct path.
     pub(super) shadowed: Vec<u64>,
     /// Segments that contain records with unknown offsets.
     pub(super) unplaced: Vec<u64>,
@@ -220,9 +220,9 @@ impl Survey {
         self.mends.iter_mut().find(|mend| mend.id == id)
     }
 
-    /// Whether the log had segments that come after its last known record. Without a MANIFEST, the
-    /// only evidence is a leftover index file, or a segment whose offsets are unknown. `unplaced`
-    /// is the id of the last segment with unknown offsets.
+    /// Whether more segments existed beyond the log's last known record. Without a MANIFEST, there
+    /// are only two signs of later segments: an index without a store, and a segment with unknown
+    /// offsets. `unplaced` is the id of the last segment with unknown offsets.
     fn ends_before(&self, unplaced: Option<&u64>) -> bool {
         let Findings { listing, segments, .. } = &self.findings;
         let last = segments.iter().rfind(|segment| segment.base.is_some()).map(|segment| &segment.id);
@@ -237,8 +237,8 @@ impl Survey {
             let scan = self.segment(*id).and_then(|segment| segment.scan.as_ref());
             scan.is_some_and(|scan| scan.runs.iter().any(|run| !run.ordinals.is_empty()))
         };
-        // Skip the assessment if the log is undamaged. In that case, an unknown first offset is a
-        // normal result of a power cut.
+        // Use `assessment.unplaced` only if the log is damaged. A power cut can leave a first
+        // offset unknown without damaging the log.
         let damaged = self.findings.assessment.iter().filter(|it| it.verdict == Verdict::Damage);
         let listed = damaged.flat_map(|it| it.unplaced.iter().copied()).filter(has_records);
         for id in listed.chain(self.unplaced.iter().copied()) {
@@ -276,8 +276,8 @@ pub fn survey_with(disk: &dyn Disk, directory: &Path, basis: Basis, places: &Pla
     survey_seen(disk, directory, basis, places, &[])
 }
 
-/// Like [`survey_with()`], but for a log that was just inspected. This function does not read
-/// intact stores again.
+/// Like [`survey_with()`], but reuses `seen`, the results of a fresh inspection. This function does
+/// not read intact stores again.
 ///
 /// # Errors
 /// The same errors as [`survey()`].
@@ -309,8 +309,8 @@ pub fn survey_seen(
         && findings.listing.stores.is_empty()
         && restored.patched.is_empty()
     {
-        // No store was found. With a known uuid, the repair would create an empty log. So repeat
-        // the survey without the uuid.
+        // No store was found. Repeat the survey with `uuid: None`. Otherwise, the repair would
+        // create an empty log.
         return survey_as_named(&view, directory, &Known { uuid: None, ..known }, basis, &before);
     }
     (arranged.patched, known.is_outdated) = (restored.patched, restored.is_outdated);
@@ -325,8 +325,8 @@ pub fn survey_seen(
             continue;
         }
         let Survey { scanned, mut hit, was_damaged, .. } = survey;
-        // The first scan can report false damage: when a store is missing, the previous store can
-        // look too short. Keep only the damage that the second scan confirms.
+        // The first scan can report damage by mistake. If a store is missing, the previous store
+        // can look too short. Keep only the damage that the second scan confirms.
         let left = whole.damaged_segments();
         hit.retain(|id| left.contains(id));
         hit.extend(arranged.patched.keys());
@@ -454,16 +454,16 @@ fn sealed_length(disk: &dyn Disk, directory: &Path, segment: &SegmentFindings, r
 }
 
 /// Finds the first offset of each segment whose base sector is damaged. Then scans these segments
-/// again, because knowing the first offset improves the scan's results.
+/// again, because a scan is more accurate if the first offset is known.
 fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
     let (Reading::Whole { state, .. }, Some(assessment)) = (&mut findings.manifest, &findings.assessment)
     else {
         return Ok(findings);
     };
     let mut told = false;
-    // Subtract this segment's record count from the next segment's first offset. For example, the
-    // next segment begins at offset 100, and this segment is complete with 30 records. So this
-    // segment begins at 70.
+    // Subtract this segment's record count from the next segment's first offset. For example,
+    // suppose that this segment has exactly 30 records, and the next segment begins at offset 100.
+    // Then this segment begins at 70.
     let mut next: Option<u64> = None;
     for segment in findings.segments.iter().rev() {
         if segment.base.is_none()
@@ -529,8 +529,8 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         let known = segment.base.or_else(|| Some(placed.iter().find(|place| place.0 == segment.id)?.1));
         survey.mends.extend(mend(state, segment, known));
     }
-    // Unreadable bytes at the end of an unsealed store may have contained records. Only a Close
-    // edit or a later segment shows how many records there were.
+    // Unreadable bytes at the end of an unsealed store may have contained records. The number of
+    // these records is known only if there is a Close edit or a later segment.
     let bounded = |id: u64| state.closed.is_some() || placed.iter().any(|place| place.0 > id);
     survey.open_end = survey.mends.iter().any(|mend| {
         let segment = findings.segments.iter().find(|segment| segment.id == mend.id);

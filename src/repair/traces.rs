@@ -1,7 +1,8 @@
-//! Finds the uuid of a log when the MANIFEST and all store heads are damaged or missing. A missing
-//! store may still exist inside another file, such as an archive or a disk image.
+//! Finds the uuid of a log when the MANIFEST and all store heads are damaged or missing. This
+//! module searches other files, such as archives and disk images, because they may contain a
+//! missing store.
 //!
-//! Invariant: if the files belong to several logs, this module chooses none of them.
+//! Invariant: if the files belong to several logs, this module does not choose a uuid.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -52,7 +53,7 @@ impl Traces {
         }
     }
 
-    /// The uuid of the log, if all files belong to one log.
+    /// If all files belong to one log, returns that log's uuid.
     pub fn uuid(&self) -> Option<[u8; 16]> {
         let (uuid, last) = self.logs.first_key_value().filter(|_| self.logs.len() == 1)?;
         let fits = |seed: &Seed| seed.segment_id(uuid).is_some_and(|id| id.abs_diff(*last) < MOST_NEW_IDS);

@@ -15,9 +15,9 @@ use crate::format::frame::Seed;
 use crate::manifest::State;
 use crate::recovery::Findings;
 
-/// If a segment has no head sector, its id must differ from a known id by at most `NEAR`. The id is
-/// computed from the checksum seed of the frames. Frames from another log give a random id, so this
-/// check rejects them.
+/// A segment without a head sector is accepted only if its id is within ±`NEAR` of a known id. The
+/// id is computed from the checksum seed of the frames. For frames from another log, the computed
+/// id is random and far from the known ids.
 const NEAR: u64 = 16;
 
 /// Segments that the search found, but that are not in the MANIFEST.
@@ -64,8 +64,8 @@ pub(super) fn choose(
             unlisted.unplaced.extend(pieces.blocks.first().map(|block| (id, block.file.clone())));
             continue;
         };
-        // Reject a segment that lies far before the start of the log. It may have been truncated
-        // long ago, and survived in an old backup.
+        // Reject a segment that is much older than the log's first segment. The log may have
+        // deleted the segment long ago, and this copy may come from an old backup.
         let is_detached = !is_later
             && before.is_none()
             && next.is_some_and(|(next, base)| offsets.end < base && id + NEAR < next);

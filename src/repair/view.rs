@@ -20,12 +20,13 @@ use crate::format::names;
 /// log's directory.
 pub(super) type Misnamed = BTreeMap<u64, String>;
 
-/// The file from which some bytes of a store are read.
+/// Where the bytes of a `Patch` come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum From {
     /// Read the bytes from the store's own file, at the same position.
     Own,
-    /// Read the bytes from the given file and position. The file may be the store's own file.
+    /// Read the bytes from the given file and position. The bytes may also come from another
+    /// position in the store's own file.
     File(FileAt, u64),
     /// Use zeros, because no file contains these bytes.
     Zeros,
@@ -33,7 +34,7 @@ pub(super) enum From {
     Memory(Arc<[u8]>),
 }
 
-/// A byte range of a store that the view replaces or corrects.
+/// Replaces or corrects one byte range of a store. The change exists only in the `View`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Patch {
     pub(super) at: Range<u64>,
@@ -45,8 +46,8 @@ pub(super) struct Patch {
 /// Describes how to assemble a store. All bytes outside the patches come from the store's own file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Patched {
-    /// Whether the store's own file exists and is used. If `false`, all bytes outside the patches
-    /// are zeros.
+    /// Whether the patches are applied on top of the store's existing file. If `false`, all bytes
+    /// outside the patches are zeros.
     pub(super) has_own: bool,
     /// The length of the complete store.
     pub(super) length: u64,
@@ -69,7 +70,7 @@ pub(super) struct View<'a> {
     directory: PathBuf,
     places: &'a Places,
     arranged: &'a Arrangement,
-    /// The wrong segment ids that appear in the file names of misnamed stores.
+    /// A store's file name can contain the wrong segment id. This set holds those wrong ids.
     taken: BTreeSet<u64>,
 }
 
@@ -95,7 +96,7 @@ impl<'a> View<'a> {
         path.file_name().and_then(|name| name.to_str()).filter(|_| inside).and_then(names::id_of_store)
     }
 
-    /// Returns the real path of the store's own file.
+    /// Returns the current path of store `id` on disk, even if the file was renamed.
     fn real(&self, id: u64) -> Option<PathBuf> {
         match self.arranged.misnamed.get(&id) {
             Some(path) => Some(self.directory.join(path)),

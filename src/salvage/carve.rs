@@ -8,9 +8,9 @@
 //! [`LONE_REACH`]).
 //!
 //! The search tests every eighth byte position, and returns one [`CarvedRun`] for each fragment of
-//! a store. The search cannot find a frame that is split between two fragments. It also skips the
-//! payload of each intact frame. A payload could contain a copy of an old store, which would
-//! produce false matches.
+//! a store. The search cannot find a frame that is split between two fragments. It does not search
+//! inside the payload of an intact frame. Otherwise, if a user saved an old store file as a record,
+//! its frames would be false matches.
 //!
 //! The search uses bounded time and memory, even on malicious input. It hashes at most
 //! [`MOST_HASHED`] bytes per input byte, and stops after [`MOST_FOUND`] results.
@@ -25,24 +25,24 @@ use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{MOST_PREFIXES, PROBE_BYTES, Run, Source, WINDOW_BYTES, leading_zero_words};
 use crate::segment::store::{self, FIRST_FRAME, Head};
 
-/// The search stops after this many results of one kind: frame sequences, heads, base sectors, or
-/// manifests.
+/// The search stops after this many results. Frame sequences, heads, base sectors, and manifests
+/// are counted separately.
 pub const MOST_FOUND: usize = 1 << 17;
-/// The search accepts an isolated frame only near another frame or head with the same seed.
-/// `LONE_REACH` is the maximum distance, in bytes.
+/// A frame is isolated if it has no intact neighbour. The search accepts an isolated frame only if
+/// a nearby frame or store head has the same seed. `LONE_REACH` is the maximum distance, in bytes.
 pub const LONE_REACH: u64 = 64 << 20;
 /// For each input byte, the search hashes at most this many bytes, even if the input is malicious.
 pub const MOST_HASHED: u64 = 160;
 
-/// The size of a block of input. The limit on hashed bytes applies to each block separately.
+/// The size of a block of input. Each block gets its own hashing budget.
 const BLOCK_BYTES: u64 = 64 << 20;
 /// Enough bytes for the largest possible frame and the header of the next frame.
 const FRAME_REACH: u64 = (1 << 28) + 64;
 /// The maximum number of segments that the search tracks at a time. For each one, the search
 /// remembers which frame should come next.
 const MOST_ACTIVE: usize = 16;
-/// A store of 1 GiB can contain at most this many records. The search accepts a higher ordinal only
-/// if the source has space for that many records.
+/// A store of 1 GiB can contain at most this many records. The search accepts an ordinal `n` above
+/// this limit only if the input file is large enough for `n` records.
 const LIKELY_ORDINALS: u64 = 1 << 26;
 const SECTOR: usize = 512;
 /// One random read takes about as long as hashing this many bytes.
@@ -57,8 +57,8 @@ pub struct FoundHead {
     pub head: Head,
 }
 
-/// A sector that looks like a base sector. It counts as real if the search finds frames with the
-/// same seed.
+/// A sector that looks like a base sector. If the search also finds frames with the same seed, the
+/// sector is accepted as a real base sector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundBase {
     /// The position of the sector.
@@ -103,8 +103,8 @@ pub struct Carved {
     pub hashed_bytes: u64,
 }
 
-/// The records to search for, keyed by their segment's seed. The search finds these records even if
-/// no other frame is nearby.
+/// The records to search for, keyed by their segment's seed. Normally, the search accepts a frame
+/// only near other data of the same store. It accepts the frames of these records anywhere.
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
     ordinals: BTreeMap<u32, Vec<Range<u32>>>,
@@ -139,7 +139,8 @@ impl Wanted {
     }
 }
 
-/// Searches `range` of `source` for frames. Tries every position `range.start + 8 * n`.
+/// Searches `source` for frames, within the given byte range. Tries every position `range.start + 8
+/// * n`.
 pub fn carve(source: &(impl Source + ?Sized), range: Range<u64>) -> Carved {
     let most_ordinals = LIKELY_ORDINALS.max(source.length() / HEADER_BYTES);
     search(source, range, &Wanted::default(), frame::ALIGNMENT, most_ordinals)
@@ -190,7 +191,7 @@ struct Active {
 }
 
 struct Carver<'a, S: Source + ?Sized> {
-    /// The window for searching the bytes in order. This window only moves forward.
+    /// The window for sequential reads. This window only moves forward.
     window: Window<'a, S>,
     /// A second window for random reads, so that `window` stays in place.
     probe: Window<'a, S>,
@@ -222,7 +223,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
                 self.credit = BLOCK_BYTES.min(self.end - position);
                 self.prefixes = None;
             }
-            // Move the window if it ends inside this header.
+            // Make sure that `window` contains the whole header at `position`.
             self.window.header_bytes(position);
             let Some(bytes) = self.window.bytes_from(position) else { break };
             let limit = u8::try_from(self.most_ordinals.div_ceil(1 << 24)).unwrap_or(u8::MAX);
@@ -312,11 +313,11 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         let is_aligned = |start: u64| position.abs_diff(start).is_multiple_of(frame::ALIGNMENT);
         let expected =
             self.active.iter().any(|it| is_aligned(it.position) && it.may_have(header.ordinal, position));
-        // A header is suspicious if its length is huge, and its ordinal or lag is huge too. Random
-        // bytes usually decode to such values.
+        // A header is suspicious if its length is huge, and its ordinal or lag is huge too. Huge
+        // values are typical of random bytes.
         let is_odd = header.length.min(header.ordinal.max(header.lag.records().unwrap_or(0))) >= 1 << 20;
-        // Distrust lengths of 16 MiB or more in a byte-by-byte search. Small integers in binary
-        // files often decode to such lengths.
+        // Distrust lengths of 16 MiB or more in a byte-by-byte search. In a binary file, a
+        // misaligned read of a small integer often gives a huge length.
         let longest = if self.step == 1 { 1 << 24 } else { u32::MAX };
         let is_likely = expected || (is_aligned(self.start) && !is_odd && header.length < longest);
         if !is_likely && !self.window.holds(behind) && !self.may_guess(position, READ_COST) {
@@ -353,22 +354,22 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         None
     }
 
-    /// Whether the search may spend `cost` on an unlikely candidate. The search needs a budget,
-    /// because binary files contain millions of false candidates. The budget grows with the number
-    /// of bytes searched.
+    /// Whether the search has enough budget to check an unlikely candidate. The search needs a
+    /// budget, because binary files contain millions of false candidates. The budget grows with the
+    /// number of bytes searched.
     fn may_guess(&mut self, position: u64, cost: u64) -> bool {
         const FREE: u64 = 512;
         let advance = (self.end - self.start).saturating_mul(64).min(FRAME_REACH);
         let left = ((position - self.start) / 8).saturating_add(advance).saturating_sub(self.guessed);
-        // Give one candidate at most a quarter of the remaining budget. Otherwise, one long
-        // candidate could leave nothing for many short ones.
+        // Give one candidate at most a quarter of the remaining budget. Otherwise, a single long
+        // candidate could use up the whole budget.
         let is_allowed = cost <= left / 4;
         self.guessed += if is_allowed { cost } else { 0 };
         is_allowed || cost <= FREE
     }
 
-    /// Returns the payload checksum of the frame at `position`. The frame must end within the
-    /// source.
+    /// Returns the payload checksum of the frame at `position`. The frame must not extend past the
+    /// end of the input.
     fn payload(&mut self, position: u64, header: &Header) -> Option<PayloadChecksum> {
         let start = position.checked_add(HEADER_BYTES)?;
         let length = u64::from(header.length);
@@ -398,8 +399,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
     /// function only after `prove` has accepted the frame at `position`.
     fn follow(&mut self, position: u64, ordinal: u32, seed: Seed) -> u64 {
         let is_new = !self.active.iter().any(|active| active.seed == seed);
-        // A segment in `wanted` needs no `look_back`, because the forward search has already found
-        // its isolated frames.
+        // If the segment is in `wanted`, skip `look_back`. The search knew that segment's seed from
+        // the start, so it has already found the isolated frames.
         if is_new && ordinal > 0 && !self.wanted.ordinals.contains_key(&seed.value()) {
             self.look_back(position, ordinal, seed);
         }
@@ -478,8 +479,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         self.payload(position, header)
     }
 
-    /// Goes back to find isolated frames before the position `first`. The forward search skipped
-    /// them, because `seed` was not confirmed yet.
+    /// Rescans the bytes before position `first`, to find isolated frames. The forward search
+    /// skipped them, because `seed` was not confirmed yet.
     fn look_back(&mut self, first: u64, ordinal: u32, seed: Seed) {
         let mut position = self.looked_to.max(first.saturating_sub(LONE_REACH));
         position += (first - position) % frame::ALIGNMENT;
@@ -535,6 +536,6 @@ impl Active {
     }
 }
 
-// To stay within `MOST_HASHED`, the stored prefix checksums must be at most 256 bytes apart.
+// The search needs a prefix checksum at least every 256 bytes, or it could exceed `MOST_HASHED`.
 // Checking one position takes four prefix lookups, and each lookup hashes fewer than 256 bytes.
 const _: () = assert!((BLOCK_BYTES + 2 * FRAME_REACH).div_ceil(MOST_PREFIXES).next_power_of_two() <= 256);

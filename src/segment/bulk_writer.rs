@@ -1,9 +1,9 @@
 //! Writes a complete new segment, for a recovery or an import. No other code reads the segment
 //! until it is complete.
 //!
-//! Two invariants hold. The base sector is written together with the first frames. No frame claims
-//! that a record of this segment is durable. That claim would be false until the MANIFEST lists the
-//! segment.
+//! Two invariants hold. The base sector is written together with the first frames. The frame
+//! headers never mark this segment's records as durable. The records become durable only when the
+//! MANIFEST lists the segment.
 
 use crate::disk::Disk;
 use crate::error::{Error, Result};

@@ -5,8 +5,7 @@
 //! The comparison stops at the first wrong entry. Invariant: only one chunk of the index is in
 //! memory at a time.
 //!
-//! A segment may have a billion records, so this module does not keep all their positions in
-//! memory.
+//! The whole index might not fit into memory, because a segment may have a billion records.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -199,11 +199,12 @@ pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> S
     };
     let outcome = scan::scan(store, &extent, |frame| {
         let ordinal = frame.header.ordinal;
-        // If the scan skips an ordinal, that record is missing and gets `NO_FRAME`. The record
-        // cannot appear later, because the scan returns ordinals in ascending order.
+        // If the scan skips an ordinal, that record is missing and gets `NO_FRAME`. The scan
+        // returns ordinals in ascending order, so it never goes back to a skipped record.
         if frame.header.kind.is_record() && (index.len()..count).contains(&ordinal) {
             leave_out_up_to(ordinal);
-            // Only a damaged store has positions that are too large. Those records get `NO_FRAME`.
+            // `push` fails if the position is too large, which happens only in a damaged store. The
+            // record then gets `NO_FRAME`.
             let _ = index.push(frame.position);
         }
     });

@@ -113,8 +113,8 @@ impl fmt::Debug for Segment {
 }
 
 impl Segment {
-    /// Creates a segment whose index is in memory. Use it for the active segment, or for a scanned
-    /// segment.
+    /// Creates a segment whose index is in memory. Use this function for the active segment, or if
+    /// the index was built by scanning the store.
     pub(crate) fn with_memory_index(
         place: Arc<Place>,
         base: u64,
@@ -162,10 +162,10 @@ impl Segment {
         }
     }
 
-    /// If nobody has read this `Segment` since the last call, this function returns a copy of it
-    /// without open files. When the caller replaces the original segment with this copy, the
-    /// original's files are closed. Returns `None` if the segment was read. Also returns `None` if
-    /// the files are already closed or must stay open.
+    /// Returns a copy of this `Segment`. The copy has no open files. When the caller replaces the
+    /// original segment with this copy, the original's files are closed. Returns `None` if the
+    /// segment was read since the last call. Also returns `None` if the files are already closed or
+    /// must stay open.
     pub(crate) fn closed_if_unread(&self) -> Option<Segment> {
         let SegmentIndex::File { rebuilt, .. } = &self.index else { return None };
         let end = self.sealed.filter(|_| self.store.get().is_some() && rebuilt.get().is_none())?;
@@ -204,8 +204,8 @@ impl Segment {
         }
     }
 
-    /// Returns the memory map of the store, if there is one. This function is for reading many
-    /// records in order.
+    /// Returns the memory map of the store, if there is one. Use this function for sequential
+    /// reads.
     fn map_for_reading(&self, store: &Store) -> Option<Arc<Map>> {
         if self.place.use_maps { store.map_for_reading() } else { None }
     }
@@ -469,8 +469,8 @@ impl Segment {
             return Ok(index);
         }
         let length = self.sealed.map_or(0, |sealed| sealed.length);
-        // The end offset in the manifest may be wrong. So limit the record count to what fits into
-        // the file.
+        // The end offset in the manifest may be wrong. So never assume more records than the file
+        // can hold.
         let end = self.sealed.map_or(0, |sealed| sealed.next_offset);
         let count = record_count(self.base, end, length.min(store.published()));
         let scanned = scan_index(store, self.base, count, length);
@@ -492,7 +492,7 @@ impl Segment {
     }
 }
 
-/// Builds the error to report when a scan could not read the bytes at `position`.
+/// Builds the I/O error for a scan that failed to read at `position`.
 fn unreadable_at(store: &Store, position: u64) -> Error {
     let again = Source::read(store, position, &mut [0]).err();
     let error = again.unwrap_or_else(|| std::io::Error::other("a scan could not read these bytes"));

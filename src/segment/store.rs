@@ -383,8 +383,8 @@ impl Store {
         }
     }
 
-    /// Returns a memory map that reaches `end`, when the store's first map is too short. A large
-    /// batch can make the store longer than its first map.
+    /// Returns a memory map of at least `end` bytes. This second map is needed if a large batch has
+    /// made the store longer than its first map.
     #[cold]
     fn mapped_larger(&self, end: u64) -> Option<Arc<Map>> {
         let mut larger = self.larger_map.lock().unwrap_or_else(PoisonError::into_inner);
@@ -496,7 +496,7 @@ impl Store {
         Ok(Some(u64::from_le_bytes(time)))
     }
 
-    /// Returns the memory map, if there is one. This function is for reading many records in order.
+    /// Returns the memory map, if there is one. Use this function for sequential reads.
     pub(crate) fn map_for_reading(&self) -> Option<Arc<Map>> {
         self.mapped(self.published())
     }

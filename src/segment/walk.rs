@@ -62,7 +62,7 @@ struct Ahead {
 #[derive(Debug, Default)]
 struct Window {
     start: u64,
-    /// Only the first `filled` bytes come from the store.
+    /// Only `buffer[..filled]` contains valid data.
     buffer: Vec<u8>,
     filled: usize,
 }
@@ -126,7 +126,7 @@ impl Walk {
         Some(start..start + u64::from(header.record_length()))
     }
 
-    /// Returns the bytes in `range`, which must come from the last `step`.
+    /// Returns the bytes in `range`. Pass the range that the most recent `step` call returned.
     #[inline]
     pub(crate) fn bytes(&self, range: Range<u64>) -> Option<&[u8]> {
         match &self.source {

@@ -1,8 +1,8 @@
 //! Finds out when the records of a segment were written.
 //!
 //! Only some frames contain a timestamp. The first record of each write has a timestamp. A record
-//! also has a timestamp if its ordinal is a multiple of [`TIMED_EVERY`]. Invariant: if a record's
-//! timestamp is unknown, a time-based search assumes that the record may match.
+//! also has a timestamp if its ordinal is a multiple of [`TIMED_EVERY`]. Invariant: a time-based
+//! search never skips a record just because the record's timestamp is unknown.
 
 use std::sync::atomic::Ordering;
 

@@ -22,7 +22,7 @@ pub(crate) struct Sidecar {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     name: String,
-    /// Locked while the file is replaced.
+    /// A thread holds this lock while it replaces the file.
     saving: Arc<Mutex<()>>,
 }
 

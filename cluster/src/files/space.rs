@@ -65,7 +65,7 @@ impl Space {
         }
     }
 
-    /// Checks how much space is free. Creates the file `reserve` again if there is enough space.
+    /// Checks how much space is free. If there is enough space, recreates the `reserve` file.
     pub(crate) fn look(&self) {
         let free = match retry_interrupted(|| self.disk.free_space(&self.directory)) {
             Ok(free) => free.unwrap_or(u64::MAX),
@@ -76,8 +76,8 @@ impl Space {
         };
         let mut held = self.held.load(Ordering::Relaxed);
         let mut free = free;
-        // Create the file only if it takes at most half of the free space. The logs may need the
-        // other half for `TruncateFront` entries.
+        // Create the `reserve` file only if it fits into half of the free space. The logs may need
+        // the other half for `TruncateFront` entries.
         if !held && free >= self.bytes.saturating_mul(2) {
             held = self.take().is_ok();
             free = free.saturating_sub(self.bytes);

@@ -16,7 +16,7 @@ pub(crate) trait Put {
     fn put_u32(&mut self, value: u32);
     fn put_u64(&mut self, value: u64);
     fn put_u128(&mut self, value: u128);
-    /// Appends the length of `value` (32 bits), and then its bytes.
+    /// Appends `value` with a 32-bit length prefix.
     fn put_bytes(&mut self, value: &[u8]);
     /// Appends a flag for `Some` or `None`. For `Some`, the value follows the flag.
     fn put_option(&mut self, value: Option<u64>);
@@ -59,7 +59,7 @@ pub(crate) fn length(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }
 
-/// Reads values from bytes, in order.
+/// Decodes values from a buffer, one after another.
 #[derive(Debug, Clone)]
 pub(crate) struct Reader {
     rest: Bytes,

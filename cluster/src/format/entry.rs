@@ -1,8 +1,8 @@
 //! Defines the entries of the Raft log, and their encoding on disk and in messages.
 //!
 //! Each entry is stored as one Stonelog record, at an offset equal to the entry's Raft index. An
-//! entry contains operations and user records, and the user records are numbered separately from
-//! the entries. Invariant: `first_offset` is the offset of the entry's first user record. In an
+//! entry contains operations and user records. User records have their own offsets, which are not
+//! Raft indexes. Invariant: `first_offset` is the offset of the entry's first user record. In an
 //! entry without user records, it is the offset of the next user record. A binary search on
 //! `first_offset` can therefore find the entry for any user record.
 //!
@@ -118,7 +118,7 @@ impl Operations {
         Ok(self.split()?.0)
     }
 
-    /// Returns the application's records in these operations.
+    /// Extracts the user records from these operations.
     pub(crate) fn payloads(&self) -> Result<Vec<Bytes>, Malformed> {
         let (_, mut reader) = self.split()?;
         let count = self.records as usize;

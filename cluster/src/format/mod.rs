@@ -1,9 +1,9 @@
 //! The data formats that nodes use on disk and on the network.
 //!
 //! Everything here is pure: no disk, no network, no clock. `codec` reads and writes numbers and
-//! bytes. `operation` and `entry` define the replicated data, and `state` is the result of applying
-//! all entries. `wire` defines the messages between nodes. `types` declares the types for openraft,
-//! and `ids` encodes openraft's ids.
+//! bytes. `operation` and `entry` define the replicated data, and `state` defines the Raft state
+//! machine. `wire` defines the messages between nodes. `types` declares the types for openraft, and
+//! `ids` encodes openraft's ids.
 
 pub(crate) mod codec;
 pub(crate) mod entry;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the encoding of an operation never changes. A new kind of operation gets a new tag
 //! and a new format version ([`Operation::level`]). The leader appends an operation only if every
-//! member can read that version.
+//! member can read the operation's format version.
 
 use crate::format::codec::{Malformed, Put, Reader};
 
@@ -69,8 +69,8 @@ impl Operation {
         }
     }
 
-    /// Whether the operation may use the reserved space when the disk is full. The reserve is only
-    /// for freeing space and for changing the membership.
+    /// Whether the operation may use the reserved space when the disk is full. Only operations that
+    /// free disk space or change the membership may use it.
     pub(crate) fn may_use_reserve(&self) -> bool {
         matches!(
             self,

@@ -96,7 +96,7 @@ pub(crate) struct State {
 pub(crate) enum Known {
     /// The write is new.
     New,
-    /// The write was appended before, at this offset.
+    /// The write was already appended at this offset.
     Applied(u64),
     /// `State` no longer remembers this write. Either `State` has evicted the producer, or the
     /// producer has confirmed that it received the answer.
@@ -109,8 +109,8 @@ impl State {
     /// Applies the next entry. Returns one outcome for each operation, in the same order.
     ///
     /// # Errors
-    /// Returns an error message if the entry is invalid. An invalid entry means that the local log
-    /// is damaged, so the caller must stop that log.
+    /// Returns an error message if the entry is invalid. After an error, the caller must shut down
+    /// this node's replica, because the replica is damaged.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Vec<Outcome>, String> {
         if entry.first_offset != self.next_offset {
             return Err(format!(

@@ -30,7 +30,7 @@ pub(crate) struct Hello {
     pub(crate) cluster: Option<u128>,
     /// The configured id.
     pub(crate) member: u64,
-    /// The identity of the data directory.
+    /// The sender's raft id. Each data directory has its own raft id.
     pub(crate) raft: u64,
     /// How many times a node has started with this data directory.
     pub(crate) starts: u64,
@@ -81,9 +81,9 @@ impl Hello {
     }
 }
 
-/// The rejection message that a stopping node sends to new connections.
+/// While a node shuts down, it rejects new connections with this message.
 pub(crate) const STOPPING: &str = "this node is stopping";
-/// The rejection message that tells a node that it was removed from the cluster.
+/// The rejection message for a node that was removed from the cluster.
 pub(crate) const REMOVED: &str = "was removed from this cluster";
 
 /// A request to another node.
@@ -93,8 +93,8 @@ pub(crate) enum Request {
     Vote { log: String, pre: bool, request: VoteRequest<Types> },
     /// Entries, or a heartbeat.
     Append { log: String, request: AppendEntriesRequest<Types> },
-    /// A snapshot of the replicated state. It replaces the old entries that the leader no longer
-    /// stores.
+    /// A snapshot of the replicated state. The leader sends a snapshot if a follower needs entries
+    /// that the leader has already deleted.
     Snapshot { log: String, vote: Vote, state: Bytes },
     /// The leader transfers its leadership.
     Transfer { log: String, request: TransferLeaderRequest<Types> },
@@ -134,7 +134,7 @@ pub(crate) enum Reply {
     Snapshot(Vote),
     Transferred,
     Answer(Answer),
-    /// The node must apply all entries below this index before it reads.
+    /// Before the requesting node reads records, it must apply all entries below this index.
     ReadIndex(u64),
     /// The node could not process the request. The request had no effect.
     Failed(String),

@@ -1,6 +1,6 @@
 //! Holds the running logs of this node, and the shared state of the node's tasks.
 //!
-//! Invariant: after [`Host::stop`], no log restarts and the data directory is unlocked.
+//! Invariant: after [`Host::stop`], the data directory is unlocked, and no log is ever restarted.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +24,7 @@ pub(crate) enum Serving {
     Failed(String),
 }
 
-/// The shared state of a node. All its handles and tasks use this state.
+/// The state that all handles and tasks of a node share.
 #[derive(Debug)]
 pub(crate) struct Host {
     pub(crate) shared: Shared,

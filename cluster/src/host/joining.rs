@@ -67,8 +67,8 @@ impl Host {
     }
 
     /// Tells the peers how many times this node has started. They remember this counter, so that
-    /// they can detect an outdated copy of this node's directory. A node that starts from that copy
-    /// sends a stale counter, and the peers reject the node.
+    /// they can detect an outdated copy of this node's directory. If a node starts with an outdated
+    /// copy, its counter is too low, and the peers reject the node.
     async fn announce(&self) -> Result<()> {
         let mut addresses = self.shared.peers.addresses();
         addresses.extend(self.shared.config.peers.iter().cloned());

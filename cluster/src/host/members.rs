@@ -64,8 +64,8 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
         return Ok(());
     }
     // Keep replicating the catalogue to a removed member until the member has left all other logs.
-    // The member may still be the leader of one of those logs. It steps down only after it learns
-    // from the catalogue that it was removed.
+    // The member may still be the leader of one of those logs. Without the catalogue, the member
+    // would not learn about its removal, and would remain the leader.
     let is_catalogue = &*group.name == CATALOGUE;
     let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
     let logs = node.catalogue().logs;
@@ -99,8 +99,7 @@ impl Host {
         Ok(self.latest(CATALOGUE, deadline).await?.0.applied.state().catalogue.clone())
     }
 
-    /// Removes a member from the catalogue, and waits until that node is no longer a member of any
-    /// log.
+    /// Removes a member from the catalogue, and waits until the member has left every log.
     pub(crate) async fn remove_member(&self, id: u64, deadline: Instant) -> Result<()> {
         let is_own = id == self.shared.config.id;
         let removed = async {
@@ -145,7 +144,8 @@ impl Host {
         errors.any(|error| error.kind() == ErrorKind::PermissionDenied && error.to_string().contains(REMOVED))
     }
 
-    /// Starts to reject connections from each removed member that has left every log.
+    /// Blocks connections from removed members. A member is blocked only after it has left every
+    /// log.
     pub(crate) fn forget_former_members(&self, catalogue: &Catalogue) {
         let peers = &self.shared.peers;
         for raft in &catalogue.gone {

@@ -58,8 +58,8 @@ impl Service for Requests {
                 }
                 group.answer(request).await
             }),
-            // Report that the disk is full, even though the log is not running. The leader needs
-            // this report before it sends more entries.
+            // The log is not running, and the disk is full. Reply with `NoSpace`, because the
+            // leader must know about the full disk before it sends more entries.
             _ if node.shared.space.is_full() => Box::pin(async { Reply::NoSpace }),
             _ => Box::pin(async { Reply::Failed("the log is not running on this node yet".to_string()) }),
         }

@@ -1,8 +1,8 @@
 //! Starts the logs of this node, and restarts them after temporary failures.
 //!
 //! The catalogue is a special replicated log that lists all logs of the cluster. Every member runs
-//! a replica of each of these logs. Invariant: a damaged log never restarts. It may have lost
-//! entries, so Raft must not count its vote.
+//! a replica of each of these logs. Invariant: a damaged replica never restarts. Some of its
+//! entries may be missing, so it must not vote in Raft.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

@@ -132,7 +132,8 @@ impl Peers {
         }
     }
 
-    /// Checks whether a node may connect. Remembers its address and its start counter.
+    /// Checks whether `peer` is allowed to connect. Remembers the peer's address, and how many
+    /// times the peer has started.
     pub(crate) fn admit(&self, peer: &Hello) -> Result<(), String> {
         if self.is_gone(peer.raft) {
             return Err(format!("node {} {REMOVED}. Start it with an empty data directory", peer.member));
@@ -244,8 +245,8 @@ impl Peers {
         self.io.run(move || file.save_newest(|| lock(&identity).encode())).await
     }
 
-    /// Saves the list of known peers in the background. Callers need not wait for the result,
-    /// because saving the list is only a precaution.
+    /// Saves the list of known peers in the background. Saving the list is not essential, so
+    /// callers do not have to wait.
     fn save_soon(&self) {
         // Do not save before this node is a member. The cluster may still reject the node, and the
         // application may then restart it. A background task that is still writing the file could
@@ -380,7 +381,8 @@ impl Peers {
     }
 
     /// Whether a node recently reported a full disk. A report expires after the duration
-    /// `REACHABLE`. Otherwise, an old report from an unresponsive node could block appends forever.
+    /// `REACHABLE`. If reports never expired, an unresponsive node's last report could block
+    /// appends forever.
     pub(crate) fn is_full(&self, raft: u64) -> bool {
         lock(&self.full).get(&raft).is_some_and(|reported| reported.elapsed() < REACHABLE)
     }

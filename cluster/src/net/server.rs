@@ -137,9 +137,9 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
         let permit = room.clone().acquire_many_owned(kib).await.map_err(io::Error::other)?;
         let request = Request::decode(message).map_err(damaged)?;
         let mut answer = service.answer(&peer, request);
-        // Poll `answer` once before reading the next request. This poll delivers the request to its
-        // log, so the log receives all requests in order. `unconstrained` prevents tokio from
-        // delaying the poll.
+        // Poll `answer` once before reading the next request. The first poll passes the request to
+        // the target log. So each log receives its requests in order. `unconstrained` prevents
+        // tokio from delaying the poll.
         match futures_util::poll!(tokio::task::unconstrained(&mut answer)) {
             std::task::Poll::Ready(reply) => {
                 let _ = replies.send((number, reply, permit));
@@ -156,7 +156,8 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
     Ok(())
 }
 
-/// The request id, the reply, and the semaphore permit for the memory that the request uses.
+/// The request id, the reply, and a semaphore permit. The permit represents the request's memory
+/// use.
 type Answered = (u64, Reply, OwnedSemaphorePermit);
 
 /// Writes the replies. A request counts toward the connection's memory limit until its reply is

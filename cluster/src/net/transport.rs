@@ -1,4 +1,4 @@
-//! Opens and accepts sockets: TCP, or TLS if it is configured.
+//! Opens and accepts TCP connections, optionally with TLS.
 
 use std::fmt::Debug;
 use std::io;

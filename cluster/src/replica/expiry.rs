@@ -31,7 +31,8 @@ pub(crate) struct Expired {
 }
 
 impl Expired {
-    /// The offset below which records can be deleted, given the consumers' `positions`.
+    /// Returns the first offset that retention must keep. `positions` contains the position of each
+    /// consumer.
     pub(crate) fn end(self, positions: impl IntoIterator<Item = u64>) -> u64 {
         match positions.into_iter().min() {
             Some(lowest) => self.usual.min(lowest.max(self.held)),
@@ -65,8 +66,7 @@ fn first_within(most: u64, segments: &[Segment]) -> u64 {
     first
 }
 
-/// The offset of the oldest record that has not expired. `clock` is the current time since the Unix
-/// epoch.
+/// The offset of the oldest record that has not expired. `clock` is the current Unix time.
 fn first_to_keep(limits: &Limits, store: &Store, clock: Duration, now: Progress) -> io::Result<u64> {
     let by_bytes = match limits.bytes {
         Some(most) => {

@@ -118,8 +118,8 @@ impl Group {
 
     /// Waits until this node learns that another node has replaced `leader`.
     pub(crate) async fn replaced(&self, leader: u64) {
-        // Do not mistake `known` for the replacement. The caller may have received `leader` from
-        // another node, while this node still has an earlier leader in `known`.
+        // The caller may have received `leader` from another node. So `known` may be an older
+        // leader, and must not count as the new leader.
         let known = self.leader();
         let mut changes = self.raft.server_metrics();
         while changes.changed().await.is_ok() {

@@ -1,10 +1,10 @@
 //! Applies committed entries to the state of one log, and saves that state to disk.
 //!
-//! The *checkpoint* file holds a recent state, so a restart replays only the entries after that
-//! state. The *snapshot* file holds the state just before the oldest retained entry. New members
+//! The *checkpoint* file holds a recent copy of the state, so a restarted node replays only newer
+//! entries. The *snapshot* file holds the state just before the oldest retained entry. New members
 //! start from the snapshot. Invariant: a checkpoint covers only entries that are already on disk.
-//! Invariant: the snapshot never covers a retained entry, because openraft would then delete that
-//! entry.
+//! Invariant: the snapshot ends before the oldest retained entry, because openraft deletes the
+//! entries that a snapshot covers.
 
 use std::io;
 use std::ops::Range;
@@ -277,7 +277,8 @@ fn snapshot(state: &State, bytes: Bytes) -> SnapshotOf {
     Snapshot { meta, snapshot: bytes }
 }
 
-/// Builds the snapshot, which holds the state just before the oldest retained entry.
+/// Builds a snapshot. The snapshot covers all entries before the first entry that the log must
+/// keep.
 #[derive(Debug)]
 pub(crate) struct Builder {
     /// The newest state.

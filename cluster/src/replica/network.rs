@@ -37,7 +37,7 @@ type RpcError = RPCError<Types>;
 /// The answer to one AppendEntries request.
 type Appended = Result<StreamAppendResult<Types>, RpcError>;
 
-/// Creates one log's connections to the other nodes.
+/// Creates connections to the other nodes. Each log has its own `Network`.
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
     pub(crate) log: Arc<str>,

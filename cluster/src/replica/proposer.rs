@@ -64,8 +64,8 @@ impl Proposer {
                 first = self.queue.recv() => first,
             };
             let Some(first) = first else { return };
-            // Some writers have just received an answer, and will now send their next record. Yield
-            // to these writers, so that their records go into the current entry.
+            // Some writers have just received an answer, and will now send their next record. Let
+            // these writers run first, so that their records go into the current entry.
             tokio::task::yield_now().await;
             let mut bytes = size(&first);
             let mut proposals = vec![first];
@@ -178,7 +178,7 @@ type Writers = Vec<(usize, oneshot::Sender<Answer>)>;
 /// versions.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
-    /// Whether the disk of a member is full.
+    /// Whether any member has a full disk.
     full: bool,
     /// The highest format version that all members can read.
     level: u32,

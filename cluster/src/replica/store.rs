@@ -1,10 +1,10 @@
 //! The Raft log storage, built on Stonelog.
 //!
-//! Each Raft entry is one Stonelog record, stored at the offset that equals its Raft index. The
-//! user records in an entry have their own offsets, which this module assigns by setting
-//! `first_offset`. Invariant: an entry is readable as soon as it is appended. Invariant: a vote is
-//! saved only after all previously appended entries are on disk. Invariant: if a crash interrupts a
-//! purge, the next `open` completes the purge.
+//! Each Raft entry is one Stonelog record: the entry with index n is stored at offset n. The user
+//! records in an entry have their own offsets, which this module assigns by setting `first_offset`.
+//! Invariant: an entry is readable as soon as it is appended. Invariant: a vote is saved only after
+//! all previously appended entries are on disk. Invariant: if a crash interrupts a purge, the next
+//! `open` completes the purge.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -64,14 +64,15 @@ impl Failure {
     }
 }
 
-/// The in-memory state of the log's tail. The next append continues from this state.
+/// The in-memory state of the log's tail.
 #[derive(Debug, Default)]
 struct Tail {
     last: Option<LogId>,
     purged: Option<Base>,
     /// The offset of the next user record.
     next_offset: u64,
-    /// The end of an installed snapshot. After the next purge, the log begins at this position.
+    /// The position where the installed Raft snapshot ends. The next purge will remove all entries
+    /// before this position.
     installed: Option<Base>,
     recent: VecDeque<Entry>,
     recent_bytes: usize,
@@ -113,7 +114,7 @@ impl Tail {
 }
 
 impl Store {
-    /// Creates the store from an open log. The log must have the option `readers_see_appended`.
+    /// Creates the store from an open log. The log's option `readers_see_appended` must be `true`.
     pub(crate) fn open(log: Log, io: Io) -> io::Result<Store> {
         let purged = match log.meta(PURGED)? {
             Some(bytes) => Some(Base::decode(bytes).map_err(damaged)?),
@@ -167,7 +168,8 @@ impl Store {
         self.log.segments()
     }
 
-    /// The index of the first entry that this node wrote at or after `time` (a Unix timestamp).
+    /// Returns the index of the first entry written on this node since `time` (inclusive). `time`
+    /// is a Unix timestamp.
     pub(crate) fn written_since(&self, time: Duration) -> io::Result<u64> {
         self.log.offset_at(UNIX_EPOCH + time).map_err(io::Error::from)
     }
@@ -237,7 +239,7 @@ impl Store {
         }
     }
 
-    /// The entry at `index`, which must be in the log.
+    /// Returns the entry at `index`. The entry must exist.
     pub(crate) fn entry(&self, index: u64) -> io::Result<Entry> {
         if let Some(entry) = self.tail().recent(index) {
             return Ok(entry.clone());
@@ -477,7 +479,7 @@ impl RaftLogStorage<Types> for Arc<Store> {
         self.clone()
     }
 
-    /// Syncs all appended entries, and then saves the vote. openraft relies on this order.
+    /// Syncs all appended entries, and then saves the vote. This order is required by openraft.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (store, vote) = (self.clone(), encode_vote(vote));
         self.io

@@ -178,7 +178,7 @@ async fn a_new_cluster_begins_with_a_backup() {
     }
     drop(orders);
     node.shutdown().await.unwrap();
-    // Start the node from a copy of the backup, because a node modifies its directory.
+    // Copy the backup first, so that the node does not modify the backup itself.
     let new = home.path().join("new");
     offline::backup(&disk, &backup, &new).unwrap();
     offline::start_alone(&disk, &new).unwrap();

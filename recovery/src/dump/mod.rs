@@ -194,8 +194,8 @@ impl Printer<'_> {
                 return Err(error.into());
             }
             self.note(offset, &error)?;
-            // Jump to the next readable record. Trying each offset could be too slow, because a
-            // damaged file can lack very many records.
+            // Jump to the next readable record. A huge number of records may be missing, so trying
+            // each offset could be too slow.
             let next = log.readable_from(reader.offset()).min(at.end);
             if next > reader.offset() {
                 self.stretch(next);
@@ -267,7 +267,7 @@ impl Printer<'_> {
             }
             Format::Text | Format::Raw => {
                 // Flush the buffered records before printing the message. Otherwise, a terminal
-                // that shows both stdout and stderr would show them out of order.
+                // would show the message (stderr) before those records (stdout).
                 self.output.flush()?;
                 self.output.complain(&format!(
                     "{}: {state}: {}{file}",

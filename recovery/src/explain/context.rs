@@ -140,7 +140,7 @@ pub(super) struct Store {
     pub(super) uuid: Option<[u8; 16]>,
     pub(super) found: StoreFindings,
     pub(super) base: Option<u64>,
-    /// The state of the segment, if the MANIFEST lists the segment.
+    /// The segment's state in the MANIFEST. `None` if the segment is not listed.
     pub(super) state: Option<SegmentState>,
     /// True if the store is in `quarantine/`, or is not listed in the MANIFEST.
     pub(super) apart: bool,

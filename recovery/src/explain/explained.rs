@@ -1,4 +1,5 @@
-//! The result of `explain`, as data. Other modules print this data as text or as JSON.
+//! The data structures that hold the result of `explain`. Other modules print this data as text or
+//! as JSON.
 
 use std::ops::Range;
 
@@ -107,7 +108,7 @@ impl<'a> Fields<'a> {
         self.start.saturating_add(self.at as u64)
     }
 
-    /// The bytes after the last field.
+    /// The bytes that are not decoded yet.
     pub(super) fn rest(&self) -> &'a [u8] {
         self.bytes.get(self.at..).unwrap_or(&[])
     }
@@ -155,7 +156,7 @@ pub(super) fn part(all: &[u8], start: usize, end: usize) -> &[u8] {
     all.get(start.min(all.len())..end.min(all.len())).unwrap_or(&[])
 }
 
-/// Formats the value of a field that needs no note.
+/// Formats a field's value, and leaves the field's `note` empty.
 pub(super) fn plain(value: impl ToString) -> (String, String) {
     (value.to_string(), String::new())
 }

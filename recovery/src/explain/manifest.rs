@@ -274,7 +274,7 @@ fn words(edit: &Edit) -> String {
     }
 }
 
-/// The name of each kind of MANIFEST entry. The array index is the tag.
+/// The name of each kind of MANIFEST entry. Use the entry's numeric tag as the array index.
 const NAMES: [&str; 12] = [
     "invalid",
     "log created",

@@ -344,7 +344,7 @@ fn of_file(context: &mut Context, file: &str, position: u64, most: u64) -> Resul
     if let Some(id) = known {
         return of_store(context, &name, id, apart, position, most);
     }
-    // The MANIFEST may name a store file that does not exist.
+    // The MANIFEST may list a store whose file is missing.
     if let Some(id) = names::id_of_store(inner).filter(|_| !apart)
         && let Some(segment) = context.findings.segments.iter().find(|segment| segment.id == id)
     {

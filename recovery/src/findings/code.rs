@@ -1,5 +1,5 @@
 //! A finding is a fact that `check` reports about a log. This module defines a code for each kind
-//! of finding, such as `E-SEG-MISSING`. Each code has a meaning, an effect on the data, and a
+//! of finding, such as `E-SEG-MISSING`. Each code has a `meaning` text, an `effect` text, and a
 //! default `Certainty`.
 //!
 //! Scripts rely on the codes, so a code never changes its meaning. The first letter shows the
@@ -28,7 +28,7 @@ pub(crate) enum Certainty {
     /// The finding is probably right, but one other explanation is possible. The field `because`
     /// gives that explanation.
     Likely,
-    /// The finding may be wrong. Run `check` again before you act on it.
+    /// The finding may be wrong. Run `check` again before you take any action.
     Possible,
 }
 

@@ -46,7 +46,7 @@ impl Seen<'_> {
     }
 }
 
-/// Returns all findings, sorted by severity. The most serious findings come first.
+/// Returns all findings, with the most serious ones first.
 pub(crate) fn list(seen: &Seen<'_>) -> Vec<Finding> {
     let mut lister =
         Lister { seen, directory: &seen.findings.directory, found: Vec::new(), short: BTreeMap::new() };
@@ -102,7 +102,7 @@ struct Lister<'a> {
 }
 
 impl<'a> Lister<'a> {
-    /// What to do about missing records.
+    /// Returns the advice to print when records are missing.
     fn see_the_plan(&self) -> String {
         orphans::see_the_plan(self.directory)
     }
@@ -255,9 +255,9 @@ impl<'a> Lister<'a> {
         self.found.push(finding);
     }
 
-    /// A truncated store should produce only one finding. So if `damage` covers the store's last
-    /// records, this function merges `damage` into the store's `SegmentShort` finding. Returns
-    /// whether it merged them.
+    /// If a store is too short, the report should list that problem only once. So if `damage`
+    /// covers the store's last records, this function merges `damage` into the store's
+    /// `SegmentShort` finding. Returns whether it merged them.
     fn is_told_with_the_length(&mut self, damage: &DamageFound, seal: Option<Seal>) -> bool {
         let short = self.short.get(&damage.id).and_then(|place| self.found.get_mut(*place));
         let (Some(short), Some(seal)) = (short, seal) else { return false };
@@ -313,8 +313,9 @@ impl<'a> Lister<'a> {
     }
 
     /// Reports damaged base sectors. A base sector becomes durable together with the store's first
-    /// frames. After that, an invalid base sector means damage, not an interrupted write. No
-    /// records are lost, because the MANIFEST has a copy of the sector's data.
+    /// frames. So if the store has durable frames, an invalid base sector means damage, not an
+    /// interrupted write. No records are lost, because the MANIFEST has a copy of the sector's
+    /// data.
     fn bases(&mut self, state: &State, assessment: &Assessment) {
         for segment in &self.seen.findings.segments {
             let StoreFindings::Present { head: Some(head), base: written, .. } = &segment.store else {

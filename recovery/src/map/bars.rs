@@ -187,7 +187,7 @@ struct Limits<'a> {
     /// The position of the log's first record. `None` if another store contains that record.
     front_position: Option<u64>,
     lost: Option<&'a OffsetRanges>,
-    /// Records at or above this offset may never have been acknowledged.
+    /// There is no proof that the records at or above this offset were acknowledged.
     torn_from: Option<u64>,
     /// The offset after the segment's last record, and the length of the store file. Only a sealed
     /// segment has these values.

@@ -17,9 +17,9 @@ use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 const FOLD_FROM: usize = 24;
 /// The minimum number of neighbouring clean segments to merge into one line.
 const LEAST_FOLD: usize = 3;
-/// The maximum number of bars without `--all`.
+/// Without `--all`, the map shows at most this many bars.
 const MOST_BARS: usize = 120;
-/// The maximum number of findings below the map.
+/// The maximum number of findings to print below the map.
 const MOST_FINDINGS: usize = 12;
 
 /// The options for drawing.

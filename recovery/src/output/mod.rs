@@ -1,6 +1,6 @@
 //! Prints all output of this tool. Handles streams, colours, line wrapping, and value formatting.
 //!
-//! Only this module writes to stdout and stderr. For safety, the module escapes bytes from a log
+//! Only this module writes to stdout and stderr. For safety, the module escapes a log's bytes
 //! before it prints them as text.
 
 mod layout;

@@ -27,7 +27,8 @@ pub(crate) fn capital(text: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Formats offsets as text: "record 5", or "records 5..9" for the records from 5 to 8.
+/// Formats offsets as text, for example "record 5" or "records 5..9". The end of the range is
+/// exclusive.
 pub(crate) fn records(offsets: &Range<u64>) -> String {
     if offsets.end.saturating_sub(offsets.start) == 1 {
         format!("record {}", offsets.start)
@@ -107,8 +108,8 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// Escapes the control characters above U+001F, which serde leaves unchanged. The result is still
-/// valid JSON, because these characters occur only inside strings.
+/// Escapes the control characters above U+001F, because serde does not escape them. The result is
+/// still valid JSON, because these characters occur only inside strings.
 pub(super) fn json(text: &str) -> Cow<'_, str> {
     let is_hidden = |character: char| character >= ' ' && names::is_hidden(character);
     if !text.chars().any(is_hidden) {

@@ -3,8 +3,8 @@
 //!
 //! The digest covers the name, length and content of the MANIFEST, the stores and the indexes. It
 //! ignores LOCK, `quarantine/`, `repair/` and unrelated files. A plan may be applied days after it
-//! was made, and by a different person. The digest must prove to that person that the log is
-//! unchanged, so it uses a cryptographic hash (BLAKE3).
+//! was made, and by a different person. That person needs proof that the log is unchanged. So the
+//! digest is a cryptographic hash (BLAKE3).
 
 use std::io;
 use std::path::Path;

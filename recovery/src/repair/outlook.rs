@@ -19,8 +19,8 @@ pub(crate) struct Outlook {
     pub(crate) other_logs: Vec<Finding>,
     /// The number of compressed or unreadable files that the search skipped.
     unsearched: u64,
-    /// All files that the search skipped. If the log seems complete, `unsearched` does not count
-    /// these files, but `skipped` still lists them.
+    /// All files that the search skipped. Unlike `unsearched`, this field includes the files even
+    /// if the log seems complete.
     skipped: Vec<unsearched::Unsearched>,
 }
 

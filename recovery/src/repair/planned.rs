@@ -132,8 +132,8 @@ impl Planned {
     }
 
     /// The ranges whose loss the operator must accept. If the end of the last range is unknown, the
-    /// result omits that range. The range appears once the operator sets its end with
-    /// `--accept-loss`.
+    /// result omits that range. After the operator sets the end with `--accept-loss`, the result
+    /// includes the range.
     fn to_accept(&self) -> Vec<Range<u64>> {
         let mut ranges = self.plan.to_accept();
         if self.plan.loss.open_from.is_some() && self.accepted.is_empty() {
@@ -226,8 +226,8 @@ pub(crate) struct RecoveredDocument {
     how: &'static str,
     /// The file in which the records were found.
     file: Option<String>,
-    /// The position of the records in `file`. For a bit correction, this field says which byte of
-    /// the store is corrected.
+    /// The position of the records in `file`. If the repair corrects a flipped bit, this field is
+    /// the position of the corrected byte in the store.
     position: Option<u64>,
     /// A bit correction is wrong with a probability of 1 / `odds`. The risk exists because other
     /// kinds of damage can look like one flipped bit.

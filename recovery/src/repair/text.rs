@@ -1,7 +1,7 @@
 //! Prints repair plans, and the results of repairs, as text for an operator.
 //!
-//! A printed plan always has the same order: cause, lost records, kept records, open decisions, and
-//! the command to run.
+//! A plan's sections always appear in this order: cause, lost records, kept records, questions for
+//! the operator, and the command to run.
 
 use std::io;
 use std::ops::Range;
@@ -220,7 +220,8 @@ pub(super) fn was(count: u64) -> String {
     format!("{} {}", output::count(count, "record"), if count == 1 { "was" } else { "were" })
 }
 
-/// Prints up to `most` items of `texts`. Each item begins with `label`.
+/// Prints the items in `texts`. `most` is the maximum number of items to print. Each item begins
+/// with `label`.
 fn fields(
     output: &mut Output,
     style: Style,

@@ -43,7 +43,8 @@ pub(super) fn describe_all<'a>(
     all
 }
 
-/// Lists the compressed files in `directory`. Use this function if `directory` contains no log.
+/// Lists the compressed files in `directory`. Call this function if no log was found there, because
+/// the log may be inside a compressed file.
 pub(crate) fn packed(disk: &dyn Disk, directory: &Path) -> Vec<Unsearched> {
     let files = stonelog::repair::packed_files(disk, directory);
     describe_all(directory, files.iter())

@@ -246,7 +246,8 @@ fn keep_loose(
     records
 }
 
-/// Reads a store whose name and head are wrong. The frames show which segment the store contains.
+/// Reads a store whose name and head are wrong. Uses the frames' checksum seed to identify the
+/// segment.
 fn take_by_carving(opened: &OpenFile, file: usize, id: u64, found: &mut Found) {
     let carved = carve::carve(opened, FIRST_FRAME - 512..opened.length());
     let one_seed = carved.runs.windows(2).all(|pair| matches!(pair, [a, b] if a.seed == b.seed));

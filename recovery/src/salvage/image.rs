@@ -1,8 +1,8 @@
 //! Finds records in arbitrary files, such as a disk image or the result of an undelete tool.
 //!
-//! This module determines the log and the segment of each record. If either is uncertain, the
-//! record goes into the unplaced log (`DEST-unplaced`). The module ignores any MANIFEST that it
-//! finds, because that MANIFEST may be outdated.
+//! This module determines the log and the segment of each record. If a record's log or segment is
+//! uncertain, the record goes into a separate output log, `DEST-unplaced`. The module ignores any
+//! MANIFEST that it finds, because that MANIFEST may be outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -109,7 +109,8 @@ fn choose_log(carved: &[(usize, Carved)], wanted: Option<[u8; 16]>, found: &mut 
     found.created_millis = of_log.map(|head| head.head.created_millis).min();
 }
 
-/// Uses the store heads to map each checksum seed to a log uuid and a segment id.
+/// Builds a map from checksum seed to `(log uuid, segment id)`. The data comes from the stores'
+/// head sectors.
 fn heads(carved: &[(usize, Carved)]) -> BTreeMap<u32, ([u8; 16], u64)> {
     let heads = carved.iter().flat_map(|(_, carved)| &carved.heads);
     heads.map(|h| (Seed::of_segment(&h.head.uuid, h.head.id).value(), (h.head.uuid, h.head.id))).collect()
@@ -126,8 +127,8 @@ fn assign(disk: &dyn Disk, carved: &[(usize, Carved)], found: &mut Found) {
         })
         .chain(found.uuid)
         .collect();
-    // Add the segment ids from the store heads before the calls to `is_likely_id` below. That
-    // function needs the highest known id.
+    // `is_likely_id` needs the highest known segment id. So first collect the ids from the store
+    // heads.
     for (uuid, id) in names.values() {
         if Some(*uuid) == found.uuid {
             found.segments.entry(*id).or_default();
@@ -191,7 +192,7 @@ fn is_of_a_manifest(
 
 /// Assigns new segment ids in offset order. The original ids are unknown because no store head was
 /// found. Segments with overlapping offsets may come from different logs. If any segments overlap,
-/// all records go into the unplaced log.
+/// all records go into the separate log `DEST-unplaced`.
 fn number_by_base(nameless: BTreeMap<u32, Segment>, found: &mut Found) {
     let end =
         |segment: &Segment| segment.pieces.iter().map(|piece| piece.run.ordinals.end).max().unwrap_or(0);

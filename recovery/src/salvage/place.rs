@@ -227,7 +227,7 @@ fn is_possible(segment: &SegmentState) -> bool {
     seal.next_offset.saturating_sub(base) <= most
 }
 
-/// Infers the unknown first offsets of segments from their neighbours.
+/// If a segment's first offset is unknown, infers the offset from the neighbouring segments.
 ///
 /// The result is certain if the records exactly fill the range between two known offsets. With only
 /// one known offset, the result is a guess, because a segment may have lost its last records. The
@@ -299,10 +299,11 @@ fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement:
 }
 
 /// Computes the first offset of segment `id` from one neighbour. Returns that offset and the
-/// neighbour's id. The earlier of the two segments must look complete. The watermark of the later
-/// segment must prove that all records before that segment were durable.
+/// neighbour's id. The earlier segment must have no gap and no unfinished batch (see
+/// `Segment::whole_end`). The watermark of the later segment must prove that all records before
+/// that segment were durable.
 fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>, wishes: Wishes) -> Option<(u64, u64)> {
-    // `--guess-offsets` assumes that a segment ends with its last intact record.
+    // `--guess-offsets` assumes that no records are missing at the end of a segment.
     let end = |segment: &Segment| {
         let last = segment.pieces.iter().map(|piece| piece.run.whole_ordinal).max();
         segment.whole_end.or(last.filter(|_| wishes.guess_offsets))
@@ -366,7 +367,7 @@ fn limit(
             return Some((seal.next_offset, BEYOND_SEAL));
         }
         let active = state.unsealed().next().is_some_and(|(first, _)| first == id);
-        // Ignore the Close entry if later entries are missing from the MANIFEST. The log may have
+        // If the MANIFEST has lost its newest entries, ignore the Close entry. The log may have
         // been reopened after that Close.
         let close = state.closed.filter(|close| active && close.length > 0 && !lacks_an_edit(found, state));
         return close.map(|close| (close.next_offset, BEYOND_SEAL));
@@ -377,15 +378,14 @@ fn limit(
     later_base(id, bases).map(|base| (base, LATER_SEGMENT))
 }
 
-/// Looks at the segments after segment `id`, and returns the lowest offset at which one of them
-/// begins.
+/// Returns the lowest base offset among the segments with an id above `id`.
 fn later_base(id: u64, bases: &BTreeMap<u64, u64>) -> Option<u64> {
     bases.range(id.saturating_add(1)..).map(|(_, base)| *base).min()
 }
 
 /// Whether the MANIFEST has lost an entry. If a non-empty store has an id above `last_id`, the
-/// entry for that store was lost. Stores with `Origin::Copy` do not count, because they may be
-/// unfinished.
+/// entry for that store was lost. This check ignores stores with `Origin::Copy`, because they may
+/// be unfinished.
 pub(super) fn lacks_an_edit(found: &Found, state: &State) -> bool {
     let later = found.segments.range(state.last_id.saturating_add(1)..);
     later.into_iter().any(|(_, segment)| segment.origin != Some(Origin::Copy) && !segment.pieces.is_empty())
@@ -402,7 +402,8 @@ fn segment_fill(id: u64, piece: &Piece, found: &Found, bases: &BTreeMap<u64, u64
     }
     let (next, _) = bases.range(id.saturating_add(1)..).next()?;
     let copied = found.segments.get(next)?.origin == Some(Origin::Copy);
-    // A recovery copies complete batches, and stops at the first gap in the segment.
+    // Recovery stops copying at the segment's first gap, so only the run that starts at ordinal 0
+    // counts. Recovery copies only complete batches.
     let chain = piece.run.ordinals.start == 0;
     let end = bases.get(&id)?.saturating_add(u64::from(piece.run.whole_ordinal));
     Some(end).filter(|_| copied && chain)
@@ -415,8 +416,8 @@ fn proven_end(found: &Found, bases: &BTreeMap<u64, u64>) -> u64 {
         if state.is_some_and(|state| id <= &state.last_id && !state.segments.contains_key(id)) {
             return None;
         }
-        // Limit the watermark to the end offset in the Seal entry. Records after that end were
-        // durable, but no longer belong to the log.
+        // Limit the watermark to the end offset in the Seal entry. Later records in this store no
+        // longer belong to the log, even if they were durable.
         let seal = state.and_then(|state| state.segments.get(id)).and_then(|named| named.seal);
         let end = bases.get(id)?.checked_add_signed(segment.watermark?)?;
         let later = later_base(*id, bases).filter(|_| state.is_none() && found.ids_are_known);

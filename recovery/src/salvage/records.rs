@@ -98,8 +98,8 @@ impl Records {
             if header.kind.is_record() {
                 return Ok((bytes, header));
             }
-            // This frame is a mark, not a record, so skip it. Stonelog writes no marks between
-            // records, but the format allows them.
+            // This frame is a mark, not a record, so skip it. Stonelog never leaves a mark between
+            // two records, but a reader must tolerate one.
             self.position += header.frame_bytes();
         }
     }

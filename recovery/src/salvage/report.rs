@@ -1,8 +1,8 @@
 //! Prints the result of a salvage as text or as JSON.
 //!
 //! The report lists missing records, skipped records, conflicts, and anything that the salvage
-//! could not determine. The salvage skips some records on purpose, such as truncated records.
-//! Skipping these records does not make the salvage incomplete.
+//! could not determine. The salvage skips some records on purpose, such as records that a log
+//! truncation removed. Skipping these records does not make the salvage incomplete.
 
 use std::io;
 use std::path::Path;
@@ -57,7 +57,7 @@ struct Log {
     records: u64,
     bytes: u64,
     segments: usize,
-    /// Intact records that may never have been acknowledged.
+    /// The number of intact records with no proof that they were acknowledged.
     records_not_proven: u64,
     proven_end: u64,
     /// Records that the source log already lists as lost.
@@ -284,8 +284,8 @@ impl Report {
         list(output, BAD, "unreadable", unreadable, MOST_SHOWN)
     }
 
-    /// Prints which records were skipped on purpose. Also prints each first offset that was
-    /// computed from another segment.
+    /// Prints which records were skipped on purpose. Also lists the segments whose first offset had
+    /// to be computed from another segment.
     fn show_leftovers(&self, output: &mut Output) -> io::Result<()> {
         let plain = Style::new();
         let left_out = self.left_out.iter().map(|left| {

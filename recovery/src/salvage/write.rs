@@ -246,8 +246,8 @@ pub(super) struct Unplaced {
     pub(super) failed: Vec<String>,
 }
 
-/// Appends `suffix` to `destination`. Used to name the log for records with unknown offsets
-/// (`DEST-unplaced`), and its `.jsonl` file.
+/// Appends `suffix` to `destination`. Callers use this function to build the paths `DEST-unplaced`
+/// and `DEST-unplaced.jsonl`.
 pub(super) fn unplaced_path(destination: &Path, suffix: &str) -> PathBuf {
     let mut name = destination.file_name().unwrap_or_default().to_os_string();
     name.push(suffix);

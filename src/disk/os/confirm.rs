@@ -7,9 +7,9 @@
 //! is still detectable, because it makes all further metadata changes fail.
 //!
 //! To detect an aborted journal, the log attempts a metadata change after each sync. It uses the
-//! LOCK file, which is always open. The log tries to remove an extended attribute that this file
-//! does not have. On a healthy filesystem, this attempt has no effect. With an aborted journal, it
-//! returns a disk error.
+//! LOCK file, which is always open. The log tries to remove a nonexistent extended attribute from
+//! LOCK. On a healthy filesystem, this attempt has no effect. If the journal was aborted, the
+//! attempt fails with a disk error.
 //!
 //! Invariant: only `EIO` and `EROFS` count as a disk failure, because other errors can occur on a
 //! healthy disk. After any other error, the log emits a warning and stops checking its syncs.
@@ -88,10 +88,10 @@ fn is_needed(lock: &OsFile) -> bool {
     // The `statfs` magic numbers of btrfs and tmpfs. Neither filesystem needs the check: btrfs
     // reports every lost write, and tmpfs has no disk.
     const UNAFFECTED: [u32; 2] = [0x9123_683e, 0x0102_1994];
-    // The `statfs` magic numbers of network filesystems and FUSE. The log does not confirm syncs on
-    // these filesystems, because their disks are usually remote. The check would cost a round trip,
-    // and could not detect lost data. In order, the numbers stand for NFS, SMB (three entries), AFS
-    // (two entries), Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
+    // The `statfs` magic numbers of network filesystems and FUSE. The log skips the check on these
+    // filesystems too, because their disks are usually remote. The check would cost a network round
+    // trip, and would not detect lost data anyway. From top to bottom, the numbers stand for NFS,
+    // SMB (three entries), AFS (two entries), Coda, 9p, Ceph, FUSE, Lustre, GFS2, OCFS2.
     const REMOTE: [u32; 13] = [
         0x6969,
         0x517b,
@@ -111,7 +111,7 @@ fn is_needed(lock: &OsFile) -> bool {
     !kind.is_some_and(|kind| UNAFFECTED.contains(&kind) || REMOTE.contains(&kind))
 }
 
-/// Only Linux is known to report a failed sync as successful. Other systems need no check.
+/// As far as we know, only Linux can report success for a failed sync. Other systems need no check.
 #[cfg(not(target_os = "linux"))]
 fn is_needed(_lock: &OsFile) -> bool {
     false

@@ -1,4 +1,4 @@
-//! An open file of the operating system.
+//! A wrapper around an OS file handle.
 //!
 //! Invariant: every read and write takes an explicit position. So several threads can share one
 //! handle.

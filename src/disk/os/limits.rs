@@ -46,7 +46,8 @@ impl OsDisk {
     /// segments.
     ///
     /// A map stays open while a record or a reader uses it. So the number of maps can exceed the
-    /// limit. At twice the limit, the logs stop creating maps and use normal reads instead.
+    /// limit. If the number reaches twice the limit, the logs stop creating maps and use normal
+    /// reads instead.
     ///
     /// If the operating system refuses to create a map, the log uses normal reads for that file.
     /// In that case, all logs also close half of their maps, to free address space for the rest of

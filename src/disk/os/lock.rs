@@ -5,7 +5,8 @@
 //! recreate it and lock it. Locking only the directory is not enough either. NFS cannot lock
 //! directories, and older Stonelog versions check only the LOCK file.
 //!
-//! Invariant: only the locks decide who may write. The process id in LOCK is just for diagnostics.
+//! Invariant: the right to write depends only on these two locks. The process id in LOCK is just
+//! for diagnostics.
 //!
 //! This module uses the crate fs2, because the standard library's `File::try_lock` needs a newer
 //! compiler. The method names of fs2 clash with newer methods of the standard library. So this
@@ -64,7 +65,7 @@ impl Drop for DirectoryLock {
     }
 }
 
-/// Holds both locks until it is dropped.
+/// A guard that holds the locks on the directory and on the LOCK file.
 #[derive(Debug)]
 struct OsLock {
     file: Arc<Unshared<OsFile>>,

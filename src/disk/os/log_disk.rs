@@ -1,7 +1,7 @@
-//! The [`Disk`] of an open log. This disk keeps the log's directory open.
+//! The [`Disk`] of an open log. It holds a handle to the log's directory.
 //!
-//! This disk resolves every path relative to the directory's handle. So the log still finds its
-//! files after the directory is renamed, or after a `chdir`.
+//! Every path is resolved relative to that handle. So the log still finds its files after the
+//! directory is renamed, or after a `chdir`.
 //!
 //! Invariants: inside the directory, this disk never follows a symbolic link, and opens only
 //! regular files. These rules prevent privilege escalation. Without them, the log's owner could
@@ -29,7 +29,7 @@ use super::{OsDisk, limits};
 use crate::disk::fork::Unshared;
 use crate::disk::{Background, Closing, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, OpenMode};
 
-/// The flags for opening a directory. Syncing and listing need read access.
+/// The flags for opening a directory. Read access is needed to sync or list the directory.
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 /// The relative path of the directory itself, for use in system calls.
 const ITSELF: &str = ".";
@@ -104,8 +104,8 @@ impl Directory {
         Ok(Entered { disk: Arc::new(Closing::new(Arc::new(disk), open_files)), directory })
     }
 
-    /// Opens the parent directory of `path`, one component at a time. Returns the directory's
-    /// handle and the last component of `path`.
+    /// Opens each directory along `path`, and stops at the parent directory. Returns the
+    /// directory's handle and the last component of `path`.
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(Parent<'_>, &'a OsStr)> {
         let below = path.strip_prefix(&self.path).map_err(|_| outside(path))?;
         let mut parent = Parent::Log(self.handle.file.as_fd());

@@ -1,4 +1,5 @@
-//! The real disk: [`Disk`] and [`DiskFile`](super::DiskFile) for the operating system.
+//! The real disk: implements [`Disk`] and [`DiskFile`](super::DiskFile) with operating system
+//! calls.
 //!
 //! This file implements the clock, the process id, random numbers, and path-based file access. A
 //! log needs path-based access only to create and open its directory. For the files in the
@@ -101,7 +102,7 @@ impl Disk for OsDisk {
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             // Follow symbolic links, as `open` does. If a link is broken, use the link's own
-            // metadata, so that it still appears in the list.
+            // metadata, so that the link still appears in the list.
             let metadata = match fs::metadata(entry.path()).or_else(|_| entry.metadata()) {
                 Ok(metadata) => metadata,
                 // The file was deleted after the directory was read.

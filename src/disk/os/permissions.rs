@@ -28,7 +28,7 @@ impl Permissions {
         self.file_mode | (self.file_mode & 0o444) >> 2
     }
 
-    /// Only users who can write to the log can open LOCK.
+    /// The mode of `LOCK`. Only users with write access to the log can open this file.
     pub(super) const fn lock(self) -> u32 {
         let writers = self.file_mode & 0o222;
         writers | writers << 1

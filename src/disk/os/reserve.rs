@@ -21,8 +21,8 @@ const ZERO_BYTES: usize = 64 * 1024;
 /// Makes the file at least `length` bytes long, and reserves space for all these bytes.
 ///
 /// During the call, other threads may write to the existing part of the file. They must not change
-/// the file's length. If the call fails, it restores the original length. But it does not free
-/// newly allocated blocks in the original part of the file.
+/// the file's length. If the call fails, it restores the original length. But if the call has
+/// allocated blocks within that length, they stay allocated.
 pub(super) fn reserve(handle: &File, file: &dyn DiskFile, length: u64) -> io::Result<()> {
     if length == 0 {
         return Ok(());
@@ -52,9 +52,9 @@ fn allocate(handle: &File, length: u64) -> io::Result<()> {
     })
 }
 
-/// Reports every failure as `Unsupported`, because `fs2` can return a stale error code. After
-/// `Unsupported`, the caller writes zeros instead. On a full disk, that write returns the correct
-/// error. This function is not tested.
+/// Reports every failure as `Unsupported`, because `fs2` can return a stale error code. The caller
+/// then reserves the space by writing zeros. On a full disk, that write returns the correct error.
+/// This function is not tested.
 #[cfg(not(target_os = "linux"))]
 fn allocate(handle: &File, length: u64) -> io::Result<()> {
     fs2::FileExt::allocate(handle, length).map_err(|_| io::ErrorKind::Unsupported.into())

@@ -12,7 +12,7 @@ use super::growth;
 use super::medium::{File, Medium};
 
 impl Medium {
-    /// Acknowledges a write, but never writes it to the disk.
+    /// Reports a write as successful, but the bytes never reach the disk.
     pub(super) fn lose_write(&mut self, file: u64, bytes: &[u8], position: u64) -> io::Result<usize> {
         let (count, change) = self.write_to_cache(file, bytes, position)?;
         if let Some(change) = &change {
@@ -43,12 +43,13 @@ impl Medium {
         Ok(count)
     }
 
-    /// Chooses a random durable sector for a misdirected write to overwrite. The sector can be in
-    /// any file.
+    /// Chooses the target of a misdirected write: a random sector of durable data. The sector can
+    /// be in any file.
     fn place_elsewhere(&self, file: u64, position: u64, chance: &mut Chance) -> Option<(u64, u64)> {
         let sector = self.sector();
         let own = position / sector;
-        // Count the sectors that the write could hit. The sector at `position` does not count.
+        // Count the sectors that the write could hit. Exclude the write's intended sector, which is
+        // at `position`.
         let places = |(id, node): (&u64, &Arc<File>)| {
             let sectors = node.durable.length().div_ceil(sector);
             (*id, sectors.saturating_sub(u64::from(*id == file && own < sectors)))

@@ -1,9 +1,8 @@
 //! The guarantees of the simulated device and its filesystem.
 //!
-//! Invariant: the defaults model the worst behavior of real disks. The exception is
-//! `unwritten_bytes`: if appended bytes are lost in a power failure, reads return zeros by default.
-//! Most filesystems behave this way. Do not change that default, because tests with saved seeds
-//! depend on it.
+//! Invariant: the defaults model the worst behavior of real disks. The exception is the setting
+//! `unwritten_bytes`. By default, a power failure replaces lost appended data with zeros, as on
+//! most filesystems. Do not change that default, because tests with saved seeds depend on it.
 
 use crate::disk::SECTOR_BYTES;
 
@@ -48,8 +47,8 @@ impl Default for Capabilities {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum UnwrittenBytes {
-    /// If a file loses appended bytes in a power failure, its length shrinks to exclude them. This
-    /// setting models ext4 with `data=ordered`.
+    /// If appended bytes are lost in a power failure, the file ends before the lost bytes. This
+    /// variant simulates ext4 with `data=ordered`.
     Never,
     /// After a power failure, a file may keep its increased length but lose the appended bytes.
     /// Reading that part of the file returns zeros.
@@ -57,7 +56,7 @@ pub enum UnwrittenBytes {
     Zeros,
     /// After a power failure, a file may keep its increased length but lose the appended bytes.
     /// Reading that part of the file returns zeros, random bytes, or data from deleted files. This
-    /// setting models ext4 with `data=writeback`. It has no effect with
-    /// [`Loss::Everything`](super::Loss::Everything).
+    /// variant simulates ext4 with `data=writeback`. The setting has no effect if all changes
+    /// survive ([`Loss::Everything`](super::Loss::Everything)).
     Stale,
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::chance::Digest;
 
-/// The unit in which space is allocated and copied, in bytes.
+/// The page size in bytes. The simulated disk allocates and copies whole pages.
 pub(super) const PAGE: u64 = 4096;
 const PAGE_BYTES: usize = 4096;
 
@@ -60,7 +60,8 @@ impl Content {
         end - start
     }
 
-    /// Reads bytes, at most up to the end of the file. Returns the number of bytes that were read.
+    /// Fills `buffer`, but stops at the end of the file. Returns the number of bytes that were
+    /// read.
     pub(super) fn read(&self, buffer: &mut [u8], position: u64) -> usize {
         let within = usize::try_from(self.length.saturating_sub(position)).unwrap_or(usize::MAX);
         let count = buffer.len().min(within);
@@ -153,7 +154,7 @@ fn offset_in_page(position: u64) -> usize {
     usize::try_from(position % PAGE).unwrap_or(0)
 }
 
-/// Copies the slice `from` to the slice `into`. Stops at the end of the shorter slice.
+/// Copies bytes between two slices. Stops at the end of the shorter slice.
 fn copy(into: &mut [u8], from: &[u8]) {
     let count = into.len().min(from.len());
     if let (Some(into), Some(from)) = (into.get_mut(..count), from.get(..count)) {

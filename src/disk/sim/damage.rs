@@ -12,9 +12,9 @@ use super::change::Entry;
 use super::content::Content;
 use super::medium::Medium;
 
-/// These methods read and damage files while no program uses the disk. `SimDisk::steps` does not
-/// count them, and injected faults do not affect them. Each method that changes a file syncs the
-/// whole disk before and after the change.
+/// Methods for reading and damaging files. Call them when no program is using the disk.
+/// `SimDisk::steps` does not count these calls, and injected faults do not affect them. Each method
+/// that changes a file syncs the whole disk before and after the change.
 impl SimDisk {
     /// Returns the bytes of a file, including unsynced changes. Returns `None` if the file does not
     /// exist.
@@ -114,7 +114,7 @@ impl SimDisk {
         self.at_rest(|medium| medium.remove(path.as_ref()))
     }
 
-    /// Copies the bytes of `from` to `to`. Creates `to` if needed.
+    /// Copies a file. `from` is the source, and `to` is the destination. Creates `to` if needed.
     ///
     /// # Errors
     /// Returns `NotFound` if `from` is missing. For other errors, see
@@ -157,8 +157,8 @@ impl SimDisk {
         })
     }
 
-    /// Changes a file. If the file has fewer than `least` bytes, changes nothing and returns an
-    /// error.
+    /// Changes a file. `least` is the minimum file length. A shorter file causes an error, and
+    /// stays unchanged.
     fn damage(&self, path: &Path, least: u64, change: impl Fn(&mut Content)) -> io::Result<()> {
         self.at_rest(|medium| {
             let file = medium.find_file(path)?;

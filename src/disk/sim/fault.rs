@@ -16,10 +16,10 @@ pub enum Fault {
     /// The n-th call of this operation fails, and changes nothing. The count starts when the fault
     /// is added.
     ///
-    /// A failed [`Operation::Sync`] loses data, as on Linux. The file's unsynced changes stay
-    /// readable in the cache until the next power loss. They never reach the disk, even if the file
-    /// is synced again. Exception: a sync that fails with [`FaultError::Interrupted`] loses
-    /// nothing.
+    /// A failed [`Operation::Sync`] is a special case: it loses data, as on Linux. The file's
+    /// unsynced changes stay readable in the cache until the next power loss. They never reach the
+    /// disk, even if the file is synced again. Exception: a sync that fails with
+    /// [`FaultError::Interrupted`] loses nothing.
     Error {
         /// The operation to count.
         operation: Operation,
@@ -38,18 +38,18 @@ pub enum Fault {
     },
     /// The n-th write call writes fewer bytes than requested.
     ShortWrite {
-        /// Which write is affected. 1 is the next write.
+        /// Which write is affected. The value 1 means the next write.
         nth: u64,
     },
     /// While this fault is active, each write has a 50% chance of accepting only some of its bytes.
     ShortWrites,
-    /// The n-th write reports success, but its bytes stay in the cache, even after a sync. They are
-    /// readable until the next power loss. The file's length changes as for a normal write. An
-    /// affected sector is repaired when it is written again.
+    /// The n-th write reports success, but its bytes do not reach the disk, even after a sync. They
+    /// are readable from the cache until the next power loss. The write still updates the file's
+    /// length normally. An affected sector is repaired when it is written again.
     ///
     /// The disk reports no error, so only a checksum can detect the lost write.
     LostWrite {
-        /// Which write is affected. 1 is the next write.
+        /// Which write is affected. The value 1 means the next write.
         nth: u64,
     },
     /// The n-th write reports success, but its bytes go to a random position on the disk. They
@@ -57,7 +57,7 @@ pub enum Fault {
     /// reading still returns the correct bytes from the cache. If the disk has no data to
     /// overwrite, the write is simply lost.
     MisdirectedWrite {
-        /// Which write is affected. 1 is the next write.
+        /// Which write is affected. The value 1 means the next write.
         nth: u64,
     },
 }

@@ -60,7 +60,7 @@ impl Recycled {
     }
 }
 
-/// The effect of one power loss on the bytes of files.
+/// Simulates how a power loss changes the contents of files.
 #[derive(Debug)]
 pub(super) struct Growth {
     unwritten: UnwrittenBytes,
@@ -69,7 +69,7 @@ pub(super) struct Growth {
     files: BTreeMap<u64, Grown>,
 }
 
-/// Tracks one file's surviving changes during a simulated power loss.
+/// Tracks which parts of a file survive a simulated power loss.
 #[derive(Debug)]
 struct Grown {
     /// The file's durable length before the power loss. A pending truncation can lower this value,
@@ -94,7 +94,8 @@ impl Growth {
         Self { unwritten, sector: capabilities.sector_bytes.max(1), seed, files: BTreeMap::new() }
     }
 
-    /// Makes `change` durable: completely, partly, or not at all, depending on `keep`.
+    /// Applies `change` to `durable`. `keep` decides whether to apply all, part, or none of the
+    /// change.
     pub(super) fn apply(&mut self, durable: &mut Content, change: &Change, keep: Keep) {
         let Some(file) = change.writes_to() else { return };
         let from = durable.length();
@@ -140,9 +141,9 @@ impl Growth {
         }
     }
 
-    /// Returns a limit for the start position of a write. A write that starts beyond this limit
-    /// does not survive the power loss. This limit applies only with the setting
-    /// `UnwrittenBytes::Never`. With that setting, a lost append must not leave a gap in the file.
+    /// Returns a position limit. A write is lost in the power loss if it starts beyond this limit.
+    /// This limit applies only with the setting `UnwrittenBytes::Never`. With that setting, a lost
+    /// append must not leave a gap in the file.
     fn reach(durable: &Content, position: u64, before: u64) -> u64 {
         if durable.length() >= before { durable.length().max(position) } else { durable.length() }
     }

@@ -1,8 +1,9 @@
 //! Decides which unsynced changes survive a power loss.
 //!
 //! Invariants: changes to the same file name reach the disk in order. If a rename survives a power
-//! loss, its target directory survives too. Otherwise, the renamed file would be unreachable. Every
-//! other change is kept or lost independently, because real disks can reorder changes.
+//! loss, its target directory survives too. Without that directory, the renamed file would be
+//! unreachable. Every other change is kept or lost independently, because real disks can reorder
+//! changes.
 
 use std::collections::BTreeSet;
 
@@ -28,10 +29,10 @@ pub enum Loss {
     /// Keeps only some sectors of change n. Keeps all other changes. If change n is not a write,
     /// acts like `DropOne`.
     TearOne(usize),
-    /// Uses this seed to keep or lose each change at random. A write may be torn: some sectors
-    /// survive, and others are lost. A directory change, such as a rename, survives only together
-    /// with the changes that it depends on. [`UnwrittenBytes`](super::UnwrittenBytes) decides what
-    /// a file contains after a lost append.
+    /// Keeps or loses each change at random. The `u64` is the random seed. A write may be torn:
+    /// some sectors survive, and others are lost. If a directory change (such as a rename)
+    /// survives, its dependencies survive too. [`UnwrittenBytes`](super::UnwrittenBytes) decides
+    /// what a file contains after a lost append.
     Seeded(u64),
 }
 
@@ -80,8 +81,8 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
             (_, 0) => Keep::No,
             (_, 1) => Keep::Whole,
             // In half of the writes, each sector is kept or lost independently. The other writes
-            // are kept or lost completely. If every sector got its own decision, a large write
-            // would almost always be torn.
+            // are kept or lost completely. Without these all-or-nothing writes, a large write would
+            // almost always be torn.
             (Change::Write { .. }, _) => Keep::Sectors { seed: chance.next(), spoilt: false },
             (_, 2) => Keep::No,
             _ => Keep::Whole,
@@ -101,8 +102,8 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
     decisions
 }
 
-/// Updates `kept`, so that the dependencies of each kept change are kept too. For example, a file's
-/// rename depends on the file's creation.
+/// If a change survives the power loss, its dependencies must survive too. This function marks
+/// those dependencies in `kept`. For example, a file's rename depends on the file's creation.
 pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabilities: Capabilities) {
     let mut names = BTreeSet::new();
     let mut directories = BTreeSet::new();

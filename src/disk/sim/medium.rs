@@ -381,8 +381,8 @@ impl Medium {
         self.bury();
     }
 
-    /// The total number of pages used by all files. A file counts if it has a name or an open
-    /// handle.
+    /// The total number of pages used by all files. The total includes deleted files that are still
+    /// open.
     pub(super) fn used_pages(&self) -> u64 {
         let alive = self.files.values().filter(|file| file.names > 0 || file.handles > 0);
         alive.map(|file| file.cache.allocated()).sum()
@@ -409,8 +409,8 @@ impl Medium {
 
     // ---- durability --------------------------------------------------------------------------
 
-    /// Makes the changes marked in `kept` durable. If a marked change depends on a directory
-    /// change, both become durable.
+    /// Makes some pending changes durable. `kept` marks which ones. The directory changes that they
+    /// depend on become durable too.
     fn persist_marked(&mut self, mut kept: Vec<bool>) {
         keep_foundations(&self.pending, &mut kept, self.capabilities);
         let mut rest = Vec::new();

@@ -20,7 +20,7 @@ pub struct Moment {
 }
 
 impl SimDisk {
-    /// With `true`, the disk keeps a copy of itself before every change, and in the middle of every
+    /// With `true`, the disk saves a copy of itself before every change, and in the middle of every
     /// write. With `false`, the disk stops copying, and deletes the copies.
     pub fn record_moments(&self, on: bool) {
         self.state().moments = on.then(Vec::new);
@@ -34,13 +34,14 @@ impl SimDisk {
 }
 
 impl State {
-    /// Keeps a copy of the disk before the next change.
+    /// Saves a copy of the disk. Call this function just before a change.
     pub(super) fn note_moment(&mut self) {
         let mutation = self.mutations + 1;
         self.keep_moment(mutation, false, |_| {});
     }
 
-    /// Saves a copy of the disk. In the copy, this write stops after a random number of bytes.
+    /// Saves a copy of the disk. Only a prefix of `bytes` is written to the copy. The prefix length
+    /// is random.
     pub(super) fn note_mid_write(&mut self, file: u64, bytes: &[u8], position: u64) {
         let mutation = self.mutations;
         self.keep_moment(mutation, true, |state| {

@@ -46,8 +46,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether this operation can change the disk. Tests need to simulate crashes only at these
-    /// operations. `Lock` always counts as a change, even if another process holds the lock.
+    /// Whether this operation can change the disk. If not, tests do not need to simulate a crash at
+    /// this operation. `Lock` always counts as a change, even if another process holds the lock.
     #[must_use]
     pub const fn is_mutation(self) -> bool {
         !matches!(
@@ -89,8 +89,8 @@ impl fmt::Display for Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// Success. The value depends on the call: a byte count, a length, a name count, or a boolean
-    /// (0 or 1).
+    /// Success. The value depends on the call: a byte count, a length, the number of directory
+    /// entries, or a boolean (0 or 1).
     Done(u64),
     /// An error.
     Failed(io::ErrorKind),

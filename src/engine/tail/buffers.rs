@@ -12,7 +12,7 @@ const MOST_RECYCLED: usize = 2;
 /// The maximum capacity of a reusable buffer.
 const MOST_RECYCLED_BYTES: usize = 2 << 20;
 
-/// Empty buffers that can be used again. Buffers that are too large are not kept.
+/// A pool of empty, reusable buffers. Buffers that are too large are not kept.
 #[derive(Default)]
 pub(crate) struct Buffers(pub(super) Vec<Vec<u8>>);
 
@@ -35,7 +35,7 @@ impl Buffers {
             return Ok(());
         }
         let mut buffer = self.get();
-        // The first write to a new segment also contains the base sector.
+        // Add room for the base sector, which is part of the first write to a new segment.
         let needed = usize::try_from(bytes + FIRST_FRAME).unwrap_or(usize::MAX);
         buffer.try_reserve_exact(needed).map_err(|_| {
             Error::io("appending to", store.path(), None, std::io::ErrorKind::OutOfMemory.into())
@@ -45,9 +45,10 @@ impl Buffers {
     }
 }
 
-/// Reserves extra space in `buffer`. `more` is the number of bytes. If the needed capacity is at
-/// most `MOST_RECYCLED_BYTES`, this function rounds it up to a power of two. The default growth of
-/// `Vec` could exceed that limit, and make the buffer too large for reuse.
+/// Reserves extra space in `buffer`. The argument `more` is the size of that space in bytes. If the
+/// needed capacity is at most `MOST_RECYCLED_BYTES`, this function rounds it up to a power of two.
+/// `Vec::reserve` could grow the buffer beyond `MOST_RECYCLED_BYTES`, which would prevent its
+/// reuse.
 #[inline]
 pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
     let more = usize::try_from(more).unwrap_or(usize::MAX);

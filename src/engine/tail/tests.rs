@@ -1,4 +1,4 @@
-//! Tests a state that no call of the public API can produce.
+//! Tests `Tail` in a state that is unreachable through the public API.
 
 use super::*;
 use crate::disk::OsDisk;

@@ -3,9 +3,9 @@
 //!
 //! Invariant: this module computes the same checksum as [`crc32fast`]. A test compares the two.
 //!
-//! `crc32fast` is optimized for long inputs: 16 bytes take as long as 100 bytes. With `crc32fast`,
-//! a scan of small records spent half its time on headers and seeds. This module is faster for 16
-//! bytes, because the CPU can run the table lookups in parallel.
+//! `crc32fast` is optimized for long inputs: 16 bytes take as long as 100 bytes. With `crc32fast`
+//! and small records, hashing these 16 bytes took half of the scan time. This module is faster for
+//! 16 bytes, because the CPU can run the table lookups in parallel.
 
 const POLYNOMIAL: u32 = 0xEDB8_8320;
 

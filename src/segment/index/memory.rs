@@ -21,7 +21,7 @@ use super::{NO_FRAME, UNIT_BYTES, unit_of};
 use crate::sync;
 use chunks::Chunks;
 
-/// The initial value of the fields `fixed` and `narrow`. Each field gets a real count when the
+/// The initial value of the fields `fixed` and `narrow`. Each field keeps this value until the
 /// index switches to the next encoding. No record has the ordinal `u32::MAX`.
 const ENDLESS: u32 = u32::MAX;
 const BLOCK: usize = super::BLOCK_RECORDS as usize;
@@ -39,8 +39,8 @@ pub(crate) struct MemoryIndex {
     first: AtomicU32,
     /// The distance between the starts of consecutive frames, in 8-byte units (modulo 2^32).
     stride: AtomicU32,
-    /// The number of records that use the fixed encoding (`first` and `stride`). `blocks` starts
-    /// after these records.
+    /// The number of records that use the fixed encoding (`first` and `stride`). The next records
+    /// are indexed in `blocks`.
     fixed: AtomicU32,
     blocks: Chunks<Block, BLOCK>,
     /// The number of records in `blocks`. All later records are in `wide`.
@@ -55,7 +55,7 @@ pub(crate) struct MemoryIndex {
 struct Block {
     /// The unit (position divided by 8) of the first record in the block.
     base: AtomicU32,
-    /// Stores `unit - base` for each record. A unit is a position divided by 8.
+    /// For each record, its unit minus `base`.
     above: [AtomicU16; BLOCK],
 }
 
@@ -102,7 +102,7 @@ impl MemoryIndex {
             Kept::Narrow(record) => self.push_narrow(record, unit)?,
             Kept::Wide(record) => self.push_wide(record, unit)?,
         }
-        // `Release` guarantees that a thread that sees the new count also sees the entry.
+        // With `Release`, any thread that sees the new count also sees the entry.
         self.count.store(next, Ordering::Release);
         Some(ordinal)
     }

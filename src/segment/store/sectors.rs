@@ -1,6 +1,7 @@
 //! Encodes and parses the first two sectors of a store: the head and the base.
 //!
-//! All functions are pure. Invariant: a base sector is valid only with the seed of its own segment.
+//! All functions are pure. Invariant: a base sector is valid only in its own segment, because its
+//! checksum depends on the segment's seed.
 
 use crate::format::frame::Seed;
 use crate::format::names;

@@ -1,5 +1,5 @@
-//! Tests that the simulation detects bugs. Each test breaks one consistency rule on purpose, and
-//! expects at least one simulation run to fail.
+//! These tests check that the simulation detects bugs. Each test breaks one consistency rule on
+//! purpose, and expects at least one simulation run to fail.
 
 use super::faults::Fault::{self, *};
 use super::{Plan, simulate};

@@ -22,7 +22,8 @@ pub(super) enum Fault {
     Kill,
     /// A process shuts down, and transfers its leadership.
     Shutdown,
-    /// A process is paused, and continues later. For this process, the clock jumps forward.
+    /// A process is paused, and continues later. After the pause, the process sees a forward jump
+    /// of the clock.
     Pause,
     /// The clock of one machine jumps to another time.
     Clock,
@@ -113,7 +114,8 @@ impl World {
             FalseSync => {
                 self.machine(id).disk.inject(DiskFault::FalseSync { nth: 1 + random() % 5 });
                 sleep(between(10, 500)).await;
-                // After this error, the filesystem is read-only until the machine restarts.
+                // Crash the machine, because a false sync leaves the filesystem read-only until the
+                // next restart.
                 self.crash(id, true);
             }
             FullDisk => {

@@ -1,4 +1,5 @@
-//! Stores the results of all client calls, and checks that a correct log could have returned them.
+//! Stores the results of all client calls, and checks them against the cluster's consistency
+//! guarantees.
 //!
 //! The start and the end of each call get a logical timestamp. So the checks need no real clock.
 
@@ -27,7 +28,7 @@ struct State {
     positions: Vec<Call>,
     /// The consumer's moves, as a map from old position to new position.
     moves: BTreeMap<Option<u64>, u64>,
-    /// The last position token that a client shared, and the end offset that this client had seen.
+    /// The arguments of the last `pass_on` call.
     passed_on: Option<(Position, u64)>,
     /// The highest offset that was passed to `truncate_front`.
     truncated: u64,
@@ -40,7 +41,7 @@ struct State {
 pub(super) enum Outcome {
     /// The records are in the log. The first record has this offset.
     Appended(u64),
-    /// None of the records will ever be in the log.
+    /// The append was rejected. Its records will never appear in the log.
     Refused,
     /// The records may be in the log.
     Unknown,
@@ -83,7 +84,7 @@ impl History {
         self.0.lock().unwrap()
     }
 
-    /// Adds the start of a call to the history. Returns its logical timestamp.
+    /// Returns the logical timestamp for a call that starts now.
     pub(super) fn start(&self) -> u64 {
         self.state().tick()
     }
@@ -94,7 +95,7 @@ impl History {
         state.appends.push(Append { start, end, records, outcome });
     }
 
-    /// Adds a linearizable read of the log's end offset to the history.
+    /// Adds a linearizable read to the history. The read reported that the log ends at `offset`.
     pub(super) fn end(&self, start: u64, offset: u64) {
         let mut state = self.state();
         let end = state.tick();

@@ -15,12 +15,12 @@ pub(super) const CHUNKS: usize = 89;
 /// Returns which chunk contains a record, and the record's index in that chunk.
 #[inline]
 pub(super) fn place_of(record: u32) -> (usize, usize) {
-    // Increase `record` by the total capacity of the first four chunks. After this addition, the
-    // leading 1 bit and the next two bits identify the chunk.
+    // Increase `record` by the total capacity of the first four chunks. In the sum, the highest set
+    // bit and the two bits below it identify the chunk.
     let number = u64::from(record) + (1 << (FIRST_CHUNK_BITS + CHUNKS_OF_A_LENGTH_BITS));
     let bits = number.ilog2() - CHUNKS_OF_A_LENGTH_BITS;
-    // There are four chunks of each size. The two bits after the leading 1 in `number` select one
-    // of the four.
+    // There are four chunks of each size. The two bits below the highest set bit of `number` select
+    // one of the four.
     let doublings = u64::from(bits - FIRST_CHUNK_BITS);
     let chunk = (doublings << CHUNKS_OF_A_LENGTH_BITS) + (number >> bits) - (1 << CHUNKS_OF_A_LENGTH_BITS);
     let place = number & ((1 << bits) - 1);
@@ -43,8 +43,8 @@ impl<T: Default, const RECORDS: usize> Chunks<T, RECORDS> {
         Self((0..CHUNKS).map(|_| OnceLock::new()).collect())
     }
 
-    /// Returns the `T` that contains a record, and the index of the record in this `T`. Returns
-    /// `None` if the chunk does not exist.
+    /// Returns the array element that contains `record`, and the record's index within that
+    /// element. Returns `None` if the chunk does not exist.
     #[inline]
     pub(super) fn get(&self, record: u32) -> Option<(&T, usize)> {
         let (chunk, place) = place_of(record);

@@ -155,15 +155,16 @@ fn compact_encodings_are_used_again_after_truncation() {
     let index = filled(&regular(128, 4, 100));
     append(&index, &[at(9000), at(9003), at(9006), NO_FRAME]);
     assert_eq!(memory_of(&index), (256, 256));
-    // Truncate at a record that uses the narrow encoding. New records use the narrow encoding
-    // again.
+    // Truncate at a record that uses the narrow encoding. Check that the index switches back to
+    // that encoding for new records.
     index.truncate(102);
     let mut positions = [regular(128, 4, 100), regular(9000, 3, 1000)].concat();
     append(&index, &positions[102..]);
     check(&index, &positions);
     let narrow = memory_of(&index);
     assert!(narrow.0 >= 1000 && narrow.1 == 256);
-    // Truncate so that only records in the fixed encoding remain. These records need no memory.
+    // After this truncation, all remaining records use the fixed encoding. These records need no
+    // memory.
     index.truncate(60);
     positions = regular(128, 4, 5000);
     append(&index, &positions[60..]);
@@ -251,7 +252,8 @@ fn truncation_does_not_affect_readers_of_earlier_entries() {
             });
         }
         for round in 0..20_000 {
-            // Vary the record at which the index switches from the narrow to the wide encoding.
+            // The index switches from the narrow to the wide encoding. Vary the ordinal where the
+            // switch happens.
             for ordinal in KEPT..KEPT + round % 5 {
                 index.push(at(128 + 4 * ordinal)).unwrap();
             }
