@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use crate::backup::{self, Backup};
 use crate::change::Change;
 use crate::consumer::Consumer;
-use crate::disk::{Disk, DiskLock, maps};
+use crate::disk::{Disk, DiskLock, map_limit};
 use crate::engine::background;
 use crate::engine::core::{Core, CoreRef, lock};
 use crate::engine::group::Work;
@@ -121,7 +121,7 @@ impl Log {
         let core = background::serve(opened.core)?;
         if core.place.use_maps {
             let owner: Weak<Core> = Arc::downgrade(&core);
-            maps::add_owner(owner);
+            map_limit::add_owner(owner);
         }
         let handle = Handle {
             core: CoreRef::new(core),

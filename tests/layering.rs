@@ -32,24 +32,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("engine", &[]),
     (
         "engine::append",
-        &[
-            "disk",
-            "engine::core",
-            "engine::group",
-            "engine::tail",
-            "engine::view",
-            "error",
-            "manifest",
-            "options",
-            "segment::store",
-            "sync",
-        ],
+        &["disk", "engine::core", "engine::group", "engine::tail", "error", "options", "sync"],
     ),
     (
         "engine::apply_change",
         &["change", "disk", "engine::core", "engine::group", "engine::wakes", "error", "sync"],
     ),
-    ("engine::arrivals", &["sync"]),
+    ("engine::commit_delay", &["sync"]),
     (
         "engine::background",
         &[
@@ -68,7 +57,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "engine::commit",
         &[
             "disk",
-            "engine::arrivals",
+            "engine::commit_delay",
             "engine::core",
             "engine::group",
             "engine::tail",
@@ -87,7 +76,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "engine::core",
         &[
             "disk",
-            "engine::arrivals",
+            "engine::commit_delay",
             "engine::busy_threads",
             "engine::followers",
             "engine::group",
@@ -124,7 +113,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "sync",
         ],
     ),
-    ("engine::named_values", &["change", "engine::arrivals", "engine::group", "error", "manifest", "sync"]),
+    (
+        "engine::named_values",
+        &["change", "engine::commit_delay", "engine::group", "error", "manifest", "sync"],
+    ),
     (
         "engine::open",
         &[
@@ -148,6 +140,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "engine::other_process",
         &["error", "manifest", "segment", "segment::other_process", "segment::store", "sync"],
     ),
+    ("engine::read", &["engine::core", "engine::view", "error", "manifest", "options", "segment::store"]),
     (
         "engine::refresh",
         &["engine::core", "engine::other_process", "engine::view", "engine::wakes", "error", "sync"],
@@ -607,7 +600,7 @@ fn system_apis_are_used_only_in_the_os_module() {
     );
     assert_eq!(
         who_names("Instant"),
-        ["engine/arrivals.rs", "engine/threads.rs", "metrics.rs", "sync.rs"],
+        ["engine/commit_delay.rs", "engine/threads.rs", "metrics.rs", "sync.rs"],
         "only background work, metrics, a caller's time-out and the wait before a commit depend on elapsed time"
     );
     let not_safe: Vec<_> = sources()
@@ -641,10 +634,10 @@ fn pure_modules_use_no_io_clock_randomness_or_threads() {
         "recovery/report.rs",
         "repair/action.rs",
         "repair/cause.rs",
-        "repair/journal.rs",
-        "repair/missing.rs",
+        "repair/apply/journal.rs",
+        "repair/search/missing.rs",
         "repair/plan.rs",
-        "repair/rebuild.rs",
+        "repair/rebuild/manifest.rs",
     ];
     let impure = [
         "crate::disk",

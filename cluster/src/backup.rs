@@ -14,8 +14,8 @@ use stonelog::disk::{Disk, retry_interrupted};
 
 use crate::error::{Error, Result};
 use crate::files::identity::Identity;
+use crate::files::logs::logs;
 use crate::files::sidecar::Sidecar;
-use crate::offline::logs;
 
 /// The maximum number of attempts to copy a log. If the node removes entries during the copy, a new
 /// attempt starts.

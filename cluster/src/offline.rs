@@ -28,6 +28,7 @@ use crate::record::{Record, records};
 use crate::replica::store::Store;
 
 pub use crate::backup::backup;
+pub use crate::files::logs::logs;
 
 /// A record from the data directory of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -141,16 +142,6 @@ impl<I: Iterator<Item = std::io::Result<Entry>>> Iterator for Dump<I> {
             }
         }
     }
-}
-
-/// The names of the logs in a node's data directory.
-///
-/// # Errors
-/// Returns [`Error::Io`] if the directory cannot be read.
-pub fn logs(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Vec<String>> {
-    let listed = retry_interrupted(|| disk.list(&directory.as_ref().join("logs")));
-    let listed = listed.map_err(Error::io("listing the logs"))?;
-    Ok(listed.into_iter().filter(|entry| entry.is_directory).map(|entry| entry.name).collect())
 }
 
 fn open(disk: &Arc<dyn Disk>, directory: &Path, log: &str) -> std::io::Result<Store> {

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use memmap2::MmapRaw;
 
-use super::maps::Counted;
+use super::map_limit::Counted;
 use super::raw;
 
 /// A read-only map of the first bytes of a file. Reads must stay below the *published end*, a file

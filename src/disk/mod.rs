@@ -6,7 +6,7 @@
 mod fork;
 mod handles;
 mod map;
-pub(crate) mod maps;
+pub(crate) mod map_limit;
 mod os;
 mod raw;
 #[cfg(feature = "sim")]

@@ -37,9 +37,7 @@
 //! # }
 //! ```
 
-mod astray;
 mod capabilities;
-mod chance;
 mod change;
 mod content;
 mod damage;
@@ -48,7 +46,9 @@ mod growth;
 mod handle;
 mod loss;
 mod medium;
+mod misdirected;
 mod moment;
+mod random;
 mod trace;
 
 use std::collections::BTreeMap;
@@ -64,11 +64,11 @@ pub use moment::Moment;
 pub use trace::{Operation, Outcome, TraceEntry};
 
 use super::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, OpenMode};
-use chance::{Chance, hash};
 use change::Entry;
 use fault::{Fate, Faults, crash_error};
 use handle::{SimFile, SimLock};
 use medium::{Medium, components};
+use random::{Chance, hash};
 
 /// The id of the first process.
 const FIRST_PROCESS: u32 = 1000;

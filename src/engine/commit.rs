@@ -19,7 +19,7 @@
 use std::sync::Arc;
 
 use crate::disk::Background;
-use crate::engine::arrivals::Arrivals;
+use crate::engine::commit_delay::Arrivals;
 use crate::engine::core::{Core, lock};
 use crate::engine::group::{Group, Waiter, Waiting};
 use crate::engine::tail::{Chunk, Tail, Taken};
@@ -363,11 +363,11 @@ impl Core {
         };
         leader.done();
         drop(wakes);
-        let (unsynced, behind) = outcome?;
+        let (unsynced, after) = outcome?;
         if unsynced >= SYNC_EVERY_BYTES {
             self.tasks.commit.demand();
         }
-        Ok(behind)
+        Ok(after)
     }
 
     /// Whether a commit is needed: either some records are not durable yet, or a caller is waiting

@@ -10,9 +10,9 @@ use std::fmt;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-use crate::disk::{Background, Origin, maps};
-use crate::engine::arrivals::Arrivals;
+use crate::disk::{Background, Origin, map_limit};
 use crate::engine::busy_threads::Users;
+use crate::engine::commit_delay::Arrivals;
 use crate::engine::followers::Followers;
 use crate::engine::group::Group;
 use crate::engine::named_values::Values;
@@ -163,7 +163,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl maps::Owner for Core {
+impl map_limit::Owner for Core {
     fn close_unread(&self) {
         self.change_view(|view| view.with_unread_closed().unwrap_or_else(|| view.clone()));
     }

@@ -9,10 +9,10 @@
 
 pub(crate) mod append;
 pub(crate) mod apply_change;
-pub(crate) mod arrivals;
 pub(crate) mod background;
 pub(crate) mod busy_threads;
 pub(crate) mod commit;
+pub(crate) mod commit_delay;
 pub(crate) mod core;
 pub(crate) mod followers;
 pub(crate) mod group;
@@ -20,6 +20,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod named_values;
 pub(crate) mod open;
 pub(crate) mod other_process;
+pub(crate) mod read;
 pub(crate) mod refresh;
 pub(crate) mod removal;
 pub(crate) mod retain;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::change::Change;
-use crate::engine::arrivals::Arrivals;
+use crate::engine::commit_delay::Arrivals;
 use crate::engine::group::Group;
 use crate::error::{Error, Result};
 use crate::manifest::consumers::consumers;

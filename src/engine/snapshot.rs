@@ -68,7 +68,7 @@ impl Core {
                 id: segment.id,
                 base: segment.base,
                 end,
-                length: segment.position_behind(end)?,
+                length: segment.position_after(end)?,
                 millis: segment
                     .time_range(u32::try_from(end.saturating_sub(segment.base)).unwrap_or(u32::MAX)),
             });
@@ -204,5 +204,5 @@ impl Snapshot {
 fn position_of(place: &Place, id: u64, base: u64, sealed: SealedEnd, offset: u64) -> Result<u64> {
     let (disk, directory) = (place.disk.clone(), place.directory.clone());
     let place = Place { disk, directory, uuid: place.uuid, writable: false, use_maps: false };
-    Segment::sealed(Arc::new(place), id, base, sealed, None).position_behind(offset)
+    Segment::sealed(Arc::new(place), id, base, sealed, None).position_after(offset)
 }

@@ -329,7 +329,7 @@ impl Core {
         };
         let (end, length) = match whole {
             Some((whole_end, length)) if whole_end <= end => (whole_end, length),
-            _ => (end, segment.position_behind(end)?),
+            _ => (end, segment.position_after(end)?),
         };
         Ok(Rolled { segment: segment.clone(), end, length })
     }
@@ -371,7 +371,7 @@ impl Core {
         let mut writer = SegmentWriter::new(store.with_map_bytes(self.options.segment_bytes), base);
         for Rolled { segment, end, length } in kept.iter().filter(|kept| kept.end > base.offset) {
             let from = segment.base.max(base.offset);
-            let start = if from == segment.base { FIRST_FRAME } else { segment.position_behind(from)? };
+            let start = if from == segment.base { FIRST_FRAME } else { segment.position_after(from)? };
             let ordinal =
                 |offset: u64| u32::try_from(offset.saturating_sub(segment.base)).unwrap_or(u32::MAX);
             if from == base.offset {

@@ -48,8 +48,8 @@ impl View {
     /// Returns the segment that contains `offset`.
     #[inline]
     pub(crate) fn segment_of(&self, offset: u64) -> Option<&Arc<Segment>> {
-        let behind = self.segments.partition_point(|segment| segment.base <= offset);
-        self.segments.get(behind.checked_sub(1)?)
+        let after = self.segments.partition_point(|segment| segment.base <= offset);
+        self.segments.get(after.checked_sub(1)?)
     }
 
     /// Returns the error for a record that should exist, but is in no segment.
@@ -71,8 +71,8 @@ impl View {
     pub(crate) fn readable_from(&self, offset: u64, end: u64) -> u64 {
         let mut offset = offset.max(self.front);
         while offset < end {
-            if let Some(behind) = self.damaged.end_of(offset).or_else(|| self.lost.end_of(offset)) {
-                offset = behind;
+            if let Some(after) = self.damaged.end_of(offset).or_else(|| self.lost.end_of(offset)) {
+                offset = after;
                 continue;
             }
             let next = self.segments.partition_point(|segment| segment.base <= offset);

@@ -551,14 +551,14 @@ pub(crate) fn leading_zero_words(bytes: &[u8]) -> usize {
 /// have verified the frames.
 pub fn locate(source: &(impl Source + ?Sized), position: u64, ordinals: Range<u32>) -> Option<u64> {
     let mut window = Window::new(source, source.length(), WINDOW_BYTES, Ahead::Yes);
-    let (mut position, mut next, mut behind) = (position, ordinals.start, position);
+    let (mut position, mut next, mut after) = (position, ordinals.start, position);
     while next < ordinals.end {
         let header = window.header(position).ok().filter(|header| header.ordinal == next)?;
         position = position.checked_add(header.frame_bytes())?;
         if header.kind.is_record() {
             next = next.checked_add(1)?;
-            behind = position;
+            after = position;
         }
     }
-    Some(behind)
+    Some(after)
 }

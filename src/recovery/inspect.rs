@@ -406,7 +406,7 @@ pub(crate) fn find_positions(
         // `limit_position` is needed only if the record at `limit` is intact.
         let across = |ordinal: &u32| place.runs.iter().any(|run| run.ordinals.contains(ordinal));
         if let Some(ordinal) = ordinal.filter(|ordinal| *ordinal > 0).filter(across) {
-            place.limit_position = position_behind(disk, directory, place.id, &place.runs, ordinal)?;
+            place.limit_position = position_after(disk, directory, place.id, &place.runs, ordinal)?;
         }
     }
     Ok(())
@@ -427,7 +427,7 @@ fn proven_position(
         if ordinal == 0 {
             continue;
         }
-        let position = position_behind(disk, directory, place.id, &place.runs, ordinal)?;
+        let position = position_after(disk, directory, place.id, &place.runs, ordinal)?;
         return Ok(position.map(|position| (place.id, position)));
     }
     Ok(None)
@@ -435,7 +435,7 @@ fn proven_position(
 
 /// Returns the position after record `ordinal - 1` in segment `id`. Returns `None` if this record
 /// is not intact.
-pub(crate) fn position_behind(
+pub(crate) fn position_after(
     disk: &dyn Disk,
     directory: &Path,
     id: u64,

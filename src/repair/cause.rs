@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::assemble::How;
-use super::view::{Arrangement, From};
+use super::files::corrected_view::{Arrangement, From};
+use super::rebuild::store::How;
 use crate::format::frame::{ALIGNMENT, HEADER_BYTES};
 use crate::format::names;
 use crate::format::scan::Defect;

@@ -11,12 +11,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::action::{Action, Loss, LossRefused};
-use super::assemble::How;
 use super::cause::{Cause, Recovered, causes};
-use super::leftovers::{Fork, substitutes};
+use super::files::corrected_view::Arrangement;
+use super::rebuild::store::How;
+use super::search::unused_records::{Fork, substitutes};
 use super::stated_end::{check_stated_end, room_for_records, with_end};
 use super::survey::{Mend, Survey};
-use super::view::Arrangement;
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::format::scan::Run;

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
-use super::assemble::Back;
-use super::identify::{self, Known};
-use super::leftovers::{self, Fork};
-use super::places::{FileAt, Places, Reach, store_at};
-use super::rebuild::{self, Hints};
-use super::restore_records::{Restored, Restorer};
-use super::skipped::Skipped;
-use super::view::{Arrangement, View};
+use super::files::corrected_view::{Arrangement, View};
+use super::files::places::{FileAt, Places, Reach, store_at};
+use super::rebuild::manifest::{self as rebuild, Hints};
+use super::rebuild::records::{Restored, Restorer};
+use super::rebuild::store::Back;
+use super::search::identify::{self, Known};
+use super::search::skipped::Skipped;
+use super::search::unused_records::{self, Fork};
 use crate::disk::Disk;
 use crate::error::Result;
 use crate::format::frame::Seed;
@@ -25,7 +25,7 @@ use crate::format::scan::{Defect, Run};
 use crate::manifest::{self, OffsetRanges, Reading, Seal, State, Tail};
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{
-    Before, find_positions, inspect_again, inspect_as, list, lost_edit, position_behind, sectors, verdict,
+    Before, find_positions, inspect_again, inspect_as, list, lost_edit, position_after, sectors, verdict,
 };
 use crate::recovery::{Depth, Findings, SegmentFindings, StoreFindings};
 use crate::segment::store::{self, FIRST_FRAME, Head, Origin};
@@ -244,7 +244,7 @@ impl Survey {
         for id in listed.chain(self.unplaced.iter().copied()) {
             files.entry(id).or_insert_with(|| store_at(id));
         }
-        self.notes.extend(leftovers::unplaced(&self.findings.directory, files.values()));
+        self.notes.extend(unused_records::unplaced(&self.findings.directory, files.values()));
         self.unplaced = files.into_keys().collect();
     }
 
@@ -338,7 +338,7 @@ pub fn survey_seen(
     survey.skipped = restored.skipped.into_iter().collect();
     survey.open_end |= known.may_be_old || survey.ends_before(restored.unplaced.keys().next_back());
     survey.note_unplaced(restored.unplaced);
-    survey.forks = leftovers::forks(directory, &restored.forks);
+    survey.forks = unused_records::forks(directory, &restored.forks);
     survey.arrange(arranged, restored.back, files);
     Ok(survey)
 }
@@ -446,7 +446,7 @@ fn sealed_length(disk: &dyn Disk, directory: &Path, segment: &SegmentFindings, r
     let file = segment.store.length().unwrap_or(0);
     let Some(scan) = &segment.scan else { return Ok(FIRST_FRAME.min(file)) };
     let ordinal = u32::try_from(records).unwrap_or(u32::MAX);
-    if let Some(position) = position_behind(disk, directory, segment.id, &scan.runs, ordinal)? {
+    if let Some(position) = position_after(disk, directory, segment.id, &scan.runs, ordinal)? {
         return Ok(position);
     }
     let before = scan.runs.iter().rfind(|run| run.ordinals.end <= ordinal);

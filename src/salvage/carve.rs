@@ -259,11 +259,11 @@ impl<S: Source + ?Sized> Carver<'_, S> {
             return position + SECTOR as u64;
         }
         let Some(header) = frame::decode_header(&bytes) else { return next };
-        let behind = position.saturating_add(header.frame_bytes());
-        if !header.kind.is_record() || behind > self.end || !self.is_likely(&header) {
+        let after = position.saturating_add(header.frame_bytes());
+        if !header.kind.is_record() || after > self.end || !self.is_likely(&header) {
             return next;
         }
-        match self.prove(position, &bytes, &header, behind) {
+        match self.prove(position, &bytes, &header, after) {
             Some(seed) => self.follow(position, header.ordinal, seed),
             None => next,
         }
@@ -307,7 +307,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         position: u64,
         bytes: &[u8; frame::HEADER_LENGTH],
         header: &Header,
-        behind: u64,
+        after: u64,
     ) -> Option<Seed> {
         self.active.retain(|active| active.position.saturating_add(LONE_REACH) > position);
         let is_aligned = |start: u64| position.abs_diff(start).is_multiple_of(frame::ALIGNMENT);
@@ -320,12 +320,12 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         // misaligned read of a small integer often gives a huge length.
         let longest = if self.step == 1 { 1 << 24 } else { u32::MAX };
         let is_likely = expected || (is_aligned(self.start) && !is_odd && header.length < longest);
-        if !is_likely && !self.window.holds(behind) && !self.may_guess(position, READ_COST) {
+        if !is_likely && !self.window.holds(after) && !self.may_guess(position, READ_COST) {
             return None;
         }
-        let window = if self.window.holds(behind) { &mut self.window } else { &mut self.probe };
+        let window = if self.window.holds(after) { &mut self.window } else { &mut self.probe };
         let neighbour =
-            window.header(behind).ok().filter(|next| Some(next.ordinal) == header.ordinal.checked_add(1));
+            window.header(after).ok().filter(|next| Some(next.ordinal) == header.ordinal.checked_add(1));
         let is_guess = !(expected || (is_likely && neighbour.is_some_and(|next| next.length < longest)));
         let hashed = header.frame_bytes() + neighbour.map_or(0, |next| next.frame_bytes());
         let is_useful = neighbour.is_some() || (!is_odd && self.wanted.all.contains(&header.ordinal));
@@ -342,9 +342,9 @@ impl<S: Source + ?Sized> Carver<'_, S> {
             return Some(seed);
         }
         if let Some(next) = neighbour {
-            let window = if self.window.holds(behind) { &mut self.window } else { &mut self.probe };
-            let bytes = window.header_bytes(behind)?;
-            if Seed::of_frame(&bytes, self.payload(behind, &next)?) == seed {
+            let window = if self.window.holds(after) { &mut self.window } else { &mut self.probe };
+            let bytes = window.header_bytes(after)?;
+            if Seed::of_frame(&bytes, self.payload(after, &next)?) == seed {
                 return Some(seed);
             }
         }
@@ -432,17 +432,17 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         loop {
             let position = run.positions.end;
             let Some(header) = self.next_frame(position, run.ordinals.end, seed, end) else { break };
-            let behind = position.saturating_add(header.frame_bytes());
+            let after = position.saturating_add(header.frame_bytes());
             if let Some(lag) = header.lag.records() {
                 watermark = watermark.max(Some(i64::from(header.ordinal) - i64::from(lag)));
             }
-            run.positions.end = behind;
+            run.positions.end = after;
             if header.kind.is_record() {
                 let Some(next) = run.ordinals.end.checked_add(1) else { break };
                 run.ordinals.end = next;
             }
             if header.kind == Kind::Record {
-                (run.whole_ordinal, run.whole_position) = (run.ordinals.end, behind);
+                (run.whole_ordinal, run.whole_position) = (run.ordinals.end, after);
             }
         }
         CarvedRun { seed, run, watermark }
@@ -498,9 +498,9 @@ impl<S: Source + ?Sized> Carver<'_, S> {
                 position += frame::ALIGNMENT;
                 continue;
             };
-            let behind = position.saturating_add(header.frame_bytes());
+            let after = position.saturating_add(header.frame_bytes());
             let fits = header.kind.is_record()
-                && behind <= first
+                && after <= first
                 && header.ordinal >= next
                 && header.ordinal < ordinal
                 && u64::from(ordinal - header.ordinal) <= (first - position) / HEADER_BYTES;

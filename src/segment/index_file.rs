@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Place, SealedEnd, record_count};
-use crate::disk::{self, Disk, DiskFile, Map, OpenMode, maps};
+use crate::disk::{self, Disk, DiskFile, Map, OpenMode, map_limit};
 use crate::error::{Error, Result};
 use crate::format::frame::Seed;
 use crate::format::names;
@@ -44,7 +44,7 @@ impl FileIndex {
         let (header, file) =
             open_index(disk, &place.directory, &place.uuid, id, count, store_length, checked)?;
         if place.use_maps
-            && let Ok(Some(map)) = maps::map(file.as_ref(), header.file_bytes())
+            && let Ok(Some(map)) = map_limit::map(file.as_ref(), header.file_bytes())
         {
             // Mapping the whole file is safe, because index files are never modified in place.
             map.publish(header.file_bytes());

@@ -390,7 +390,7 @@ impl Segment {
     }
 
     /// Returns the end position of record `offset - 1`. The log can be truncated at this position.
-    pub(crate) fn position_behind(&self, offset: u64) -> Result<u64> {
+    pub(crate) fn position_after(&self, offset: u64) -> Result<u64> {
         let before = self.read(offset.saturating_sub(1), true);
         // If record `offset - 1` is damaged, use the start position of record `offset`.
         before

@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use crate::disk::{self, Disk, DiskFile, Hold, Map, MapSlice, OpenMode, SECTOR_BYTES, maps};
+use crate::disk::{self, Disk, DiskFile, Hold, Map, MapSlice, OpenMode, SECTOR_BYTES, map_limit};
 use crate::error::{Error, Result};
 pub(crate) use crate::format::frame::Header;
 use crate::format::frame::{self, HEADER_BYTES, HEADER_LENGTH, PayloadChecksum, Seed};
@@ -373,7 +373,7 @@ impl Store {
         if !self.unmapped_reads.fetch_add(1, Ordering::Relaxed).is_multiple_of(READS_BETWEEN) {
             return None;
         }
-        match maps::map(self.file.as_ref(), self.map_bytes.max(self.published())) {
+        match map_limit::map(self.file.as_ref(), self.map_bytes.max(self.published())) {
             Ok(map) => self.map.get_or_init(|| map.map(Arc::new)).as_ref(),
             Err(error) => {
                 tracing::debug!(file = %self.path.display(), %error,
@@ -389,7 +389,7 @@ impl Store {
     fn mapped_larger(&self, end: u64) -> Option<Arc<Map>> {
         let mut larger = self.larger_map.lock().unwrap_or_else(PoisonError::into_inner);
         if larger.as_ref().is_none_or(|map| map.len() < end) {
-            *larger = maps::map(self.file.as_ref(), self.published().max(end)).ok()?.map(Arc::new);
+            *larger = map_limit::map(self.file.as_ref(), self.published().max(end)).ok()?.map(Arc::new);
         }
         larger.as_ref().inspect(|map| map.publish(self.published())).cloned()
     }

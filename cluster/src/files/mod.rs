@@ -4,5 +4,6 @@
 //! file. `space` keeps a reserve of disk space.
 
 pub(crate) mod identity;
+pub(crate) mod logs;
 pub(crate) mod sidecar;
 pub(crate) mod space;

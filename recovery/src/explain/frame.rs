@@ -412,7 +412,7 @@ pub(super) fn hole(around: &Around<'_>, position: u64) -> Explained {
         told.bytes = Some(hole.start..end.min(length));
         take_apart(around, &mut told, hole.start, missed, hole.start..end);
         told.valid = Some(told.all_hold() && store.seed().is_some()).filter(|holds| !holds).or(Some(false));
-        behind(around, &mut told, &hole);
+        after(around, &mut told, &hole);
         standing(around, &mut told, offset);
         return told;
     }
@@ -430,13 +430,13 @@ pub(super) fn hole(around: &Around<'_>, position: u64) -> Explained {
         start: from,
         bytes: store.read(from..from.saturating_add(around.most.max(16)).min(hole.end)),
     }];
-    behind(around, &mut told, &hole);
+    after(around, &mut told, &hole);
     standing(around, &mut told, offset);
     told
 }
 
 /// Reports the first intact record after a gap.
-fn behind(around: &Around<'_>, told: &mut Explained, hole: &Range<u64>) {
+fn after(around: &Around<'_>, told: &mut Explained, hole: &Range<u64>) {
     let (store, walked) = (around.store, around.walked);
     match walked.next {
         Some(next) => {

@@ -419,9 +419,9 @@ fn painted(finding: &Finding, bar: &Bar, scan: Option<&Outcome>, base: Option<u6
 fn holding(offsets: &Range<u64>, scan: Option<&Outcome>, base: Option<u64>, length: u64) -> Range<u64> {
     let (Some(scan), Some(base)) = (scan, base) else { return 0..length };
     let before = scan.runs.iter().rfind(|run| offset(base, run.ordinals.end) <= offsets.start);
-    let behind = scan.runs.iter().find(|run| offset(base, run.ordinals.start) >= offsets.end);
+    let after = scan.runs.iter().find(|run| offset(base, run.ordinals.start) >= offsets.end);
     let start = before.map_or(FIRST_FRAME, |run| run.positions.end);
-    let end = behind.map(|run| run.positions.start).or(scan.tail.as_ref().map(|tail| tail.end));
+    let end = after.map(|run| run.positions.start).or(scan.tail.as_ref().map(|tail| tail.end));
     let end = end.or(scan.runs.last().map(|run| run.positions.end)).unwrap_or(length);
     start..end.max(start.saturating_add(16))
 }

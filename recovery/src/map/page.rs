@@ -206,10 +206,10 @@ fn assemble(page: &Page<'_>) -> String {
         ("\"DATA\"", data.as_str()),
         ("/*SCRIPT*/", include_str!("page.js")),
     ] {
-        if let Some((before, behind)) = rest.split_once(mark) {
+        if let Some((before, after)) = rest.split_once(mark) {
             html.push_str(before);
             html.push_str(text);
-            rest = behind;
+            rest = after;
         }
     }
     html.push_str(rest);

@@ -139,8 +139,8 @@ impl Columns {
             let mut line = String::new();
             for ((cell, width), right) in row.iter().zip(&widths).zip(&to_right) {
                 let padding = " ".repeat(width.saturating_sub(cell.chars().count()));
-                let (before, behind) = if *right { (padding.as_str(), "") } else { ("", padding.as_str()) };
-                let _ = write!(line, "{before}{cell}{behind}  ");
+                let (before, after) = if *right { (padding.as_str(), "") } else { ("", padding.as_str()) };
+                let _ = write!(line, "{before}{cell}{after}  ");
             }
             line.trim_end().to_string()
         };

@@ -9,6 +9,7 @@
 //! `--force` flag, because people would type it out of habit.
 
 mod digest;
+mod input;
 mod outlook;
 mod planned;
 mod ranges;
@@ -20,7 +21,7 @@ mod words;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use stonelog::disk::{Disk, OpenMode, OsDisk};
+use stonelog::disk::Disk;
 use stonelog::internals::{manifest, names};
 use stonelog::repair::{self, Basis, Done, Pending, Plan, Session, Survey};
 
@@ -29,11 +30,12 @@ use crate::output::{GOOD, Output};
 use crate::progress::Progress;
 use crate::{Exit, Failure};
 
+use input::{check_directory, read_whole};
 pub(crate) use outlook::Outlook;
 pub(crate) use planned::{ActionDocument, RecoveredDocument};
 use planned::{Outcome, Planned};
 use ranges::OffsetRange;
-use text::Extent;
+use text::{Extent, MOST_SHOWN};
 pub(crate) use undo::{Arguments as UndoArguments, run as undo};
 pub(crate) use unsearched::packed;
 
@@ -302,16 +304,6 @@ pub(crate) fn refuse_unfinished(disk: &dyn Disk, directory: &Path) -> Result<(),
     repair::pending(disk, directory)?.map_or(Ok(()), |pending| Err(interrupted(directory, pending)))
 }
 
-fn check_directory(disk: &dyn Disk, directory: &Path) -> Result<(), Failure> {
-    match disk.exists(directory) {
-        Ok(false) => Err(Failure::Said(format!(
-            "the directory {} does not exist. Choose the directory that contains MANIFEST",
-            names::shell(directory)
-        ))),
-        _ => Ok(()),
-    }
-}
-
 /// Creates the error for an unfinished repair or undo. The message says how to finish the
 /// operation.
 fn interrupted(directory: &Path, pending: Pending) -> Failure {
@@ -347,18 +339,3 @@ fn check_fresh(planned: &Planned, path: &Path, directory: &Path) -> Result<(), F
         ))
     })
 }
-
-/// The maximum size of a plan file. Reading stops at this limit, so an oversized file causes a
-/// parse error.
-const MOST_PLAN_BYTES: u64 = 64 << 20;
-
-fn read_whole(path: &Path) -> std::io::Result<Vec<u8>> {
-    let file = OsDisk.open(path, OpenMode::Read)?;
-    let mut bytes = vec![0; usize::try_from(file.length()?.min(MOST_PLAN_BYTES)).unwrap_or(0)];
-    let got = stonelog::disk::read_up_to(file.as_ref(), &mut bytes, 0)?;
-    bytes.truncate(got);
-    Ok(bytes)
-}
-
-/// The maximum number of list items to print without `--all`.
-const MOST_SHOWN: usize = 50;

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use serde::Deserialize;
 use stonelog::internals::names;
 
-use super::read_whole;
+use super::input::read_whole;
 use crate::Failure;
 
 /// The range `A..B` contains the offsets from A to B - 1.

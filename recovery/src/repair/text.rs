@@ -16,6 +16,9 @@ use super::{unsearched, words};
 use crate::lock::Holder;
 use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 
+/// The maximum number of list items to print without `--all`.
+pub(super) const MOST_SHOWN: usize = 50;
+
 /// The maximum number of ranges in a printed command. Above this limit, the command uses
 /// `--accept-loss-from`.
 const MOST_NAMED: usize = 20;

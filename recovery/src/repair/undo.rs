@@ -9,7 +9,8 @@ use stonelog::disk::{Disk, OsDisk};
 use stonelog::internals::names;
 use stonelog::repair::{self, Pending, Session, Undone};
 
-use super::{MOST_SHOWN, check_directory};
+use super::input::check_directory;
+use super::text::MOST_SHOWN;
 use crate::output::{GOOD, Output, SCHEMA_VERSION, styled};
 use crate::read_only::ReadOnlyDisk;
 use crate::{Exit, Failure};

@@ -52,11 +52,11 @@ impl Source for OpenFile {
 
     fn read(&self, position: u64, buffer: &mut [u8]) -> io::Result<()> {
         let there = usize::try_from(self.file_length.saturating_sub(position)).unwrap_or(usize::MAX);
-        let (held, behind) = buffer.split_at_mut(there.min(buffer.len()));
-        if behind.len() as u64 >= ALIGNMENT {
+        let (held, after) = buffer.split_at_mut(there.min(buffer.len()));
+        if after.len() as u64 >= ALIGNMENT {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        behind.fill(0);
+        after.fill(0);
         disk::read_exact_at(self.file.as_ref(), held, position)
     }
 }

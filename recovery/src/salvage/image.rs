@@ -201,8 +201,8 @@ fn number_by_base(nameless: BTreeMap<u32, Segment>, found: &mut Found) {
     with.sort_by_key(based);
     let apart = with.windows(2).all(|pair| match pair {
         [a, b] => {
-            let behind = based(a).map(|base| base.saturating_add(u64::from(end(a))));
-            behind <= based(b)
+            let after = based(a).map(|base| base.saturating_add(u64::from(end(a))));
+            after <= based(b)
         }
         _ => true,
     });

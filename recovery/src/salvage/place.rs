@@ -317,11 +317,11 @@ fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>, wishes: Wis
     let before = before
         .filter(|_| attests(segment))
         .and_then(|(before, other)| Some((bases.get(before)?.checked_add(u64::from(end(other)?))?, *before)));
-    let behind = next_segment(id, found).and_then(|behind| {
-        let base = bases.get(&behind)?.checked_sub(u64::from(end(segment)?))?;
-        Some((base, behind)).filter(|_| found.segments.get(&behind).is_some_and(attests))
+    let after = next_segment(id, found).and_then(|after| {
+        let base = bases.get(&after)?.checked_sub(u64::from(end(segment)?))?;
+        Some((base, after)).filter(|_| found.segments.get(&after).is_some_and(attests))
     });
-    let told = match (before, behind) {
+    let told = match (before, after) {
         // The neighbours contradict each other.
         (Some(one), Some(other)) if one.0 != other.0 => None,
         (one, other) => one.or(other),

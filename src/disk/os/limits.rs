@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::OsDisk;
 use crate::disk::fork::PerProcess;
-use crate::disk::{Pool, maps};
+use crate::disk::{Pool, map_limit};
 
 /// The upper bound for the result of `default_limit`.
 const MOST_OPEN_FILES: u64 = 256;
@@ -53,6 +53,6 @@ impl OsDisk {
     /// In that case, all logs also close half of their maps, to free address space for the rest of
     /// the program.
     pub fn set_max_maps(maps: usize) {
-        maps::set_limit(maps);
+        map_limit::set_limit(maps);
     }
 }

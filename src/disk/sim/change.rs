@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::chance::Digest;
+use super::random::Digest;
 
 /// A directory and a name in it.
 pub(super) type Name = (u64, Arc<str>);

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::chance::Digest;
+use super::random::Digest;
 
 /// The page size in bytes. The simulated disk allocates and copies whole pages.
 pub(super) const PAGE: u64 = 4096;

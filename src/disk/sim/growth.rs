@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::capabilities::{Capabilities, UnwrittenBytes};
-use super::chance::{Chance, scramble};
 use super::change::Change;
 use super::content::Content;
 use super::loss::{Keep, Loss};
+use super::random::{Chance, scramble};
 
 /// The maximum number of deleted files to keep as a source of stale bytes.
 const MOST_RECYCLED: usize = 8;

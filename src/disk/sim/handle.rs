@@ -7,8 +7,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::chance::hash;
 use super::fault::Fate;
+use super::random::hash;
 use super::trace::Operation;
 use super::{Call, Done, SimDisk, State};
 use crate::disk::{DiskFile, DiskLock, FileIdentity, Map, write_all_at};

@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use super::Capabilities;
-use super::chance::{Chance, scramble};
 use super::change::{Change, Entry};
+use super::random::{Chance, scramble};
 
 /// Selects the unsynced changes that survive a power loss. The disk keeps all pending changes in
 /// one list. The oldest change has index 0. [`SimDisk::pending`](super::SimDisk::pending) returns

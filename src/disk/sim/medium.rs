@@ -23,11 +23,11 @@ use std::path::{Component, Path};
 use std::sync::Arc;
 
 use super::capabilities::{Capabilities, UnwrittenBytes};
-use super::chance::Digest;
 use super::change::{Change, Entry, Name};
 use super::content::{Content, PAGE};
 use super::growth::{self, Growth, Recycled};
 use super::loss::{Keep, Loss, decide, keep_foundations};
+use super::random::Digest;
 use crate::disk::DirectoryEntry;
 
 pub(super) const ROOT: u64 = 0;
@@ -254,8 +254,8 @@ impl Medium {
 
     pub(super) fn read(&self, file: u64, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let file = self.file(file)?;
-        let behind = position.saturating_add(buffer.len() as u64);
-        let bad = file.bad.iter().filter(|bad| bad.start < behind && position < bad.end);
+        let after = position.saturating_add(buffer.len() as u64);
+        let bad = file.bad.iter().filter(|bad| bad.start < after && position < bad.end);
         let Some(bad) = bad.map(|bad| bad.start).min() else { return Ok(file.cache.read(buffer, position)) };
         // The device returns the bytes before the first unreadable byte.
         match usize::try_from(bad.saturating_sub(position)).ok().filter(|count| *count > 0) {

@@ -119,8 +119,8 @@ impl Prefixes {
 
     /// The number of bytes that must be hashed to check the range from `start` to `end`.
     pub(crate) fn cost(&self, start: u64, end: u64) -> u64 {
-        let behind = |position: u64| position.saturating_sub(self.range.start) % self.stride;
-        behind(start) + behind(end)
+        let after = |position: u64| position.saturating_sub(self.range.start) % self.stride;
+        after(start) + after(end)
     }
 
     /// Returns the checksum of the bytes in `self.range.start..end`. Starts from the nearest prefix

@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::read_only::{Content, ReadOnly};
+use super::virtual_file::{Content, ReadOnly};
 use crate::disk::{self, DiskFile};
 
 /// The file is converted in blocks of this size. For each block, the struct `Original` keeps one
@@ -20,7 +20,7 @@ const MOST_BYTES: u64 = 8 << 30;
 const FIRST_BYTES: usize = 64 << 10;
 
 /// Reads the start of a file. Returns an empty vector if the read fails.
-pub(super) fn first_bytes(file: &dyn DiskFile) -> Vec<u8> {
+pub(crate) fn first_bytes(file: &dyn DiskFile) -> Vec<u8> {
     let mut first = vec![0; FIRST_BYTES];
     let read = disk::read_up_to(file, &mut first, 0).unwrap_or(0);
     first.truncate(read);
@@ -29,7 +29,7 @@ pub(super) fn first_bytes(file: &dyn DiskFile) -> Vec<u8> {
 
 /// A text conversion that was wrongly applied to a binary file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Conversion {
+pub(crate) enum Conversion {
     /// Every LF became CRLF.
     LineEndings,
     /// The file was read as Latin-1, and saved as UTF-8.
@@ -40,7 +40,7 @@ pub(super) enum Conversion {
 
 impl Conversion {
     /// Uses the first bytes of a store to detect which conversion was applied, if any.
-    pub(super) fn of(first: &[u8]) -> Option<Conversion> {
+    pub(crate) fn of(first: &[u8]) -> Option<Conversion> {
         let is_utf8 = || std::str::from_utf8(first).err().is_none_or(|error| error.error_len().is_none());
         let is_crlf = || first.windows(2).all(|pair| !pair.ends_with(b"\n") || pair == b"\r\n");
         if first.starts_with(b"TSNOLEGO") {
@@ -56,7 +56,7 @@ impl Conversion {
 
     /// Undoes the conversion of `bytes`. The last input byte is used only as lookahead, to decode
     /// the byte before it.
-    pub(super) fn undo(self, bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn undo(self, bytes: &[u8]) -> Vec<u8> {
         if self == Conversion::ByteOrder {
             return bytes.as_chunks().0.iter().flat_map(|[one, other]| [*other, *one]).collect();
         }
@@ -71,7 +71,7 @@ impl Conversion {
 
 /// Wraps a converted file. Reading from this wrapper returns the file's original content.
 #[derive(Debug)]
-pub(super) struct Original {
+pub(crate) struct Original {
     copy: Arc<dyn DiskFile>,
     conversion: Conversion,
     /// Maps each block of `copy` to its start position in the original file.
@@ -82,7 +82,7 @@ pub(super) struct Original {
 impl Original {
     /// Opens a view that shows the file `copy` as it was before the conversion. Reads the whole
     /// file once to compute `starts`.
-    pub(super) fn open(copy: Arc<dyn DiskFile>, conversion: Conversion) -> io::Result<Arc<dyn DiskFile>> {
+    pub(crate) fn open(copy: Arc<dyn DiskFile>, conversion: Conversion) -> io::Result<Arc<dyn DiskFile>> {
         let blocks = copy.length()?.min(MOST_BYTES).div_ceil(BLOCK as u64);
         let mut original = Original { copy, conversion, starts: Vec::new(), length: 0 };
         for number in 0..blocks {

@@ -7,45 +7,45 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::converted::{Conversion, first_bytes};
 use super::misplaced::{self, StrayManifest, Strays, Wanted};
-use super::places::Reach;
 use super::renamed;
-use super::traces::Traces;
-use super::view::Misnamed;
+use super::uuid::Traces;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{Damage, Error, Result};
 use crate::format::frame::Seed;
 use crate::format::names;
 use crate::manifest::{self, Reading, State};
 use crate::recovery::{Listing, sectors};
+use crate::repair::files::converted::{Conversion, first_bytes};
+use crate::repair::files::corrected_view::Misnamed;
+use crate::repair::files::places::Reach;
 use crate::segment::store::Head;
 
 /// What the repair knows about a log before it scans the stores.
 #[derive(Debug, Clone)]
-pub(super) struct Known {
+pub(crate) struct Known {
     /// The MANIFEST at its usual path, or an intact MANIFEST from another path.
-    pub(super) reading: Reading,
+    pub(crate) reading: Reading,
     /// The path of a damaged MANIFEST. If there is no intact MANIFEST, the repair uses the intact
     /// edits of the damaged one. The path is relative to the log's directory.
-    pub(super) entries_in: Option<String>,
+    pub(crate) entries_in: Option<String>,
     /// If the log's MANIFEST was renamed or moved, this field contains its new path.
-    pub(super) found_in: Option<String>,
+    pub(crate) found_in: Option<String>,
     /// The log's uuid. `None` if no file contains the uuid.
-    pub(super) uuid: Option<[u8; 16]>,
+    pub(crate) uuid: Option<[u8; 16]>,
     /// The stores that were renamed, or moved to a subdirectory.
-    pub(super) misnamed: Misnamed,
+    pub(crate) misnamed: Misnamed,
     /// Whether the active store was found in a subdirectory. A store in a subdirectory may be an
     /// outdated copy.
-    pub(super) may_be_old: bool,
+    pub(crate) may_be_old: bool,
     /// Whether the search has found that the MANIFEST is outdated.
-    pub(super) is_outdated: bool,
+    pub(crate) is_outdated: bool,
 }
 
 impl Known {
     /// Identifies the log by reading the first bytes of each file. Includes the files in
     /// subdirectories.
-    pub(super) fn of(reach: Reach<'_>, listing: &Listing) -> Result<Known> {
+    pub(crate) fn of(reach: Reach<'_>, listing: &Listing) -> Result<Known> {
         let Reach { disk, directory, .. } = reach;
         let looker = Looker { disk, directory, listing };
         let mut known = Known {
@@ -238,7 +238,7 @@ fn head_of_text_copy(disk: &dyn Disk, directory: &Path, id: u64) -> Option<Head>
     Head::parse(&Conversion::of(&first)?.undo(&first))
 }
 
-pub(super) fn no_identity(directory: &Path) -> Error {
+pub(crate) fn no_identity(directory: &Path) -> Error {
     Damage {
         directory: directory.to_path_buf(),
         file: directory.join(manifest::FILE_NAME),

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use super::places::FileAt;
 use crate::format::names;
+use crate::repair::files::places::FileAt;
 
 /// The maximum number of forks to report. The same limit applies to files whose records have
 /// unknown offsets.
@@ -25,7 +25,7 @@ pub struct Fork {
 }
 
 impl Fork {
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         format!(
             "{} contains a copy of this log with different records. The repair does not use them. To save them \
              in a new log, run: {}",
@@ -36,7 +36,7 @@ impl Fork {
 }
 
 /// Groups the store files of a fork by their directory. Ignores the files in `repair/`.
-pub(super) fn forks(directory: &Path, files: &BTreeSet<FileAt>) -> Vec<Fork> {
+pub(crate) fn forks(directory: &Path, files: &BTreeSet<FileAt>) -> Vec<Fork> {
     let fork = |file: &FileAt| {
         let is_store = file.path().extension().is_some_and(|extension| extension == "store");
         let path =
@@ -55,7 +55,7 @@ pub(super) fn forks(directory: &Path, files: &BTreeSet<FileAt>) -> Vec<Fork> {
 }
 
 /// Describes files whose records have unknown offsets.
-pub(super) fn unplaced<'a>(directory: &Path, files: impl Iterator<Item = &'a FileAt>) -> Vec<String> {
+pub(crate) fn unplaced<'a>(directory: &Path, files: impl Iterator<Item = &'a FileAt>) -> Vec<String> {
     let describe = |file: &FileAt| {
         format!(
             "the repair leaves out records in {}, because their offsets are unknown. To guess the offsets \
@@ -70,7 +70,7 @@ pub(super) fn unplaced<'a>(directory: &Path, files: impl Iterator<Item = &'a Fil
 /// Returns a message if the search found possible copies of lost records. An offset can occur in
 /// two segments, for example because crash recovery copies records. The repair does not use these
 /// search results, because they may be outdated.
-pub(super) fn substitutes(
+pub(crate) fn substitutes(
     directory: &Path,
     seen: &[(Range<u64>, FileAt)],
     lost: &[Range<u64>],

@@ -46,7 +46,7 @@ pub struct FileAt {
     path: PathBuf,
     /// The text conversion that damaged the file, for example LF to CRLF. If this field is set,
     /// byte positions refer to the content before the conversion ([`Original`]).
-    pub(super) conversion: Option<Conversion>,
+    pub(crate) conversion: Option<Conversion>,
 }
 
 impl FileAt {
@@ -59,12 +59,12 @@ impl FileAt {
     }
 
     /// Creates a `FileAt` for a file in the log's directory or in a subdirectory.
-    pub(super) fn inside(path: impl Into<PathBuf>) -> FileAt {
+    pub(crate) fn inside(path: impl Into<PathBuf>) -> FileAt {
         FileAt { place: None, path: path.into(), conversion: None }
     }
 
     /// Returns a view of this file's original content, as it was before the text conversion.
-    pub(super) fn original(&self, conversion: Conversion) -> FileAt {
+    pub(crate) fn original(&self, conversion: Conversion) -> FileAt {
         FileAt { conversion: Some(conversion), ..self.clone() }
     }
 
@@ -82,14 +82,14 @@ impl FileAt {
 
 /// Opens files in the log's directory and in `Places`.
 #[derive(Clone, Copy)]
-pub(super) struct Reach<'a> {
-    pub(super) disk: &'a dyn Disk,
-    pub(super) directory: &'a Path,
-    pub(super) places: &'a Places,
+pub(crate) struct Reach<'a> {
+    pub(crate) disk: &'a dyn Disk,
+    pub(crate) directory: &'a Path,
+    pub(crate) places: &'a Places,
 }
 
 impl<'a> Reach<'a> {
-    pub(super) fn open(&self, file: &FileAt) -> io::Result<Arc<dyn DiskFile>> {
+    pub(crate) fn open(&self, file: &FileAt) -> io::Result<Arc<dyn DiskFile>> {
         let open = |disk: &dyn Disk, path: &Path| disk::retry_interrupted(|| disk.open(path, OpenMode::Read));
         let opened = match file.place {
             None => open(self.disk, &self.directory.join(&file.path)),
@@ -106,7 +106,7 @@ impl<'a> Reach<'a> {
 
     /// Calls `each` once per directory, with the list of that directory's files. Only one list is
     /// in memory at a time. A path that cannot be listed is treated as a file.
-    pub(super) fn walk(&self, mut each: impl FnMut(Vec<FileAt>)) {
+    pub(crate) fn walk(&self, mut each: impl FnMut(Vec<FileAt>)) {
         let inside = FileAt::inside("");
         let others = self.places.0.iter().enumerate();
         let others =
@@ -144,6 +144,6 @@ impl<'a> Reach<'a> {
 }
 
 /// Returns the usual path of a store.
-pub(super) fn store_at(id: u64) -> FileAt {
+pub(crate) fn store_at(id: u64) -> FileAt {
     FileAt::inside(names::store(id))
 }

@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::frames::{Found, Pieces};
 use super::missing::Lacking;
-use super::places::FileAt;
-use super::search::{Found, Pieces};
 use crate::format::frame::Seed;
 use crate::manifest::State;
 use crate::recovery::Findings;
+use crate::repair::files::places::FileAt;
 
 /// A segment without a head sector is accepted only if its id is within ±`NEAR` of a known id. The
 /// id is computed from the checksum seed of the frames. For frames from another log, the computed
@@ -22,15 +22,15 @@ const NEAR: u64 = 16;
 
 /// Segments that the search found, but that are not in the MANIFEST.
 #[derive(Debug, Default)]
-pub(super) struct Unlisted {
-    pub(super) accepted: Vec<Lacking>,
+pub(crate) struct Unlisted {
+    pub(crate) accepted: Vec<Lacking>,
     /// Segments whose first offset is unknown.
-    pub(super) unplaced: BTreeMap<u64, FileAt>,
+    pub(crate) unplaced: BTreeMap<u64, FileAt>,
 }
 
 /// Chooses the segments to add to the log. `knows_start` says whether the log's first offset comes
 /// from a MANIFEST.
-pub(super) fn choose(
+pub(crate) fn choose(
     findings: &Findings,
     state: &State,
     is_rebuilt: bool,

@@ -2,7 +2,7 @@
 //!
 //! This module identifies a store by its head, which contains the log's uuid and the segment id.
 //! Files of other logs are never used. A store with a damaged head cannot be identified here. But
-//! the [search](super::search) can still find its records.
+//! the [search](super::frames) can still find its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -46,16 +46,16 @@ impl Stray {
 
 /// A MANIFEST that was renamed, or moved to a subdirectory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct StrayManifest {
-    pub(super) path: String,
-    pub(super) uuid: [u8; 16],
+pub(crate) struct StrayManifest {
+    pub(crate) path: String,
+    pub(crate) uuid: [u8; 16],
 }
 
 /// The stores and MANIFESTs that were renamed or moved. Both lists are sorted by path.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Strays {
-    pub(super) stores: Vec<Stray>,
-    pub(super) manifests: Vec<StrayManifest>,
+pub(crate) struct Strays {
+    pub(crate) stores: Vec<Stray>,
+    pub(crate) manifests: Vec<StrayManifest>,
 }
 
 /// Finds the renamed stores in `directory`, and all stores in its subdirectories. The result is
@@ -68,7 +68,7 @@ pub fn strays(disk: &dyn Disk, directory: &Path) -> Vec<Stray> {
 }
 
 /// Like [`strays`], but also finds MANIFESTs.
-pub(super) fn look(disk: &dyn Disk, directory: &Path) -> Strays {
+pub(crate) fn look(disk: &dyn Disk, directory: &Path) -> Strays {
     let mut found = Strays::default();
     let mut files = 0;
     let mut left = vec![(String::new(), 0)];
@@ -125,10 +125,10 @@ fn add(disk: &dyn Disk, directory: &Path, path: String, length: u64, is_in_log: 
 }
 
 /// The stores to search for, according to the MANIFEST.
-pub(super) struct Wanted<'a> {
+pub(crate) struct Wanted<'a> {
     /// The segments that are listed in the MANIFEST but have no store.
-    pub(super) missing: BTreeSet<u64>,
-    pub(super) history: &'a History,
+    pub(crate) missing: BTreeSet<u64>,
+    pub(crate) history: &'a History,
 }
 
 impl Wanted<'_> {
@@ -148,7 +148,7 @@ impl Wanted<'_> {
 /// segment, because it may be outdated. Its id must therefore be below the highest id in `held`.
 /// Second, a subdirectory that contains a complete log is ignored, because the user may have
 /// specified the wrong directory.
-pub(super) fn choose<'a>(
+pub(crate) fn choose<'a>(
     strays: &'a [Stray],
     uuid: &[u8; 16],
     wanted: Option<&Wanted<'_>>,

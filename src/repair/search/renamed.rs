@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::view::Misnamed;
 use crate::disk::{self, Disk, OpenMode};
 use crate::error::Result;
 use crate::format::frame::Seed;
 use crate::format::names;
 use crate::format::scan::{self, Extent};
 use crate::recovery::{Listing, sectors};
+use crate::repair::files::corrected_view::Misnamed;
 use crate::segment::store::{FIRST_FRAME, FileSource};
 
 /// To find out which segment a file contains, scan at most this many bytes.
@@ -24,7 +24,7 @@ const MOST_TRIES: usize = 4096;
 /// Finds stores that have the wrong segment id in their file name. `uuid` identifies the log, and
 /// `ids` lists its known segments. Returns the misnamed stores, and the real segment ids of all
 /// stores.
-pub(super) fn find(
+pub(crate) fn find(
     disk: &dyn Disk,
     directory: &Path,
     listing: &Listing,

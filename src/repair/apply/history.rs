@@ -22,12 +22,12 @@ use crate::format::names;
 use crate::manifest;
 use crate::mutant::{self, Mutant};
 
-pub(super) const NEW: &str = "new";
-pub(super) const OLD: &str = "old";
-pub(super) const JOURNAL: &str = "journal";
-pub(super) const JOURNAL_NEXT: &str = "journal.next";
-pub(super) const UNDO: &str = "undo";
-pub(super) const UNDOING: &str = "undoing";
+pub(crate) const NEW: &str = "new";
+pub(crate) const OLD: &str = "old";
+pub(crate) const JOURNAL: &str = "journal";
+pub(crate) const JOURNAL_NEXT: &str = "journal.next";
+pub(crate) const UNDO: &str = "undo";
+pub(crate) const UNDOING: &str = "undoing";
 /// The highest allowed N in the directory name `repair/N`. Stonelog ignores directories with a
 /// higher N.
 const MOST_REPAIRS: u64 = 1 << 32;
@@ -48,7 +48,7 @@ pub enum Pending {
 }
 
 impl Pending {
-    pub(super) fn error(self, directory: &Path) -> Error {
+    pub(crate) fn error(self, directory: &Path) -> Error {
         let (what, command) = match self {
             Pending::Repair { .. } => ("a repair", "repair"),
             Pending::Undo { .. } => ("the undo of a repair", "undo"),
@@ -80,12 +80,12 @@ pub(crate) fn refuse_unfinished(disk: &dyn Disk, directory: &Path) -> Result<()>
     pending(disk, directory)?.map_or(Ok(()), |pending| Err(pending.error(directory)))
 }
 
-pub(super) fn place_of(directory: &Path, number: u64) -> PathBuf {
+pub(crate) fn place_of(directory: &Path, number: u64) -> PathBuf {
     directory.join(names::REPAIR).join(number.to_string())
 }
 
 /// Returns the ids of all repairs, in ascending order.
-pub(super) fn numbers(disk: &dyn Disk, directory: &Path) -> Result<Vec<u64>> {
+pub(crate) fn numbers(disk: &dyn Disk, directory: &Path) -> Result<Vec<u64>> {
     let path = directory.join(names::REPAIR);
     let entries = match disk::retry_interrupted(|| disk.list(&path)) {
         Ok(entries) => entries,
@@ -104,12 +104,12 @@ pub(super) fn numbers(disk: &dyn Disk, directory: &Path) -> Result<Vec<u64>> {
     Ok(numbers)
 }
 
-pub(super) fn exists(disk: &dyn Disk, path: &Path) -> Result<bool> {
+pub(crate) fn exists(disk: &dyn Disk, path: &Path) -> Result<bool> {
     disk::retry_interrupted(|| disk.exists(path)).map_err(|error| Error::io("looking for", path, None, error))
 }
 
 /// Returns the id of the last finished repair.
-pub(super) fn last_done(disk: &dyn Disk, directory: &Path) -> Result<u64> {
+pub(crate) fn last_done(disk: &dyn Disk, directory: &Path) -> Result<u64> {
     for number in numbers(disk, directory)?.into_iter().rev() {
         if exists(disk, &place_of(directory, number).join(UNDO))? {
             return Ok(number);
@@ -118,7 +118,7 @@ pub(super) fn last_done(disk: &dyn Disk, directory: &Path) -> Result<u64> {
     Err(Error::RepairRefused { why: format!("there is no repair to undo in {}", names::shell(directory)) })
 }
 
-pub(super) fn read_journal(disk: &dyn Disk, directory: &Path, number: u64, name: &str) -> Result<Journal> {
+pub(crate) fn read_journal(disk: &dyn Disk, directory: &Path, number: u64, name: &str) -> Result<Journal> {
     let path = place_of(directory, number).join(name);
     let io = |action: &'static str| move |error| (action, error);
     let read = || -> std::result::Result<Vec<u8>, (&'static str, std::io::Error)> {
@@ -140,7 +140,7 @@ pub(super) fn read_journal(disk: &dyn Disk, directory: &Path, number: u64, name:
 }
 
 /// Checks that the files in the directory have not changed since the repair.
-pub(super) fn check_untouched(
+pub(crate) fn check_untouched(
     disk: &dyn Disk,
     directory: &Path,
     number: u64,
@@ -205,7 +205,7 @@ fn is_as_left(disk: &dyn Disk, directory: &Path, file: &PutIn) -> Result<Option<
 ///
 /// Each old file must be in `old/`, or still in the log directory. If the repair has already
 /// installed a new file with the same name, the old file must be in `old/`.
-pub(super) fn check_kept(disk: &dyn Disk, directory: &Path, number: u64, journal: &Journal) -> Result<()> {
+pub(crate) fn check_kept(disk: &dyn Disk, directory: &Path, number: u64, journal: &Journal) -> Result<()> {
     if mutant::on(Mutant::RepairUndoUnkept) {
         return Ok(());
     }

@@ -10,10 +10,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::fix_frame::{LEAST_ODDS, length_of};
-use super::fragments::{Cursor, EDGE_BYTES, Fragments, SECTOR};
-use super::places::FileAt;
 use crate::format::frame::{self, HEADER_LENGTH, PayloadChecksum, Seed, flip};
 use crate::format::scan::prefix::shifted;
+use crate::repair::files::places::FileAt;
+use crate::repair::search::fragments::{Cursor, EDGE_BYTES, Fragments, SECTOR};
 
 /// The disk block sizes to try. The most common size comes first.
 const BLOCKS: [usize; 8] = [4096, 65536, 32768, 16384, 8192, 2048, 1024, SECTOR];
@@ -33,17 +33,17 @@ const MOST_BYTES: usize = 64 << 20;
 
 /// A reassembled frame with a valid checksum.
 #[derive(Debug, Clone)]
-pub(super) struct Reassembled {
-    pub(super) bytes: Arc<[u8]>,
+pub(crate) struct Reassembled {
+    pub(crate) bytes: Arc<[u8]>,
     /// The file that contains the start of the frame.
-    pub(super) file: FileAt,
+    pub(crate) file: FileAt,
     /// The chance of a wrong result is 1 in `odds`.
-    pub(super) odds: u64,
+    pub(crate) odds: u64,
 }
 
 /// Reassembles frames. Budgets limit the running time, the memory use, and the risk of a false
 /// checksum match.
-pub(super) struct Reassembler<'a> {
+pub(crate) struct Reassembler<'a> {
     fragments: &'a Fragments,
     /// How many more bytes the reassembler may hash or copy. This budget limits the running time.
     work: u64,
@@ -55,7 +55,7 @@ pub(super) struct Reassembler<'a> {
 }
 
 impl<'a> Reassembler<'a> {
-    pub(super) fn new(fragments: &'a Fragments) -> Self {
+    pub(crate) fn new(fragments: &'a Fragments) -> Self {
         let bytes: u64 = fragments.all.iter().map(|it| it.bytes.len() as u64).sum();
         Reassembler {
             fragments,
@@ -68,13 +68,13 @@ impl<'a> Reassembler<'a> {
 
     /// Whether too many trials have failed. If so, each remaining frame gets only `FEW_TRIALS`
     /// trials.
-    pub(super) fn is_limited(&self) -> bool {
+    pub(crate) fn is_limited(&self) -> bool {
         self.failed >= MOST_FAILED
     }
 
     /// Tries to reassemble the frame of record `ordinal`. `seed` is the store's checksum seed.
     /// `near` is a file that contains another part of the store.
-    pub(super) fn frame(&mut self, seed: Seed, ordinal: u32, near: Option<&FileAt>) -> Option<Reassembled> {
+    pub(crate) fn frame(&mut self, seed: Seed, ordinal: u32, near: Option<&FileAt>) -> Option<Reassembled> {
         let fragments = self.fragments;
         let starts = fragments.starts.get(&ordinal).filter(|_| self.bytes < MOST_BYTES)?;
         // Other stores can have a frame with the same ordinal. So first try the files that are

@@ -11,10 +11,8 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-use super::converted::{Conversion, first_bytes};
 use super::fragments::{self, Gap};
 use super::missing::{Lacking, wanted};
-use super::places::{FileAt, Places, Reach};
 use super::skipped::{Obstacle, Skipped, packing};
 use crate::disk::Disk;
 use crate::format::frame::Seed;
@@ -22,6 +20,8 @@ use crate::format::names;
 use crate::format::scan::Run;
 use crate::manifest::State;
 use crate::recovery::each;
+use crate::repair::files::converted::{Conversion, first_bytes};
+use crate::repair::files::places::{FileAt, Places, Reach};
 use crate::salvage::carve::{self, Carved, FoundBase, Wanted};
 use crate::segment::store::{FIRST_FRAME, FileSource};
 
@@ -31,25 +31,25 @@ const MOST_PIECES: usize = 1 << 18;
 /// The search lists at most this many skipped files.
 const MOST_SKIPPED: usize = 10_000;
 /// The search lists at most this many logs.
-pub(super) const MOST_LOGS: usize = 16;
+pub(crate) const MOST_LOGS: usize = 16;
 /// The search ignores segment ids that are too high to be real. The limit is the log's last id plus
 /// this number.
-pub(super) const MOST_NEW_IDS: u64 = 1 << 20;
+pub(crate) const MOST_NEW_IDS: u64 = 1 << 20;
 
 /// Consecutive frames in one file. All of them belong to the same segment.
 #[derive(Debug, Clone)]
-pub(super) struct Block {
-    pub(super) file: FileAt,
-    pub(super) positions: Range<u64>,
-    pub(super) ordinals: Range<u32>,
+pub(crate) struct Block {
+    pub(crate) file: FileAt,
+    pub(crate) positions: Range<u64>,
+    pub(crate) ordinals: Range<u32>,
     /// The position after the last record. A mark (a frame without a record) may follow.
-    pub(super) end: u64,
+    pub(crate) end: u64,
     /// The epoch from the base sector that precedes these frames in the file.
     epoch: Option<u64>,
 }
 
 impl Block {
-    pub(super) fn of(file: &FileAt, run: &Run, epoch: Option<u64>) -> Block {
+    pub(crate) fn of(file: &FileAt, run: &Run, epoch: Option<u64>) -> Block {
         let end = if run.whole_ordinal == run.ordinals.end { run.whole_position } else { run.positions.end };
         Block {
             file: file.clone(),
@@ -63,12 +63,12 @@ impl Block {
 
 /// The search results for one segment.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Pieces {
-    pub(super) blocks: Vec<Block>,
+pub(crate) struct Pieces {
+    pub(crate) blocks: Vec<Block>,
     /// The files and positions at which the search found the store's first sector.
-    pub(super) heads: Vec<(FileAt, u64)>,
+    pub(crate) heads: Vec<(FileAt, u64)>,
     /// The files and positions at which the search found the store's second sector.
-    pub(super) bases: Vec<(FileAt, FoundBase)>,
+    pub(crate) bases: Vec<(FileAt, FoundBase)>,
 }
 
 impl Pieces {
@@ -78,7 +78,7 @@ impl Pieces {
 
     /// Removes every search result for which `is_kept(epoch)` is `false`. Returns the files in
     /// which the removed frames were found.
-    pub(super) fn keep_epochs(&mut self, is_kept: impl Fn(u64) -> bool) -> Vec<FileAt> {
+    pub(crate) fn keep_epochs(&mut self, is_kept: impl Fn(u64) -> bool) -> Vec<FileAt> {
         self.bases.retain(|(_, base)| is_kept(base.epoch));
         let others = self.blocks.extract_if(.., |block| !block.epoch.is_none_or(&is_kept));
         others.map(|block| block.file).collect()
@@ -86,7 +86,7 @@ impl Pieces {
 
     /// Removes a file's search results if `is_removed(file)` returns `true`. Returns the files in
     /// which the removed frames were found.
-    pub(super) fn remove_files(&mut self, is_removed: impl Fn(&FileAt) -> bool) -> Vec<FileAt> {
+    pub(crate) fn remove_files(&mut self, is_removed: impl Fn(&FileAt) -> bool) -> Vec<FileAt> {
         self.heads.retain(|(file, _)| !is_removed(file));
         self.bases.retain(|(file, _)| !is_removed(file));
         self.blocks.extract_if(.., |block| is_removed(&block.file)).map(|block| block.file).collect()
@@ -101,21 +101,21 @@ impl Pieces {
 
 /// The result of a search.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Found {
-    pub(super) pieces: BTreeMap<u64, Pieces>,
+pub(crate) struct Found {
+    pub(crate) pieces: BTreeMap<u64, Pieces>,
     /// Files from a fork of this log. A fork is a copy of the log to which someone has appended
     /// different records.
-    pub(super) forks: BTreeSet<FileAt>,
-    pub(super) skipped: BTreeSet<Skipped>,
+    pub(crate) forks: BTreeSet<FileAt>,
+    pub(crate) skipped: BTreeSet<Skipped>,
     /// Whether the search dropped results because of `MOST_PIECES`.
-    pub(super) is_cut: bool,
-    pub(super) gaps: Vec<Gap>,
+    pub(crate) is_cut: bool,
+    pub(crate) gaps: Vec<Gap>,
     /// Other logs that the search found in this log's directory. Maps each uuid to a file that
     /// contains a store of that log.
-    pub(super) other_logs: BTreeMap<[u8; 16], FileAt>,
+    pub(crate) other_logs: BTreeMap<[u8; 16], FileAt>,
     /// The location of this log's MANIFEST inside an archive or a disk image, as `(file,
     /// position)`.
-    pub(super) manifest: Option<(FileAt, u64)>,
+    pub(crate) manifest: Option<(FileAt, u64)>,
     /// The number of results in `pieces`.
     count: usize,
 }
@@ -141,11 +141,11 @@ impl Found {
 }
 
 /// Maps each scanned store file to its intact frames. The search skips these frames.
-pub(super) type Scanned<'a> = BTreeMap<FileAt, &'a [Run]>;
+pub(crate) type Scanned<'a> = BTreeMap<FileAt, &'a [Run]>;
 
 /// Searches for parts of the log's stores. The search normally ignores isolated frames, but accepts
 /// them for the stores in `lacking`.
-pub(super) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_>, state: &State) -> Found {
+pub(crate) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_>, state: &State) -> Found {
     /// The number of files per batch. All results of a batch must fit in memory, because the search
     /// enforces `MOST_PIECES` only at the end of each batch.
     const BATCH: usize = 64;

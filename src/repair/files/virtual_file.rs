@@ -7,7 +7,7 @@ use std::{fmt, io};
 use crate::disk::{DiskFile, Map};
 
 /// The content of a virtual file. The methods have the same meaning as in [`DiskFile`].
-pub(super) trait Content: Send + Sync + fmt::Debug {
+pub(crate) trait Content: Send + Sync + fmt::Debug {
     fn length(&self) -> u64;
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
@@ -19,7 +19,7 @@ pub(super) trait Content: Send + Sync + fmt::Debug {
 
 /// A read-only file whose bytes come from a `Content` value.
 #[derive(Debug)]
-pub(super) struct ReadOnly<C>(pub(super) C);
+pub(crate) struct ReadOnly<C>(pub(crate) C);
 
 impl<C: Content> DiskFile for ReadOnly<C> {
     fn length(&self) -> io::Result<u64> {

@@ -7,16 +7,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::places::{FileAt, Reach};
 use crate::disk;
 use crate::format::frame::{self, HEADER_LENGTH, Header};
 use crate::format::names;
+use crate::repair::files::places::{FileAt, Reach};
 
-pub(super) const SECTOR: usize = 512;
+pub(crate) const SECTOR: usize = 512;
 const MOST_BYTES: u64 = 32 << 20;
 const MOST_GAPS: usize = 1 << 14;
 /// For a long gap, the repair keeps only the first and the last `EDGE_BYTES` bytes.
-pub(super) const EDGE_BYTES: u64 = 2 << 20;
+pub(crate) const EDGE_BYTES: u64 = 2 << 20;
 /// Limits on the number of header candidates: `MOST_HEADERS` in total, and `MOST_PER_ORDINAL` for
 /// each ordinal.
 const MOST_HEADERS: usize = 1 << 17;
@@ -24,19 +24,19 @@ const MOST_PER_ORDINAL: usize = 4096;
 
 /// A byte range without intact frames.
 #[derive(Debug, Clone)]
-pub(super) struct Gap {
-    pub(super) file: FileAt,
-    pub(super) bytes: Range<u64>,
+pub(crate) struct Gap {
+    pub(crate) file: FileAt,
+    pub(crate) bytes: Range<u64>,
     /// The ordinal that is expected at the start of the gap.
-    pub(super) first: Option<u32>,
+    pub(crate) first: Option<u32>,
     /// The ordinal of the frame after the gap.
-    pub(super) next: Option<u32>,
+    pub(crate) next: Option<u32>,
 }
 
 impl Gap {
     /// Returns two smaller gaps: the start and the end of this gap, each `EDGE_BYTES` long. A gap
     /// of at most `2 * EDGE_BYTES` bytes is returned whole.
-    pub(super) fn edges(self) -> Vec<Gap> {
+    pub(crate) fn edges(self) -> Vec<Gap> {
         let Range { start, end } = self.bytes;
         if end - start <= 2 * EDGE_BYTES {
             return vec![self];
@@ -54,7 +54,7 @@ impl Gap {
 }
 
 /// If there are too many gaps, keeps only the best ones according to `Gap::rank`.
-pub(super) fn limit(gaps: &mut Vec<Gap>) {
+pub(crate) fn limit(gaps: &mut Vec<Gap>) {
     if gaps.len() > 2 * MOST_GAPS {
         gaps.sort_by_cached_key(Gap::rank);
         gaps.truncate(MOST_GAPS);
@@ -62,41 +62,41 @@ pub(super) fn limit(gaps: &mut Vec<Gap>) {
 }
 
 /// A gap and its bytes.
-pub(super) struct Fragment {
-    pub(super) gap: Gap,
-    pub(super) bytes: Vec<u8>,
+pub(crate) struct Fragment {
+    pub(crate) gap: Gap,
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// A position relative to the start of a fragment. The position may be outside the fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Cursor {
-    pub(super) fragment: usize,
-    pub(super) at: isize,
+pub(crate) struct Cursor {
+    pub(crate) fragment: usize,
+    pub(crate) at: isize,
 }
 
 impl Cursor {
-    pub(super) fn plus(self, bytes: usize) -> Cursor {
+    pub(crate) fn plus(self, bytes: usize) -> Cursor {
         Cursor { at: self.at.saturating_add_unsigned(bytes), ..self }
     }
 
-    pub(super) fn minus(self, bytes: usize) -> Cursor {
+    pub(crate) fn minus(self, bytes: usize) -> Cursor {
         Cursor { at: self.at.saturating_sub_unsigned(bytes), ..self }
     }
 }
 
 /// The fragments of all searched files.
 #[derive(Default)]
-pub(super) struct Fragments {
+pub(crate) struct Fragments {
     /// The fragments, sorted by file name and position.
-    pub(super) all: Vec<Fragment>,
+    pub(crate) all: Vec<Fragment>,
     /// Maps each ordinal to the possible start positions of its frame.
-    pub(super) starts: BTreeMap<u32, Vec<Cursor>>,
+    pub(crate) starts: BTreeMap<u32, Vec<Cursor>>,
 }
 
 impl Fragments {
     /// Reads the gaps that are most likely to contain missing frames (see `Gap::rank`). Skips gaps
     /// that are unreadable or contain only zeros.
-    pub(super) fn read(reach: Reach<'_>, mut gaps: Vec<Gap>) -> Fragments {
+    pub(crate) fn read(reach: Reach<'_>, mut gaps: Vec<Gap>) -> Fragments {
         gaps.sort_by_cached_key(Gap::rank);
         let mut total = 0;
         gaps.retain(|gap| {
@@ -157,7 +157,7 @@ impl Fragments {
     }
 
     /// Every sector boundary in the fragments.
-    pub(super) fn sectors(&self) -> impl Iterator<Item = Cursor> {
+    pub(crate) fn sectors(&self) -> impl Iterator<Item = Cursor> {
         self.cursors().flat_map(|start| {
             (self.to_boundary(start, SECTOR)..=self.rest(start).len())
                 .step_by(SECTOR)
@@ -166,13 +166,13 @@ impl Fragments {
     }
 
     /// The bytes from `cursor` to the end of its fragment.
-    pub(super) fn rest(&self, cursor: Cursor) -> &[u8] {
+    pub(crate) fn rest(&self, cursor: Cursor) -> &[u8] {
         let rest = || self.all.get(cursor.fragment)?.bytes.get(usize::try_from(cursor.at).ok()?..);
         rest().unwrap_or_default()
     }
 
     /// Copies `length` bytes, starting at `cursor`. Uses zeros for any bytes outside the fragment.
-    pub(super) fn copy(&self, cursor: Cursor, length: usize) -> Vec<u8> {
+    pub(crate) fn copy(&self, cursor: Cursor, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; cursor.at.min(0).unsigned_abs().min(length)];
         let rest = self.rest(cursor.plus(bytes.len()));
         bytes.extend_from_slice(rest.get(..length - bytes.len()).unwrap_or(rest));
@@ -181,19 +181,19 @@ impl Fragments {
     }
 
     /// Converts `cursor` to a file position. A negative position wraps around to a large `u64`.
-    pub(super) fn position(&self, cursor: Cursor) -> u64 {
+    pub(crate) fn position(&self, cursor: Cursor) -> u64 {
         let start = self.all.get(cursor.fragment).map_or(0, |it| it.gap.bytes.start);
         start.wrapping_add_signed(cursor.at as i64)
     }
 
     /// Returns the number of bytes from `cursor` to the next block boundary in the file. `block` is
     /// the block size.
-    pub(super) fn to_boundary(&self, cursor: Cursor, block: usize) -> usize {
+    pub(crate) fn to_boundary(&self, cursor: Cursor, block: usize) -> usize {
         usize::try_from(self.position(cursor).wrapping_neg() % block as u64).unwrap_or(0)
     }
 
     /// The start of each fragment.
-    pub(super) fn cursors(&self) -> impl Iterator<Item = Cursor> + use<> {
+    pub(crate) fn cursors(&self) -> impl Iterator<Item = Cursor> + use<> {
         (0..self.all.len()).map(|fragment| Cursor { fragment, at: 0 })
     }
 }

@@ -16,8 +16,8 @@ use crate::segment::store::Origin;
 
 /// The facts from the intact edits of a damaged MANIFEST.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Hints {
-    pub(super) uuid: Option<[u8; 16]>,
+pub(crate) struct Hints {
+    pub(crate) uuid: Option<[u8; 16]>,
     created_millis: Option<u64>,
     first_offset: Option<u64>,
     last_id: u64,
@@ -25,7 +25,7 @@ pub(super) struct Hints {
     bases: BTreeMap<u64, Option<u64>>,
     born: BTreeMap<u64, Born>,
     seals: BTreeMap<u64, Seal>,
-    pub(super) dropped: BTreeSet<u64>,
+    pub(crate) dropped: BTreeSet<u64>,
     lost: OffsetRanges,
     meta: BTreeMap<String, Vec<u8>>,
     epochs: Vec<Epoch>,
@@ -34,7 +34,7 @@ pub(super) struct Hints {
 
 impl Hints {
     /// Collects the facts from `edits`, in order. Some edits may be missing.
-    pub(super) fn of(edits: impl IntoIterator<Item = Edit>) -> Hints {
+    pub(crate) fn of(edits: impl IntoIterator<Item = Edit>) -> Hints {
         let mut hints = Hints::default();
         for edit in edits {
             match edit {
@@ -82,7 +82,7 @@ impl Hints {
     }
 
     /// Whether any intact edit contains the log's first offset.
-    pub(super) fn knows_start(&self) -> bool {
+    pub(crate) fn knows_start(&self) -> bool {
         self.front.or(self.first_offset).is_some()
     }
 
@@ -94,7 +94,7 @@ impl Hints {
 }
 
 /// Returns a provisional state for scanning the stores. All its segments are unsealed.
-pub(super) fn first_guess(uuid: [u8; 16], hints: &Hints, stores: &BTreeMap<u64, StoreFindings>) -> State {
+pub(crate) fn first_guess(uuid: [u8; 16], hints: &Hints, stores: &BTreeMap<u64, StoreFindings>) -> State {
     let mut segments = BTreeMap::new();
     let known = stores.keys().chain(hints.bases.keys()).filter(|id| !hints.dropped.contains(id));
     for id in known {
@@ -115,9 +115,9 @@ pub(super) fn first_guess(uuid: [u8; 16], hints: &Hints, stores: &BTreeMap<u64, 
 
 /// A store, and the offsets of its records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) id: u64,
-    pub(super) base: u64,
+pub(crate) struct Place {
+    pub(crate) id: u64,
+    pub(crate) base: u64,
     /// The offset after the last complete batch in the store.
     end: u64,
     /// The end offset of the segment. The value comes from the Seal edit, or from the start of the
@@ -127,21 +127,21 @@ pub(super) struct Place {
     proven: u64,
     /// The offset at which the segment must be sealed. The caller converts this offset to a file
     /// position.
-    pub(super) seal: Option<u64>,
+    pub(crate) seal: Option<u64>,
 }
 
 /// Describes which offsets each store contains.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Settled {
-    pub(super) places: Vec<Place>,
+pub(crate) struct Settled {
+    pub(crate) places: Vec<Place>,
     /// Segments that are no longer part of the log, because their records were replaced or
     /// truncated.
-    pub(super) superseded: Vec<u64>,
+    pub(crate) superseded: Vec<u64>,
     /// Segments that contain records, but whose first offset is unknown.
-    pub(super) unplaced: Vec<u64>,
+    pub(crate) unplaced: Vec<u64>,
     /// The stores whose last records overlap a later segment. Each pair contains the store's id and
     /// the offset where the overlap begins.
-    pub(super) cut_back: Vec<(u64, u64)>,
+    pub(crate) cut_back: Vec<(u64, u64)>,
     /// The epoch in the base sector of the last non-empty store.
     epoch: Option<u64>,
 }
@@ -200,14 +200,14 @@ impl Settled {
     }
 
     /// Whether the newest store has an unknown first offset. If so, the end of the log is unknown.
-    pub(super) fn unplaced_behind(&self) -> bool {
+    pub(crate) fn unplaced_behind(&self) -> bool {
         let last = self.places.last().map(|place| place.id);
         self.unplaced.last().is_some_and(|id| last.is_none_or(|last| *id > last))
     }
 }
 
 /// Computes the offset range of each store.
-pub(super) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
+pub(crate) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
     let mut settled = Settled::default();
     let bases = bases(hints, segments);
     for (segment, base) in segments.iter().zip(&bases) {
@@ -308,7 +308,7 @@ fn guess(segments: &[SegmentFindings], place: usize) -> Option<u64> {
 
 /// Computes the state from the stores and from the intact edits. For each segment that must be
 /// sealed, `seals` gives the end offset and the length in bytes.
-pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTreeMap<u64, Seal>) -> State {
+pub(crate) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTreeMap<u64, Seal>) -> State {
     let mut state = State::begin(guess.uuid, guess.created_millis, guess.first_offset);
     state.last_id = guess.last_id;
     let gone: BTreeSet<u64> = settled.superseded.iter().chain(&settled.unplaced).copied().collect();
@@ -358,7 +358,7 @@ pub(super) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
 }
 
 /// Returns messages that tell the operator which information was lost with the MANIFEST.
-pub(super) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
+pub(crate) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
     let mut unknown = Vec::new();
     if hints.is_empty() {
         unknown.push(

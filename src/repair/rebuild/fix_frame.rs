@@ -16,7 +16,7 @@ use crate::segment::store::FileSource;
 /// The repair corrects a bit only if the risk of a mistake is at most 1 in `LEAST_ODDS`. Mistakes
 /// are possible because damage to several bits can look like one flipped bit. The risk grows with
 /// the frame length.
-pub(super) const LEAST_ODDS: u64 = 10_000;
+pub(crate) const LEAST_ODDS: u64 = 10_000;
 /// The blocks of a disk begin at multiples of this number.
 const BLOCK_BYTES: u64 = 512;
 /// The byte range of the ordinal in a frame.
@@ -27,17 +27,17 @@ const MOST_CUTS: u64 = (1 << 32) / LEAST_ODDS;
 
 /// A frame with one corrected bit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Corrected {
-    pub(super) flip: Flip,
+pub(crate) struct Corrected {
+    pub(crate) flip: Flip,
     /// The size of the frame in bytes.
-    pub(super) bytes: u64,
-    pub(super) lag: Option<u32>,
-    pub(super) odds: u64,
+    pub(crate) bytes: u64,
+    pub(crate) lag: Option<u32>,
+    pub(crate) odds: u64,
 }
 
 /// Finds the flipped bit in the frame at position `at`. `ordinal` is the frame's expected ordinal.
 /// `end` is the position after the frame, if known.
-pub(super) fn corrected(
+pub(crate) fn corrected(
     source: &FileSource<'_>,
     at: u64,
     seed: Seed,
@@ -58,11 +58,11 @@ pub(super) fn corrected(
     // intact frame of that segment can then look like our frame with a flipped ordinal bit. So also
     // check that the record `ordinal + 1` follows the frame.
     let follows = |header: &Header| {
-        let behind = at.saturating_add(header.frame_bytes());
-        let next = || scan::frame_at(source, seed, behind, source.length()).ok().map(|next| next.ordinal);
+        let after = at.saturating_add(header.frame_bytes());
+        let next = || scan::frame_at(source, seed, after, source.length()).ok().map(|next| next.ordinal);
         end.map_or_else(
             || next().is_some_and(|next| Some(next) == ordinal.checked_add(1)),
-            |end| end == behind,
+            |end| end == after,
         )
     };
     if let Some(payload) = payload(&mut window, at, length)
@@ -80,9 +80,9 @@ pub(super) fn corrected(
     for bit in 0..u32::BITS - MAX_PAYLOAD_BYTES.leading_zeros() {
         let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
         let Some(header) = flipped(&bytes, flip) else { continue };
-        let behind = at.saturating_add(header.frame_bytes());
-        let follows = || window.header(behind).is_ok_and(|next| Some(next.ordinal) == ordinal.checked_add(1));
-        if end.map_or_else(follows, |end| end == behind)
+        let after = at.saturating_add(header.frame_bytes());
+        let follows = || window.header(after).is_ok_and(|next| Some(next.ordinal) == ordinal.checked_add(1));
+        if end.map_or_else(follows, |end| end == after)
             && let Some(bytes) = with(&bytes, flip)
             && let Some(payload) = payload(&mut window, at, u64::from(header.length))
             && frame::verifies(&bytes, payload, seed)
@@ -94,7 +94,7 @@ pub(super) fn corrected(
     None
 }
 
-pub(super) fn length_of(bytes: &[u8; HEADER_LENGTH]) -> u32 {
+pub(crate) fn length_of(bytes: &[u8; HEADER_LENGTH]) -> u32 {
     let word = bytes.get(4..).and_then(|rest| rest.first_chunk()).map_or(0, |word| u32::from_le_bytes(*word));
     word & MAX_PAYLOAD_BYTES
 }
@@ -117,11 +117,11 @@ fn flipped(bytes: &[u8; HEADER_LENGTH], flip: Flip) -> Option<Header> {
 }
 
 /// A file that contains a part of a frame.
-pub(super) struct Half<'a> {
-    pub(super) source: FileSource<'a>,
+pub(crate) struct Half<'a> {
+    pub(crate) source: FileSource<'a>,
     /// The start of the frame, relative to the start of the file. The value is negative if the file
     /// lacks the frame's first bytes.
-    pub(super) at: i64,
+    pub(crate) at: i64,
 }
 
 impl Half<'_> {
@@ -165,14 +165,14 @@ impl Half<'_> {
 
 /// Reads the frame's size from the first half of the frame. That half always contains the length
 /// field. The field is in the frame's first 8 bytes, which a block boundary never splits.
-pub(super) fn frame_bytes(half: &Half<'_>) -> Option<u64> {
+pub(crate) fn frame_bytes(half: &Half<'_>) -> Option<u64> {
     half.header().map(|bytes| frame::frame_bytes(length_of(&bytes)))
 }
 
 /// Finds the point at which a frame was split in two. For each candidate point, joins two parts:
 /// `first` supplies the bytes before the point, and `second` supplies the rest. Accepts the point
 /// if the joined frame has a valid checksum. The frame starts at `position` in its store.
-pub(super) fn cut(
+pub(crate) fn cut(
     first: &Half<'_>,
     second: &Half<'_>,
     position: u64,
@@ -210,13 +210,13 @@ pub(super) fn cut(
         .collect();
     let inner: Vec<u64> = cuts.iter().copied().filter(|cut| *cut > start).collect();
     let edges: Vec<u64> = std::iter::once(start).chain(inner.iter().copied()).chain([end]).collect();
-    let (before, behind) = (first.checksums(&edges, position), second.checksums(&edges, position));
+    let (before, after) = (first.checksums(&edges, position), second.checksums(&edges, position));
     // `rest[i]` is the checksum of the payload from `edges[i]` to the end.
     let mut rest = vec![0u32; edges.len()];
-    for number in (0..behind.len()).rev() {
+    for number in (0..after.len()).rev() {
         let later = *rest.get(number + 1)?;
         let left = u32::try_from(end - edges.get(number + 1)?).ok()?;
-        *rest.get_mut(number)? = prefix::shifted(*behind.get(number)?, left) ^ later;
+        *rest.get_mut(number)? = prefix::shifted(*after.get(number)?, left) ^ later;
     }
     for cut in cuts.iter().filter(|cut| **cut <= start) {
         if let Some(cut) = check(*cut, *rest.first()?) {

@@ -16,32 +16,32 @@ use crate::salvage::carve::Wanted;
 
 /// A store in which records are missing.
 #[derive(Debug, Clone)]
-pub(super) struct Lacking {
-    pub(super) id: u64,
-    pub(super) seed: Seed,
+pub(crate) struct Lacking {
+    pub(crate) id: u64,
+    pub(crate) seed: Seed,
     /// The offset of the first record, if it is known.
-    pub(super) base: Option<u64>,
+    pub(crate) base: Option<u64>,
     /// The epoch in the store's base sector, if this sector is intact.
-    pub(super) epoch: Option<u64>,
+    pub(crate) epoch: Option<u64>,
     /// The intact frames in the store's file.
-    pub(super) runs: Vec<Run>,
+    pub(crate) runs: Vec<Run>,
     /// The expected number of records in the store, if known.
-    pub(super) count: Option<u32>,
+    pub(crate) count: Option<u32>,
     /// The position after the last record, if it is known.
-    pub(super) length: Option<u64>,
+    pub(crate) length: Option<u64>,
     /// The ordinals of the missing records.
-    pub(super) missing: Vec<Range<u32>>,
+    pub(crate) missing: Vec<Range<u32>>,
     /// Whether the head sector and the base sector are intact.
-    pub(super) has_head: bool,
-    pub(super) has_base: bool,
+    pub(crate) has_head: bool,
+    pub(crate) has_base: bool,
     /// Whether the store may have grown beyond `count` records. If so, a copy found elsewhere may
     /// contain the extra records.
-    pub(super) is_open: bool,
+    pub(crate) is_open: bool,
 }
 
 /// Returns the stores that have missing records. Set `may_be_outdated` if the MANIFEST may be an
 /// old copy. In that case, the log may be longer than the MANIFEST's `Close` edit says.
-pub(super) fn lacking(findings: &Findings, state: &State, may_be_outdated: bool) -> Vec<Lacking> {
+pub(crate) fn lacking(findings: &Findings, state: &State, may_be_outdated: bool) -> Vec<Lacking> {
     let Some(assessment) = &findings.assessment else { return Vec::new() };
     let mut all = Vec::new();
     let mut before = None;
@@ -55,7 +55,7 @@ pub(super) fn lacking(findings: &Findings, state: &State, may_be_outdated: bool)
 
 impl Lacking {
     /// Describes a missing store when only its id is known.
-    pub(super) fn unknown(id: u64, seed: Seed) -> Lacking {
+    pub(crate) fn unknown(id: u64, seed: Seed) -> Lacking {
         Lacking {
             id,
             seed,
@@ -73,7 +73,7 @@ impl Lacking {
 }
 
 /// Lists the missing records that the repair needs to find.
-pub(super) fn wanted(lacking: &[Lacking]) -> Wanted {
+pub(crate) fn wanted(lacking: &[Lacking]) -> Wanted {
     let mut wanted = Wanted::default();
     for store in lacking {
         store.missing.iter().for_each(|ordinals| wanted.add(store.seed, ordinals.clone()));

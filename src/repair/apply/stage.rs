@@ -6,10 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::journal::{Journal, PutIn};
-use super::places::Places;
-use super::plan::Plan;
-use super::survey::Mend;
-use super::view::View;
 use crate::disk::{self, Disk, DiskFile, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Result};
 use crate::format::frame::Seed;
@@ -19,6 +15,10 @@ use crate::manifest::{self, Close, State};
 use crate::mutant::{self, Mutant};
 use crate::recovery::apply::{Copied, copy_records};
 use crate::recovery::copy_is_named;
+use crate::repair::files::corrected_view::View;
+use crate::repair::files::places::Places;
+use crate::repair::plan::Plan;
+use crate::repair::survey::Mend;
 use crate::segment::index::MemoryIndex;
 use crate::segment::store::{BASE_POSITION, Base, FIRST_FRAME, Store, encode_base};
 use crate::segment::{encode_index, record_count, scan_index};
@@ -28,7 +28,7 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// How much space the new MANIFEST reserves for later edits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Room {
+pub(crate) enum Room {
     /// The usual amount of space.
     Usual,
     /// Use as little disk space as possible, because the disk is full.
@@ -37,7 +37,7 @@ pub(super) enum Room {
 
 /// Writes the new files of `plan` into `target`. Returns the journal, which lists the files that
 /// must be moved.
-pub(super) fn stage(
+pub(crate) fn stage(
     disk: &dyn Disk,
     directory: &Path,
     target: &Path,
@@ -74,7 +74,7 @@ pub(super) fn stage(
     Ok(Journal { out: plan.take_out.clone(), put_in, ballast: None, lock: None })
 }
 
-pub(super) fn sync_dir(disk: &dyn Disk, path: &Path) -> Result<()> {
+pub(crate) fn sync_dir(disk: &dyn Disk, path: &Path) -> Result<()> {
     disk::sync_dir(disk, path).map_err(|error| Error::failed_sync(path, error))
 }
 
@@ -99,7 +99,7 @@ fn sync(disk: &dyn Disk, file: &dyn DiskFile, path: &Path) -> Result<()> {
     disk::sync_file(disk, file).map_err(|error| Error::failed_sync(path, error))
 }
 
-pub(super) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8], length: u64) -> Result<()> {
+pub(crate) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8], length: u64) -> Result<()> {
     let file = create(disk, path, length)?;
     write(file.as_ref(), path, bytes, 0)?;
     sync(disk, file.as_ref(), path)

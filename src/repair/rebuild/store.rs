@@ -15,14 +15,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::fix_frame::{self, Half};
-use super::missing::Lacking;
-use super::places::{FileAt, Reach};
-use super::reassemble::Reassembled;
-use super::search::{Block, Pieces};
-use super::view::{From, Patch, Patched};
+use super::join_fragments::Reassembled;
 use crate::disk::DiskFile;
 use crate::format::frame::{ALIGNMENT, HEADER_BYTES};
 use crate::format::scan;
+use crate::repair::files::corrected_view::{From, Patch, Patched};
+use crate::repair::files::places::{FileAt, Reach};
+use crate::repair::search::frames::{Block, Pieces};
+use crate::repair::search::missing::Lacking;
 use crate::segment::store::{BASE_POSITION, FIRST_FRAME, FileSource};
 
 /// One store can be restored from at most this many files. The repair keeps all of them open at the
@@ -75,22 +75,22 @@ pub struct Back {
 
 /// A store that was rebuilt from several parts.
 #[derive(Debug, Clone)]
-pub(super) struct Assembled {
-    pub(super) patched: Patched,
-    pub(super) back: Vec<Back>,
+pub(crate) struct Assembled {
+    pub(crate) patched: Patched,
+    pub(crate) back: Vec<Back>,
     /// Whether the restored store is known to be complete.
-    pub(super) is_whole: bool,
+    pub(crate) is_whole: bool,
 }
 
 /// An open file that is used to restore a store.
-pub(super) struct Opened {
+pub(crate) struct Opened {
     at: FileAt,
     file: Arc<dyn DiskFile>,
     length: u64,
 }
 
 impl Opened {
-    pub(super) fn source(&self) -> FileSource<'_> {
+    pub(crate) fn source(&self) -> FileSource<'_> {
         FileSource { file: self.file.as_ref(), length: self.length }
     }
 }
@@ -98,9 +98,9 @@ impl Opened {
 /// A file that contains a store's bytes, possibly shifted. For example, if `shift` is 512, byte 0
 /// of the store is byte 512 of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stream {
-    pub(super) file: usize,
-    pub(super) shift: i64,
+pub(crate) struct Stream {
+    pub(crate) file: usize,
+    pub(crate) shift: i64,
 }
 
 /// The store's own file. Positions in this file equal positions in the store.
@@ -114,7 +114,7 @@ impl Stream {
     }
 
     /// Converts a position in the store to a position in the file.
-    pub(super) fn at(self, position: u64) -> Option<u64> {
+    pub(crate) fn at(self, position: u64) -> Option<u64> {
         position.checked_add_signed(self.shift)
     }
 }
@@ -129,7 +129,7 @@ struct Part {
 
 /// Restores a store in which records are missing. `own` is the store's existing file, if any.
 /// Returns `None` if no record can be restored.
-pub(super) fn assemble(
+pub(crate) fn assemble(
     reach: Reach<'_>,
     own: Option<&FileAt>,
     lacking: &Lacking,

@@ -6,10 +6,10 @@
 use std::io;
 use std::sync::Arc;
 
-use super::chance::Chance;
 use super::change::Change;
 use super::growth;
 use super::medium::{File, Medium};
+use super::random::Chance;
 
 impl Medium {
     /// Reports a write as successful, but the bytes never reach the disk.

@@ -12,17 +12,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::places::{FileAt, Places, Reach};
-use super::read_only::{Content, ReadOnly};
+use super::virtual_file::{Content, ReadOnly};
 use crate::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, OpenMode};
 use crate::format::names;
 
 /// Maps segment ids to the paths of misnamed or misplaced stores. The paths are relative to the
 /// log's directory.
-pub(super) type Misnamed = BTreeMap<u64, String>;
+pub(crate) type Misnamed = BTreeMap<u64, String>;
 
 /// Where the bytes of a `Patch` come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum From {
+pub(crate) enum From {
     /// Read the bytes from the store's own file, at the same position.
     Own,
     /// Read the bytes from the given file and position. The bytes may also come from another
@@ -36,36 +36,36 @@ pub(super) enum From {
 
 /// Replaces or corrects one byte range of a store. The change exists only in the `View`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Patch {
-    pub(super) at: Range<u64>,
-    pub(super) from: From,
+pub(crate) struct Patch {
+    pub(crate) at: Range<u64>,
+    pub(crate) from: From,
     /// An XOR mask that corrects a flipped bit. The mask applies to every byte in `at`.
-    pub(super) flip: u8,
+    pub(crate) flip: u8,
 }
 
 /// Describes how to assemble a store. All bytes outside the patches come from the store's own file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Patched {
+pub(crate) struct Patched {
     /// Whether the patches are applied on top of the store's existing file. If `false`, all bytes
     /// outside the patches are zeros.
-    pub(super) has_own: bool,
+    pub(crate) has_own: bool,
     /// The length of the complete store.
-    pub(super) length: u64,
+    pub(crate) length: u64,
     /// The patches, sorted by position. Patches never overlap.
-    pub(super) patches: Vec<Patch>,
+    pub(crate) patches: Vec<Patch>,
 }
 
 /// Describes which files contain the stores of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Arrangement {
-    pub(super) misnamed: Misnamed,
-    pub(super) patched: BTreeMap<u64, Patched>,
+pub(crate) struct Arrangement {
+    pub(crate) misnamed: Misnamed,
+    pub(crate) patched: BTreeMap<u64, Patched>,
 }
 
 /// A view of a log's directory. In this view, the stores have the names and the content that an
 /// [`Arrangement`] describes.
 #[derive(Debug)]
-pub(super) struct View<'a> {
+pub(crate) struct View<'a> {
     inner: &'a dyn Disk,
     directory: PathBuf,
     places: &'a Places,
@@ -75,7 +75,7 @@ pub(super) struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         inner: &'a dyn Disk,
         directory: &Path,
         places: &'a Places,
@@ -86,7 +86,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns two ids for each misnamed store: its real id, and the id in its file name.
-    pub(super) fn moved(&self) -> BTreeSet<u64> {
+    pub(crate) fn moved(&self) -> BTreeSet<u64> {
         self.taken.iter().chain(self.arranged.misnamed.keys()).copied().collect()
     }
 

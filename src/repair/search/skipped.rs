@@ -3,9 +3,9 @@
 //! A skipped file may contain the missing records. Invariant: the operator sees the list of skipped
 //! files before accepting a loss.
 
-use super::converted::first_bytes;
-use super::places::FileAt;
 use crate::disk::{self, DiskFile};
+use crate::repair::files::converted::first_bytes;
+use crate::repair::files::places::FileAt;
 
 /// A file or a directory that was not searched.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +67,7 @@ fn format_of(first: &[u8]) -> Option<&'static str> {
 
 /// Returns the name of the format if `file` is compressed or encoded. The search cannot read these
 /// formats. A tar archive counts as compressed only if it contains a compressed file.
-pub(super) fn packing(file: &dyn DiskFile) -> Option<Obstacle> {
+pub(crate) fn packing(file: &dyn DiskFile) -> Option<Obstacle> {
     const BLOCK: u64 = 512;
     let block = |position| {
         let mut bytes = [0; 512];

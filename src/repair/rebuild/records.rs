@@ -6,37 +6,37 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::assemble::{Assembled, Back, assemble};
-use super::forks;
-use super::fragments::Fragments;
-use super::missing::{Lacking, lacking};
-use super::places::{FileAt, Reach, store_at};
-use super::reassemble::Reassembler;
-use super::search::{Block, Found, Pieces, Scanned, search};
-use super::skipped::Skipped;
-use super::unlisted;
-use super::view::{Arrangement, Patched};
+use super::join_fragments::Reassembler;
+use super::store::{Assembled, Back, assemble};
 use crate::format::names;
 use crate::manifest::{OffsetRanges, State};
 use crate::recovery::Findings;
+use crate::repair::files::corrected_view::{Arrangement, Patched};
+use crate::repair::files::places::{FileAt, Reach, store_at};
+use crate::repair::search::forks;
+use crate::repair::search::fragments::Fragments;
+use crate::repair::search::frames::{Block, Found, Pieces, Scanned, search};
+use crate::repair::search::missing::{Lacking, lacking};
+use crate::repair::search::skipped::Skipped;
+use crate::repair::search::unlisted;
 
 /// The stores that can be restored.
 #[derive(Debug, Default)]
-pub(super) struct Restored {
-    pub(super) patched: BTreeMap<u64, Patched>,
-    pub(super) back: BTreeMap<u64, Vec<Back>>,
+pub(crate) struct Restored {
+    pub(crate) patched: BTreeMap<u64, Patched>,
+    pub(crate) back: BTreeMap<u64, Vec<Back>>,
     /// Messages for the operator about records that the search found but could not use.
-    pub(super) notes: BTreeSet<String>,
+    pub(crate) notes: BTreeSet<String>,
     /// Segments whose records were found, but whose first offset is unknown.
-    pub(super) unplaced: BTreeMap<u64, FileAt>,
+    pub(crate) unplaced: BTreeMap<u64, FileAt>,
     /// Store copies that conflict with the log or with each other.
-    pub(super) forks: BTreeSet<FileAt>,
-    pub(super) skipped: BTreeSet<Skipped>,
+    pub(crate) forks: BTreeSet<FileAt>,
+    pub(crate) skipped: BTreeSet<Skipped>,
     /// The offsets of all found records, including records of removed segments.
-    pub(super) seen: Vec<(Range<u64>, FileAt)>,
+    pub(crate) seen: Vec<(Range<u64>, FileAt)>,
     /// Whether a sealed store has more records than the MANIFEST says.
-    pub(super) is_outdated: bool,
-    pub(super) other_logs: BTreeMap<[u8; 16], FileAt>,
+    pub(crate) is_outdated: bool,
+    pub(crate) other_logs: BTreeMap<[u8; 16], FileAt>,
 }
 
 impl Restored {
@@ -47,21 +47,21 @@ impl Restored {
 }
 
 /// Restores the missing records of one log.
-pub(super) struct Restorer<'a> {
-    pub(super) reach: Reach<'a>,
-    pub(super) findings: &'a Findings,
-    pub(super) state: &'a State,
-    pub(super) arranged: &'a Arrangement,
+pub(crate) struct Restorer<'a> {
+    pub(crate) reach: Reach<'a>,
+    pub(crate) findings: &'a Findings,
+    pub(crate) state: &'a State,
+    pub(crate) arranged: &'a Arrangement,
     /// The segment ids in the names of the store files.
-    pub(super) files: &'a BTreeSet<u64>,
+    pub(crate) files: &'a BTreeSet<u64>,
     /// Whether `state` may lack some segments and epochs.
-    pub(super) is_rebuilt: bool,
+    pub(crate) is_rebuilt: bool,
     /// Whether the log's first offset comes from a MANIFEST.
-    pub(super) knows_start: bool,
+    pub(crate) knows_start: bool,
 }
 
 impl Restorer<'_> {
-    pub(super) fn restore(&self) -> Restored {
+    pub(crate) fn restore(&self) -> Restored {
         let mut restored = Restored::default();
         let has_other_files = !self.findings.listing.strange.is_empty() || !self.reach.places.is_empty();
         let mut left = lacking(self.findings, self.state, has_other_files);

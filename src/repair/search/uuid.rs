@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::places::{FileAt, Places, Reach};
-use super::search::{MOST_LOGS, MOST_NEW_IDS};
+use super::frames::{MOST_LOGS, MOST_NEW_IDS};
 use crate::disk::Disk;
 use crate::format::frame::Seed;
 use crate::format::names;
+use crate::repair::files::places::{FileAt, Places, Reach};
 use crate::salvage::carve::{Wanted, carve_for};
 use crate::segment::store::FileSource;
 
@@ -29,7 +29,7 @@ pub struct Traces {
 }
 
 impl Traces {
-    pub(super) fn of(reach: Reach<'_>) -> Traces {
+    pub(crate) fn of(reach: Reach<'_>) -> Traces {
         let mut traces = Traces::default();
         reach.walk(|files| files.iter().for_each(|file| traces.add(reach, file)));
         traces

@@ -8,12 +8,12 @@
 
 use std::collections::BTreeSet;
 
+use super::frames::{Block, Pieces};
 use super::missing::Lacking;
-use super::places::{FileAt, Reach};
-use super::search::{Block, Pieces};
 use crate::format::frame::HEADER_BYTES;
 use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{self, PROBE_BYTES, Run};
+use crate::repair::files::places::{FileAt, Reach};
 use crate::segment::store::{FIRST_FRAME, FileSource};
 
 /// Returns two checksums of the record `ordinal`: one with its timestamp, and one without.
@@ -45,7 +45,7 @@ fn differ(reach: Reach<'_>, one: &Block, other: &Block) -> bool {
 
 /// Returns the files whose records conflict with the store file `own`. `runs` lists the intact
 /// frames of `own`.
-pub(super) fn find(reach: Reach<'_>, own: &FileAt, runs: &[Run], pieces: &Pieces) -> BTreeSet<FileAt> {
+pub(crate) fn find(reach: Reach<'_>, own: &FileAt, runs: &[Run], pieces: &Pieces) -> BTreeSet<FileAt> {
     let differs = |block: &&Block| {
         let run =
             runs.iter().rfind(|run| !run.ordinals.is_empty() && run.ordinals.start < block.ordinals.end);
@@ -57,7 +57,7 @@ pub(super) fn find(reach: Reach<'_>, own: &FileAt, runs: &[Run], pieces: &Pieces
 
 /// Checks that all copies of a store agree. If they disagree, removes every copy from `pieces`, and
 /// returns the removed files.
-pub(super) fn remove_rivals(reach: Reach<'_>, pieces: &mut Pieces) -> Vec<FileAt> {
+pub(crate) fn remove_rivals(reach: Reach<'_>, pieces: &mut Pieces) -> Vec<FileAt> {
     let first = pieces.bases.first().map(|(_, base)| base.base);
     let mut has_rivals = pieces.bases.iter().any(|(_, base)| Some(base.base) != first);
     let mut blocks: Vec<&Block> = pieces.blocks.iter().collect();
@@ -76,7 +76,7 @@ pub(super) fn remove_rivals(reach: Reach<'_>, pieces: &mut Pieces) -> Vec<FileAt
 ///
 /// An overlap with identical records is normal, because crash recovery copies the log's last
 /// records into a new segment.
-pub(super) fn replaces(reach: Reach<'_>, (base, last): &(u64, Block), later: &Pieces) -> bool {
+pub(crate) fn replaces(reach: Reach<'_>, (base, last): &(u64, Block), later: &Pieces) -> bool {
     let ordinal = last.ordinals.end.saturating_sub(1);
     let offset = base.saturating_add(ordinal.into());
     let Some(there) = later.bases.first().and_then(|(_, it)| offset.checked_sub(it.base)) else {
@@ -92,7 +92,7 @@ pub(super) fn replaces(reach: Reach<'_>, (base, last): &(u64, Block), later: &Pi
 /// A file counts as the original if three conditions hold. First, its record count and length match
 /// the MANIFEST exactly. Second, the log's current store has no gaps. Third, the two files differ
 /// in the total size of their first n records. Here, n is the record count of the current store.
-pub(super) fn original(
+pub(crate) fn original(
     reach: Reach<'_>,
     store: &Lacking,
     pieces: &Pieces,
@@ -117,7 +117,7 @@ pub(super) fn original(
 /// Compares the log's last record with the record at the same offset in each file. Returns the
 /// files in which the record differs. The function also checks the files of other segments, because
 /// crash recovery can move a record to a new segment.
-pub(super) fn with_other_last_record(
+pub(crate) fn with_other_last_record(
     reach: Reach<'_>,
     (base, last): &(u64, Block),
     pieces: &Pieces,

@@ -9,24 +9,24 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::journal::{self, Journal, MOST_LOCK_BYTES, OldLock};
-use super::misplaced::strays;
-use super::occupied::refuse_occupied;
-use super::places::Places;
-use super::plan::Plan;
-use super::record::{
+use super::history::{
     JOURNAL, JOURNAL_NEXT, NEW, OLD, Pending, UNDO, UNDOING, check_kept, check_untouched, exists, last_done,
     numbers, pending, place_of, read_journal, refuse_unfinished,
 };
+use super::journal::{self, Journal, MOST_LOCK_BYTES, OldLock};
 use super::stage::{Room, stage, sync_dir, write_file};
-use super::survey::{Basis, Survey, survey_with};
-use super::traces::traces;
 use crate::disk::{self, Disk, DiskLock, Entered, LockAttempt, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest;
 use crate::mutant::{self, Mutant};
 use crate::recovery;
+use crate::repair::files::places::Places;
+use crate::repair::files::reserved_names::refuse_occupied;
+use crate::repair::plan::Plan;
+use crate::repair::search::misplaced::strays;
+use crate::repair::search::uuid::traces;
+use crate::repair::survey::{Basis, Survey, survey_with};
 
 /// The result of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -187,7 +187,7 @@ impl Session {
     ///
     /// # Errors
     /// [`Error::RepairUnfinished`] while a repair is unfinished. All other errors are the same as
-    /// for [`survey()`](super::survey()).
+    /// for [`survey()`](crate::repair::survey()).
     pub fn survey(&self, basis: Basis) -> Result<Survey> {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
         survey_with(self.disk.as_ref(), &self.directory, basis, &self.places)

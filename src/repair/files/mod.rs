@@ -1,0 +1,7 @@
+//! Reads the files that a repair works with. These modules never change a file.
+
+pub(super) mod converted;
+pub(super) mod corrected_view;
+pub(super) mod places;
+pub(super) mod reserved_names;
+pub(super) mod virtual_file;

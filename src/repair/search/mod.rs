@@ -1,0 +1,13 @@
+//! Finds the files and records of a log by their content, because file names may be wrong.
+
+pub(super) mod forks;
+pub(super) mod fragments;
+pub(super) mod frames;
+pub(super) mod identify;
+pub(super) mod misplaced;
+pub(super) mod missing;
+pub(super) mod renamed;
+pub(super) mod skipped;
+pub(super) mod unlisted;
+pub(super) mod unused_records;
+pub(super) mod uuid;
