@@ -32,6 +32,8 @@
 //!
 //! # Features
 //!
+//! - `metrics`: reports counters and latencies through the `metrics` crate.
+//! - `object-store`: `ObjectBackups`, for backups in object storage such as S3.
 //! - `sim`: `disk::SimDisk`, a simulated disk for your own tests. A test can inject an error or a
 //!   crash at any disk call.
 //! - `internals`: the inner modules, which `log-repair` uses. The API of these modules may change

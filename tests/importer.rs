@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::disk::sim::{Fault, Loss, SimDisk};
 use stonelog::disk::{Disk, OsDisk};
 use stonelog::internals::manifest::Reading;
 use stonelog::internals::recovery::verdict::Verdict;
@@ -289,4 +289,15 @@ proptest! {
         is_clean(disk.as_ref(), Path::new(DIRECTORY));
         agrees(&options(&disk).open(DIRECTORY).unwrap(), front, &records, end);
     }
+}
+
+#[test]
+fn an_import_cannot_finish_after_a_disk_error() {
+    let disk = SimDisk::new(1);
+    let mut importer = Importer::begin(&options(&on(&disk)), DIRECTORY, 0).unwrap();
+    importer.push(0, true, b"first").unwrap();
+    disk.inject(Fault::write_error(1));
+    let failed = (1..100).find(|offset| importer.push(*offset, true, &[7; 500]).is_err()).unwrap();
+    assert!(importer.push(failed, true, b"again").is_err());
+    assert!(importer.finish(failed).is_err());
 }

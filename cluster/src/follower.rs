@@ -156,18 +156,20 @@ impl Stream for Follower {
     type Item = Result<Record>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
-        if self.pending.is_none() {
-            if let Some(record) = self.position.ready.pop_front() {
-                self.position.next = record.offset.saturating_add(1);
-                return Poll::Ready(Some(Ok(record)));
-            }
-            let (log, mut position) = (self.log.clone(), std::mem::take(&mut self.position));
-            self.pending = Some(Box::pin(async move {
+        let this = &mut *self;
+        if this.pending.is_none()
+            && let Some(record) = this.position.ready.pop_front()
+        {
+            this.position.next = record.offset.saturating_add(1);
+            return Poll::Ready(Some(Ok(record)));
+        }
+        let pending = this.pending.get_or_insert_with(|| {
+            let (log, mut position) = (this.log.clone(), std::mem::take(&mut this.position));
+            Box::pin(async move {
                 let record = position.next(&log).await;
                 (position, record)
-            }));
-        }
-        let Some(pending) = &mut self.pending else { return Poll::Pending };
+            })
+        });
         let (position, record) = std::task::ready!(pending.as_mut().poll(context));
         self.pending = None;
         self.position = position;

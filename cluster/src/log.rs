@@ -201,7 +201,10 @@ impl ReplicatedLog {
         }
         if records.is_empty() {
             let next = self.end().await?;
-            return Ok(next..next);
+            return match options.expected {
+                Some(expected) if expected != next => Err(Error::UnexpectedOffset { expected, next }),
+                _ => Ok(next..next),
+            };
         }
         let shared = &self.shared;
         let deadline = Instant::now() + options.timeout.unwrap_or(shared.node.timeout());

@@ -74,7 +74,7 @@ fn start_alone(disk: &Arc<dyn Disk>, directory: &str) -> Done {
             if committed_offset < next_offset {
                 write!(
                     output,
-                    ". Records {committed_offset}..{next_offset} are kept, but may never have been acknowledged"
+                    "\n  Records {committed_offset}..{next_offset} are kept, but may never have been acknowledged"
                 )?;
             }
             writeln!(output)?;

@@ -10,6 +10,7 @@ use crate::format::entry::Entry;
 
 /// A record of a replicated log.
 #[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Record {
     /// The offset, which is the same on every node.
     pub offset: u64,

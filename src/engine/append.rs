@@ -118,13 +118,7 @@ impl Core {
                 if matches!(room, Room::ReserveAhead) {
                     self.tasks.keep.demand();
                 }
-                let offsets = match tail.encode(batch, bytes, self.durable_end.load(Ordering::Relaxed)) {
-                    Ok(offsets) => offsets,
-                    Err(error) => {
-                        drop(tail);
-                        return Err(self.poison_all(error));
-                    }
-                };
+                let offsets = tail.encode(batch, bytes, self.durable_end.load(Ordering::Relaxed))?;
                 let group = take(tail.group());
                 let has_piece = tail.has_piece() && self.options.durability != Durability::Always;
                 self.next_offset.store(offsets.end, Ordering::Release);

@@ -214,9 +214,11 @@ impl Core {
         let chunks = taken.chunks.len();
         let time = if chunks > 0 { self.time_of_write(stage) } else { 0 };
         for (index, mut chunk) in taken.chunks.into_iter().enumerate() {
-            chunk.stamp(time);
-            if index + 1 == chunks {
-                chunk.restamp(self.durable_end());
+            let durable_end = (index + 1 == chunks).then(|| self.durable_end());
+            if finish_frames(&mut chunk, time, durable_end).is_none() {
+                let error = Error::internal(chunk.store.path(), "a buffered frame is incomplete");
+                stage.writing = false;
+                return Err(self.poison(stage, error, wakes));
             }
             let failed = chunk.store.write(&chunk.bytes, chunk.position).err();
             self.counters.writes.fetch_add(1, Ordering::Relaxed);
@@ -363,11 +365,11 @@ impl Core {
         };
         leader.done();
         drop(wakes);
-        let (unsynced, after) = outcome?;
+        let (unsynced, is_behind) = outcome?;
         if unsynced >= SYNC_EVERY_BYTES {
             self.tasks.commit.demand();
         }
-        Ok(after)
+        Ok(is_behind)
     }
 
     /// Whether a commit is needed: either some records are not durable yet, or a caller is waiting
@@ -503,4 +505,25 @@ impl Drop for Leader<'_> {
         // Wake a waiting thread, if any, to lead the next commit.
         self.core.hand_over();
     }
+}
+
+/// Writes the timestamp into the frames of `chunk`. Also stores `durable_end` in the last frame.
+/// Returns `None` if a frame lies outside the chunk's buffer.
+fn finish_frames(chunk: &mut Chunk, nanos: u64, durable_end: Option<u64>) -> Option<()> {
+    let seed = chunk.store.seed();
+    for timed in chunk.timed.drain(..) {
+        let bytes = chunk.bytes.get_mut(timed.at..)?;
+        let checksum = frame::set_time(bytes, &timed.header, timed.checksum, nanos, seed)?;
+        if let Some(last) = chunk.last.as_mut().filter(|last| last.at == timed.at) {
+            last.checksum = checksum;
+        }
+    }
+    // Update this header last, because its checksum covers the timestamp.
+    if let (Some(last), Some(durable_end)) = (&chunk.last, durable_end) {
+        let offset = chunk.segment.base + u64::from(last.header.ordinal);
+        let header = frame::Header { lag: frame::Lag::between(offset, durable_end), ..last.header };
+        *chunk.bytes.get_mut(last.at..)?.first_chunk_mut()? =
+            frame::encode_header(&header, last.checksum, seed);
+    }
+    Some(())
 }

@@ -73,6 +73,12 @@ impl Core {
                     .time_range(u32::try_from(end.saturating_sub(segment.base)).unwrap_or(u32::MAX)),
             });
         }
+        if tails.iter().any(|tail| !state.segments.contains_key(&tail.id)) {
+            return Err(Error::internal(
+                &self.place.directory,
+                "the MANIFEST does not list a segment with records",
+            ));
+        }
         Ok(Snapshot::new(state, tails, end, end))
     }
 

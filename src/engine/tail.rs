@@ -400,9 +400,8 @@ impl Tail {
         self.active = Some(Active { segment, store, position: FIRST_FRAME });
     }
 
-    /// Encodes a batch. `bytes` is the total size of its frames. The caller must have checked that
-    /// the batch fits. After an error, the caller must poison the log, because the buffer may
-    /// contain an incomplete batch.
+    /// Encodes a batch. `bytes` is the total size of its frames. Call `make_room` first. All checks
+    /// run before the first frame is encoded, so an error never leaves an incomplete batch.
     #[inline]
     pub(crate) fn encode(
         &mut self,
@@ -413,6 +412,12 @@ impl Tail {
         let internal = |what| Error::internal(&self.place.directory, what);
         let first = self.next_offset;
         let active = self.active.as_mut().ok_or_else(|| internal("there is no active segment"))?;
+        let memory =
+            active.segment.memory_index().ok_or_else(|| internal("the active segment has no index"))?;
+        let most_bytes = bytes + most_time_bytes(batch.len());
+        if !memory.has_room(active.position..active.position + most_bytes, batch.len()) {
+            return Err(self.place.index_overflow());
+        }
         let continues = self.chunks.last().is_some_and(|chunk| Arc::ptr_eq(&chunk.store, &active.store));
         if !continues {
             self.chunks.push(Chunk {
@@ -428,7 +433,7 @@ impl Tail {
         let chunk = self.chunks.last_mut().ok_or_else(|| internal("there is no write buffer"))?;
         let seed = active.store.seed();
         let before = chunk.bytes.len();
-        make_capacity(&mut chunk.bytes, bytes + most_time_bytes(batch.len()));
+        make_capacity(&mut chunk.bytes, most_bytes);
         if !are_large(bytes, batch.len()) {
             touch_ahead(&mut chunk.bytes, bytes);
         }
@@ -449,9 +454,8 @@ impl Tail {
                 ordinal,
                 lag: Lag::between(offset, durable_end),
             };
-            if let Some(memory) = active.segment.memory_index() {
-                memory.push(active.position).ok_or_else(|| self.place.index_overflow())?;
-            }
+            let indexed = memory.push(active.position);
+            debug_assert!(indexed.is_some(), "`has_room` accepted the batch");
             let (at, checksum) = (chunk.bytes.len(), *checksum);
             if timed {
                 frame::push_untimed(&mut chunk.bytes, payload);

@@ -132,7 +132,7 @@ impl Core {
             view
         });
         self.let_go(manifest, &dropped);
-        tracing::info!(offset, dropped = dropped.len(), "truncated the front");
+        tracing::info!(offset, dropped = dropped.len(), "removed the oldest records");
         Ok(())
     }
 

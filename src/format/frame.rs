@@ -320,25 +320,24 @@ pub(crate) fn push_untimed(buffer: &mut Vec<u8>, record: &[u8]) {
 
 /// Writes the timestamp and the header into a frame. The argument `record` is the checksum of the
 /// record's bytes. The returned checksum also covers the timestamp.
+///
+/// Returns `None` if `frame` is too short.
+#[must_use]
 pub(crate) fn set_time(
     frame: &mut [u8],
     header: &Header,
     record: PayloadChecksum,
     nanos: u64,
     seed: Seed,
-) -> PayloadChecksum {
+) -> Option<PayloadChecksum> {
     let time = nanos.to_le_bytes();
     let mut hasher = crc32fast::Hasher::new_with_initial(record.0);
     hasher.update(&time);
     let payload = PayloadChecksum(hasher.finalize());
-    if let Some((head, rest)) = frame.split_first_chunk_mut::<HEADER_LENGTH>() {
-        *head = encode_header(header, payload, seed);
-        let place = rest.get_mut(header.record_length() as usize..).and_then(<[u8]>::first_chunk_mut);
-        if let Some(place) = place {
-            *place = time;
-        }
-    }
-    payload
+    let (head, rest) = frame.split_first_chunk_mut::<HEADER_LENGTH>()?;
+    *head = encode_header(header, payload, seed);
+    *rest.get_mut(header.record_length() as usize..)?.first_chunk_mut()? = time;
+    Some(payload)
 }
 
 /// Splits a payload into the record and its timestamp. The timestamp is in nanoseconds since the
@@ -485,7 +484,7 @@ mod tests {
             let mut bytes = Vec::new();
             push_untimed(&mut bytes, &record);
             prop_assert_eq!(bytes.len() as u64, header.frame_bytes());
-            let checksum = set_time(&mut bytes, &header, PayloadChecksum::of(&record), nanos, seed);
+            let checksum = set_time(&mut bytes, &header, PayloadChecksum::of(&record), nanos, seed).unwrap();
             let payload = &bytes[16..16 + length as usize];
             prop_assert_eq!(checksum, PayloadChecksum::of(payload));
             let head = header_bytes(&bytes).unwrap();

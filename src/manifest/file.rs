@@ -552,7 +552,7 @@ impl ManifestFile {
     /// Builds the error for an edit that contradicts the manifest's state. Stonelog derives the
     /// edits from the current state, so this error means a bug.
     fn contradicted(&self, why: &str) -> Failure {
-        let source = std::io::Error::other(format!("an edit contradicts the state: {why}"));
+        let source = std::io::Error::other(format!("a new entry contradicts the MANIFEST: {why}"));
         Failure::Unknown(Error::io("changing", &self.path, Some(self.position), source))
     }
 

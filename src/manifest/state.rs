@@ -170,7 +170,7 @@ impl State {
         let mut edits = edits.into_iter().zip(0u64..);
         let first = edits.next().map(|(edit, _)| edit);
         let Some(Edit::Init { uuid, created_millis, first_offset, last_id }) = first else {
-            return Err(Contradiction { edit: 0, why: "the first edit is not Init" });
+            return Err(Contradiction { edit: 0, why: "the first entry does not create a log" });
         };
         let mut state = State { last_id, ..State::begin(uuid, created_millis, first_offset) };
         for (edit, number) in edits {
@@ -186,10 +186,10 @@ impl State {
     /// any more.
     pub fn apply(&mut self, edit: Edit) -> Result<(), &'static str> {
         if self.closed.is_some() {
-            return Err("an edit follows a Close");
+            return Err("this entry comes after the 'log closed' entry");
         }
         match edit {
-            Edit::Init { .. } => return Err("a second Init"),
+            Edit::Init { .. } => return Err("the log is created a second time"),
             Edit::Create { id, base, born } => self.create(id, base, born)?,
             Edit::Seal { id, seal } => self.seal(id, seal)?,
             Edit::Drop { id, quarantine } => {
@@ -199,7 +199,7 @@ impl State {
                 match self.segments.remove(&id) {
                     Some(gone) => self.forget_ranges(&gone),
                     None if quarantine && id <= self.last_id => {}
-                    None => return Err("a Drop of a segment that is not there"),
+                    None => return Err("the entry removes an unknown segment"),
                 }
                 if quarantine {
                     self.quarantined.insert(id);
@@ -210,7 +210,7 @@ impl State {
                 // offset.
                 let holds_records = |segment: &SegmentState| segment.seal.is_some() || segment.born.is_some();
                 if offset < self.front && self.segments.values().any(holds_records) {
-                    return Err("a TruncateFront that goes back");
+                    return Err("the entry lowers the log's first offset");
                 }
                 self.front = offset;
                 self.damaged.remove(0..offset);
@@ -263,14 +263,14 @@ impl State {
     fn create(&mut self, id: u64, base: Option<u64>, born: Option<Born>) -> Result<(), &'static str> {
         // Each new id is higher than all earlier ids, so no id is used twice.
         if self.segments.last_key_value().is_some_and(|(last, _)| *last >= id) {
-            return Err("a Create whose id is not higher than the last segment's id");
+            return Err("the new segment's id is too low");
         }
         if born.is_some_and(|born| base.is_none_or(|base| born.durable_end < base)) {
-            return Err("a Create has `born`, but its `base` is missing or above `durable_end`");
+            return Err("the new segment's first offset is missing or too high");
         }
         let before = self.segments.last_key_value().and_then(|(_, before)| before.seal);
         if before.is_some_and(|before| base.is_some_and(|base| base < before.next_offset)) {
-            return Err("a Create below its predecessor's Seal");
+            return Err("the new segment overlaps the previous segment");
         }
         let base = base.or(before.map(|before| before.next_offset));
         if let (Some(base), None) = (base, born) {
@@ -288,15 +288,15 @@ impl State {
         // Reject the edit unless all segments before `id` are sealed. Checking the previous segment
         // is enough, because segments are sealed in order.
         if self.segments.range(..id).next_back().is_some_and(|(_, before)| before.seal.is_none()) {
-            return Err("a Seal before its predecessor's");
+            return Err("a segment is marked as complete, but the previous segment is not");
         }
-        let segment = self.segments.get_mut(&id).ok_or("a Seal of a segment that is not there")?;
+        let segment = self.segments.get_mut(&id).ok_or("an unknown segment is marked as complete")?;
         if segment.base.is_some_and(|base| seal.next_offset < base) {
-            return Err("a Seal below its segment's base");
+            return Err("a segment ends before its first offset");
         }
         if let Some(before) = segment.seal {
             if seal.next_offset > before.next_offset || seal.length > before.length {
-                return Err("a Seal beyond the one before");
+                return Err("the entry extends a segment that is already complete");
             }
             let end = before.next_offset;
             self.damaged.remove(seal.next_offset..end);
@@ -308,7 +308,7 @@ impl State {
         if let Some((_, successor)) = self.segments.range_mut(id + 1..).next() {
             match successor.base {
                 None => successor.base = Some(seal.next_offset),
-                Some(base) if base < seal.next_offset => return Err("a Seal beyond its successor's base"),
+                Some(base) if base < seal.next_offset => return Err("a segment overlaps the next segment"),
                 Some(_) => {}
             }
         }
@@ -317,11 +317,11 @@ impl State {
 
     fn close(&mut self, close: Close) -> Result<(), &'static str> {
         if self.sealed().last().is_some_and(|(_, _, seal)| close.next_offset < seal.next_offset) {
-            return Err("a Close below the last Seal");
+            return Err("the log's end is lower than the end of a complete segment");
         }
         let active = self.unsealed().next().filter(|_| close.length > 0);
         if active.and_then(|(_, active)| active.base).is_some_and(|base| close.next_offset < base) {
-            return Err("a Close below the first offset of the active segment");
+            return Err("the log ends before the active segment starts");
         }
         self.closed = Some(close);
         Ok(())
@@ -450,20 +450,20 @@ mod tests {
     #[test]
     fn contradictions_are_refused() {
         let cases: Vec<(Vec<Edit>, &str)> = vec![
-            (vec![create(2), create(2)], "a Create whose id is not higher than the last segment's id"),
+            (vec![create(2), create(2)], "the new segment's id is too low"),
             (
                 vec![create(1), create(2), Edit::Seal { id: 2, seal: seal(1, 9) }],
-                "a Seal before its predecessor's",
+                "a segment is marked as complete, but the previous segment is not",
             ),
-            (vec![Edit::Seal { id: 1, seal: seal(1, 9) }], "a Seal of a segment that is not there"),
-            (vec![Edit::Drop { id: 1, quarantine: false }], "a Drop of a segment that is not there"),
+            (vec![Edit::Seal { id: 1, seal: seal(1, 9) }], "an unknown segment is marked as complete"),
+            (vec![Edit::Drop { id: 1, quarantine: false }], "the entry removes an unknown segment"),
             (
                 vec![
                     create(1),
                     Edit::Seal { id: 1, seal: seal(5, 9) },
                     Edit::Seal { id: 1, seal: seal(6, 9) },
                 ],
-                "a Seal beyond the one before",
+                "the entry extends a segment that is already complete",
             ),
             (
                 vec![
@@ -472,11 +472,11 @@ mod tests {
                     Edit::TruncateFront { offset: 5 },
                     Edit::TruncateFront { offset: 4 },
                 ],
-                "a TruncateFront that goes back",
+                "the entry lowers the log's first offset",
             ),
             (
                 vec![Edit::Close(Close { length: 0, next_offset: 0 }), Edit::TruncateFront { offset: 5 }],
-                "an edit follows a Close",
+                "this entry comes after the 'log closed' entry",
             ),
             (
                 vec![
@@ -484,7 +484,7 @@ mod tests {
                     Edit::Seal { id: 1, seal: seal(5, 9) },
                     Edit::Create { id: 2, base: Some(4), born: None },
                 ],
-                "a Create below its predecessor's Seal",
+                "the new segment overlaps the previous segment",
             ),
             (
                 vec![
@@ -492,14 +492,14 @@ mod tests {
                     Edit::Seal { id: 1, seal: seal(5, 9) },
                     Edit::Close(Close { length: 0, next_offset: 4 }),
                 ],
-                "a Close below the last Seal",
+                "the log's end is lower than the end of a complete segment",
             ),
             (
                 vec![
                     Edit::Create { id: 1, base: Some(5), born: None },
                     Edit::Close(Close { length: 2000, next_offset: 4 }),
                 ],
-                "a Close below the first offset of the active segment",
+                "the log ends before the active segment starts",
             ),
         ];
         for (edits, why) in cases {

@@ -35,7 +35,9 @@ pub(super) async fn restore(
     let (mut backup, mut done) = (Backup::default(), 0);
     on_progress(done, total);
     for part in wanted() {
-        let Some(store) = stores.get(&part.id) else { continue };
+        let store = stores
+            .get(&part.id)
+            .ok_or_else(|| Error::internal(directory, "the backup does not list one of its stores"))?;
         if is_there(&part, *store)? {
             backup.kept_files += 1;
         } else {

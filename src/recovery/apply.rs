@@ -166,8 +166,7 @@ pub(crate) fn copy_records(
         created_millis: disk.now_millis(),
     };
     // Sync the store's head before writing any frame. Then a store that has frames also has a valid
-    // head, even after a crash. So recovery can treat an invalid head as damage if the store has
-    // frames.
+    // head, even after a crash.
     let fresh = Store::create(disk, target, head, copy.bytes())?;
     fill_copy(disk, directory, target, state, copy, fresh).inspect_err(|_| {
         // Remove the incomplete copy. The next attempt writes a new copy.

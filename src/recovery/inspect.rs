@@ -317,6 +317,10 @@ impl Inspector<'_> {
     /// store is missing, or is shorter than the manifest says.
     fn trusts_the_close(&self, segments: &[SegmentFindings]) -> Result<bool> {
         let Some(close) = self.state.closed else { return Ok(false) };
+        // New frames would be written at `close.length`, so it must be a valid frame position.
+        if close.length != 0 && (close.length < FIRST_FRAME || !close.length.is_multiple_of(8)) {
+            return Ok(false);
+        }
         let mut active = true;
         for segment in segments {
             let length = segment.store.length();

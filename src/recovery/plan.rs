@@ -15,7 +15,7 @@ use super::reserved::{self, Shortened};
 use super::verdict::{Assessment, Placed, Verdict};
 use crate::error::{Damage, Error, Result};
 use crate::format::names::{self, LARGEST_END};
-use crate::manifest::{self, Born, Reading, Seal, SegmentState, State};
+use crate::manifest::{self, Born, Close, Reading, Seal, SegmentState, State};
 use crate::mutant::{self, Mutant};
 use crate::options::DamagePolicy;
 use crate::segment::store::{FIRST_FRAME, Origin};
@@ -306,8 +306,8 @@ impl Planner<'_> {
             active: None,
             recovery,
         };
-        if clean {
-            self.go_on(&mut plan);
+        if let Some(close) = self.old.closed.filter(|_| clean) {
+            self.reopen(&mut plan, close);
         } else {
             self.recover(&mut plan);
         }
@@ -324,8 +324,7 @@ impl Planner<'_> {
     }
 
     /// Plans how to reopen a cleanly closed log. New records go into the existing active segment.
-    fn go_on(&self, plan: &mut Plan) {
-        let Some(close) = self.old.closed else { return };
+    fn reopen(&self, plan: &mut Plan, close: Close) {
         let mut unsealed = self.old.unsealed().map(|(id, _)| id);
         if let Some(active) = unsealed.next().filter(|_| close.length > 0) {
             plan.active = Some((active, close.length));

@@ -69,6 +69,8 @@ pub struct Importer {
     /// The timestamp for the next records.
     nanos: Option<u64>,
     /// This lock prevents other programs from creating a log in the same directory.
+    /// The first disk error. Records may be missing after it, so the import must not finish.
+    failure: Option<Error>,
     _lock: Box<dyn DiskLock>,
 }
 
@@ -124,7 +126,7 @@ impl Importer {
         let invalid = |option, why| Err(Error::InvalidOption { option, why });
         let first_offset = options.first_offset.unwrap_or(0);
         if front > MAX_OFFSET {
-            return invalid("front", format!("{front} is beyond the largest offset, {MAX_OFFSET}"));
+            return invalid("first offset", format!("{front} is beyond the largest offset, {MAX_OFFSET}"));
         }
         if first_offset > front {
             return invalid("first_offset", format!("the log would begin at {front}, before {first_offset}"));
@@ -162,6 +164,7 @@ impl Importer {
             in_batch: false,
             current: None,
             nanos: None,
+            failure: None,
             _lock: lock,
         })
     }
@@ -214,6 +217,16 @@ impl Importer {
                 limit: u64::from(MAX_PAYLOAD_BYTES),
             });
         }
+        self.check_failure()?;
+        self.write(offset, ends_batch, payload, length)
+            .inspect_err(|error| self.failure = Some(error.clone()))
+    }
+
+    fn check_failure(&self) -> Result<()> {
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    fn write(&mut self, offset: u64, ends_batch: bool, payload: &[u8], length: u32) -> Result<()> {
         let gap = offset - self.next;
         if self.is_full(gap, frame_bytes(length)) {
             self.seal_current()?;
@@ -251,6 +264,7 @@ impl Importer {
     /// [`Error::TooLarge`] if the list of lost ranges does not fit into a MANIFEST. All other
     /// errors are disk errors.
     pub fn finish(mut self, end: u64) -> Result<Imported> {
+        self.check_failure()?;
         self.check_end(end)?;
         self.seal_current()?;
         if end > self.next {

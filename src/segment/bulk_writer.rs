@@ -78,9 +78,10 @@ impl SegmentWriter {
             Some(nanos) => {
                 let at = self.buffer.len();
                 frame::push_untimed(&mut self.buffer, record);
-                if let Some(frame) = self.buffer.get_mut(at..) {
-                    frame::set_time(frame, &header, checksum, nanos, seed);
-                }
+                self.buffer
+                    .get_mut(at..)
+                    .and_then(|frame| frame::set_time(frame, &header, checksum, nanos, seed))
+                    .ok_or_else(|| Error::internal(self.store.path(), "a buffered frame is incomplete"))?;
             }
         }
         self.next += 1;

@@ -327,6 +327,11 @@ impl Knowledge {
             let may_be = value == *kept || value.is_some_and(|value| tried.contains(&value));
             assert!(may_be, "metadata of thread {thread} is {value:?}, was {kept:?}, perhaps {tried:?}");
         }
+        self.check_records(log, sound);
+    }
+
+    fn check_records(&self, log: &Log, sound: bool) {
+        let offsets = log.offsets();
         let there: BTreeMap<u64, Vec<u8>> = offsets
             .clone()
             .map(|offset| match log.read(offset) {

@@ -29,6 +29,33 @@ fn a_close_edit_with_a_forged_count_is_damage() {
     assert!(matches!(options(&disk).open(DIRECTORY), Err(Error::Damaged(_))));
 }
 
+/// A Close edit had a store length at which no frame can start. The log appended at that position,
+/// and acknowledged records that it could not read.
+#[test]
+fn a_close_edit_with_an_impossible_length_is_not_trusted() {
+    for forged_length in [8, 1000, 1057, 1060] {
+        let disk = SimDisk::new(1);
+        let log = open(&disk);
+        append(&log, "r", 0..1);
+        log.close().unwrap();
+        drop(log);
+        let found = manifest::read(&disk, Path::new(DIRECTORY)).unwrap();
+        let Reading::Whole { mut state, .. } = found else { panic!("{found:?}") };
+        state.closed.as_mut().unwrap().length = forged_length;
+        let forged = fuzz::mutate::forge_manifest(&state.uuid, 9, &state.edits(), None);
+        disk.write_file(path("MANIFEST"), forged).unwrap();
+        let mut store = disk.read_file(path(FIRST_STORE)).unwrap();
+        store.extend([0; 64]);
+        disk.write_file(path(FIRST_STORE), store).unwrap();
+
+        let log = open(&disk);
+        append(&log, "r", 1..3);
+        check(&log, "r", 0..3);
+        drop(log);
+        check(&open(&disk), "r", 0..3);
+    }
+}
+
 // ---- forged manifests: only the checksums are valid --------------------------------------------
 
 const UUID: [u8; 16] = *b"forged forged fo";

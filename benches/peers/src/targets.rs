@@ -86,6 +86,7 @@ pub fn render(report: &Report) -> String {
     format!("\n## Targets\n\n{}\n", markdown(header.map(str::to_string).to_vec(), lines))
 }
 
+#[allow(clippy::too_many_lines, reason = "a table with one row for each target")]
 fn all(report: &Report) -> Vec<Target> {
     use Asked::{AtLeast, AtMost};
     let look = Look { report };

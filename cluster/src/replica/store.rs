@@ -354,6 +354,7 @@ impl Store {
         let beyond = log_id.index() >= tail.next_index();
         let next_offset = match &tail.installed {
             Some(base) if base.log_id == log_id => base.next_offset,
+            // Only openraft's storage tests purge beyond the end without installing a snapshot.
             _ if beyond => tail.next_offset,
             _ if end <= self.log.offsets().start => read(&self.log, self.log.offsets().start)?.first_offset,
             _ => read(&self.log, log_id.index())?.offsets().end,

@@ -77,6 +77,9 @@ async fn one_node_appends_reads_follows_and_restarts() {
         orders.append_at(2, [b"c"]).await,
         Err(Error::UnexpectedOffset { expected: 2, next: 3 })
     ));
+    let empty: [&[u8]; 0] = [];
+    assert!(matches!(orders.append_at(2, empty).await, Err(Error::UnexpectedOffset { next: 3, .. })));
+    assert_eq!(orders.append_at(3, empty).await.unwrap(), 3..3);
     assert_eq!(orders.append_at(3, [b"c"]).await.unwrap(), 3..4);
     assert_eq!(contents(&orders, 4).await, [&b"paid 42"[..], b"a", b"b", b"c"]);
     node.shutdown().await.unwrap();

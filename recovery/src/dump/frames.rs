@@ -148,7 +148,7 @@ impl FrameLister<'_> {
     fn all(&mut self) -> Result<(), Failure> {
         if self.arguments.format == Format::Text {
             let title = self.looked.title();
-            self.output.line(styled(STRONG, title))?;
+            self.output.paragraph(STRONG, &title)?;
         }
         let source = match std::mem::replace(&mut self.looked.source, Err(String::new())) {
             Ok(source) => source,

@@ -158,7 +158,7 @@
   let view = [0, 1];          // its visible bytes
   let lit = null;             // its marked bytes
   let current = -1;           // the selected finding
-  const nodes = new Map();    // the list line of each row
+  const nodes = new Map();    // maps each row to its list element
 
   // ---- the whole log in one strip ----
   const extents = [];

@@ -5,9 +5,9 @@
 //! log needs path-based access only to create and open its directory. For the files in the
 //! directory, the log uses [`log_disk`].
 //!
-//! Invariants: this disk never retries a failed call, and adds no context to errors. The lock file
-//! is never deleted. Otherwise, one process could lock the deleted file while another process locks
-//! a new one.
+//! Invariants: this disk never retries a failed call, and adds no context to errors. Unlocking
+//! never deletes the lock file. Otherwise, one process could lock the deleted file while another
+//! process locks a new one.
 //!
 //! This module is tested only on Linux. On systems other than Unix, it uses the functions of the
 //! standard library.

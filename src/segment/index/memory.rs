@@ -85,6 +85,13 @@ impl MemoryIndex {
         }
     }
 
+    /// Whether `push` will accept `records` more frames, which lie in `positions`.
+    #[inline]
+    pub(crate) fn has_room(&self, positions: std::ops::Range<u64>, records: usize) -> bool {
+        let count = u64::from(self.count.load(Ordering::Relaxed)) + records as u64;
+        unit_of(positions.start).and(unit_of(positions.end)).is_some() && u32::try_from(count).is_ok()
+    }
+
     /// Appends the position of the next record's frame. For a damaged record, the position is
     /// [`NO_FRAME`]. Returns the record's ordinal. Only one thread may call this function at a
     /// time.
