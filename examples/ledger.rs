@@ -14,8 +14,8 @@ use std::error::Error;
 
 use stonelog::Log;
 
-/// The balances after all records below `next`. The bank creates money, so its balance can be
-/// negative.
+/// The balances computed from all records before offset `next`. The account `bank` creates money,
+/// so its balance can be negative.
 #[derive(Default)]
 struct Ledger {
     next: u64,

@@ -1,4 +1,4 @@
-//! An audit log that can run for years: retention, a search by time, a scrub, and metrics.
+//! An audit log that can run for years. It uses retention, search by time, scrubbing, and metrics.
 //!
 //! ```text
 //! seq 100000 | cargo run --release --example monitor -- LOG

@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 /// The time limit for a job. After this time, another worker can take the job.
 const LONGEST_WORK: Duration = Duration::from_secs(60);
 
-/// The unfinished jobs. Each job has the time when a worker last took it.
+/// The unfinished jobs. For each job, the map also stores when a worker last took it.
 type Jobs = BTreeMap<u64, (Vec<u8>, Option<Instant>)>;
 
 struct Queue {

@@ -1,5 +1,5 @@
-//! Follows the log of another process. Prints each durable record, and saves the position in the
-//! log.
+//! Follows the log of another process. Prints each durable record, and saves the read position to a
+//! file.
 //!
 //! ```text
 //! cargo run --release --example tail -- LOG_DIRECTORY POSITION_FILE

@@ -63,7 +63,8 @@ pub enum DamagePolicy {
 /// # let directory = directory.path().join("orders");
 /// use stonelog::{Durability, Options};
 ///
-/// let log = Options::new().segment_bytes(8 << 20).durability(Durability::Manual).open(&directory)?;
+/// let options = Options::new().segment_bytes(8 << 20).durability(Durability::Manual);
+/// let log = options.open(&directory)?;
 /// log.append(b"fast")?;
 /// log.sync()?; // now durable
 /// log.close()?;

@@ -1,7 +1,7 @@
-//! Tests carving. Carving searches for the frames of a log in any bytes, for example in a disk
-//! image. The search finds an intact frame if other frames or its position prove that the frame is
-//! real. The search never mistakes other bytes for a frame. Even if an attacker wrote the bytes,
-//! the search is fast and its result is right.
+//! Tests carving. Carving searches for the frames of a log in arbitrary data, for example in a disk
+//! image. To accept an intact frame, the search needs proof from other frames or from the frame's
+//! position. The search never mistakes other bytes for a frame. Even if an attacker wrote the
+//! bytes, the search is fast and its result is right.
 
 #[path = "hostile/craft.rs"]
 #[allow(unused, reason = "shared with the hostile tests")]
@@ -176,7 +176,8 @@ fn frames_of_a_fragmented_store_are_found() {
     }
     let (carved, frames) = found(&image);
     assert!(carved.runs.len() >= pieces.len());
-    // Each cut destroys at most one frame. The search finds all other frames.
+    // At most one frame is lost at each boundary between two pieces. The search finds all other
+    // frames.
     assert!(intact.len() - frames.len() < pieces.len(), "{} of {}", frames.len(), intact.len());
     assert!(frames.iter().all(|(key, payload)| intact[key] == *payload));
 }
@@ -209,9 +210,10 @@ fn records_larger_than_any_window_are_found() {
     assert_eq!(frames.len(), 4);
 }
 
-/// Makes a file with a plausible frame header at every 16th byte. The length in each header reaches
-/// to the end of the file. If `neighbours` is true, each frame ends halfway to the end of the file.
-/// At this position, there is another header with the next ordinal.
+/// Makes a file with a plausible frame header at every 16th byte. If `neighbours` is false, each
+/// header claims that its frame fills the rest of the file. If `neighbours` is true, each frame
+/// ends halfway to the end of the file. In this case, a header with the next ordinal begins where
+/// the frame ends.
 fn claims(size: usize, neighbours: bool) -> Vec<u8> {
     let mut bytes = vec![0; size];
     for position in (1024..size - 64).step_by(16) {
@@ -227,7 +229,7 @@ fn claims(size: usize, neighbours: bool) -> Vec<u8> {
 }
 
 /// The search does a limited amount of work, even for bytes from an attacker. In this test, the
-/// bytes follow an intact head. After an intact head, a frame can be valid without neighbours. So
+/// bytes follow an intact head. Near an intact head, the search accepts even an isolated frame. So
 /// the search must check every possible frame in these bytes.
 #[test]
 fn carving_crafted_bytes_takes_bounded_work() {
@@ -292,8 +294,9 @@ proptest! {
     #![proptest_config(property::config(400, Some(
         concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/carve.txt"))))]
 
-    /// The image contains stores in any order, with any bytes between them. The search returns
-    /// every intact frame that can be proven, and no other frame.
+    /// The image contains stores in any order, with any bytes between them. If a store has a head
+    /// or two consecutive intact frames, the search returns all its intact frames. The search
+    /// returns no other frames.
     #[test]
     fn stores_are_found_among_arbitrary_bytes(stores in prop::collection::vec(
         (1u32..40, any::<bool>(), prop::collection::btree_set(0u32..40, 0..12), noise_or_text()), 1..6)) {

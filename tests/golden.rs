@@ -4,14 +4,14 @@
 //!
 //! `tests/golden/NAME/` contains the golden log NAME. `tests/golden/NAME.json` contains the
 //! expected result of opening this log. `tests/golden/NAME.check.json` contains the expected result
-//! of `log-repair check`. The tests in `recovery/tests/golden.rs` use this second file. The tests
-//! never change a golden log, because the tests work on copies. One copy is on a simulated disk,
-//! and one copy is in a real directory.
+//! of `log-repair check`. The tests in `recovery/tests/golden.rs` use the `.check.json` file. The
+//! tests never change a golden log, because the tests work on copies. One copy is on a simulated
+//! disk, and one copy is in a real directory.
 //!
 //! If you change the results on purpose, run `STONELOG_BLESS=verdicts cargo test --test golden`.
-//! This command writes the new results. Then read the changes in these files. `STONELOG_BLESS=logs`
-//! creates the golden logs again (`support/golden_logs`). Use `STONELOG_BLESS=logs` only for new
-//! kinds of logs and for a new format version.
+//! This command writes the new results. Then review the diff of the JSON files.
+//! `STONELOG_BLESS=logs` creates the golden logs again (`support/golden_logs`). Use
+//! `STONELOG_BLESS=logs` only for new kinds of logs and for a new format version.
 
 #[path = "invariants/common.rs"]
 #[allow(unused, reason = "shared with the invariants")]

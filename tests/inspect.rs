@@ -140,7 +140,8 @@ fn an_index_is_compared_record_by_record() {
     ];
     for (form, count, length) in forms {
         let home = tempfile::tempdir().unwrap();
-        // All frames have the same length only if each of them is a write of its own, with a time.
+        // The first frame of each write is longer, because it contains a timestamp. To get frames
+        // of equal length, write each frame separately.
         let durability = if form == "fixed" { Durability::Always } else { Durability::Manual };
         let segment_bytes = if form == "fixed" { 32 << 10 } else { 3 << 20 };
         let directory = log_with(home.path(), segment_bytes, count, length, durability);

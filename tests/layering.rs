@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// For each module, the modules that it may use. The table is in alphabetical order. Before you
-/// allow another module, make sure that this is necessary.
+/// For each module, the modules that it may use. The table is in alphabetical order. Add a
+/// dependency to the table only if it is necessary.
 const ALLOWED: &[(&str, &[&str])] = &[
     (
         "backup",
@@ -140,7 +140,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "engine::other_process",
         &["error", "manifest", "segment", "segment::other_process", "segment::store", "sync"],
     ),
-    ("engine::read", &["engine::core", "engine::view", "error", "manifest", "options", "segment::store"]),
+    (
+        "engine::read",
+        &["engine::core", "engine::view", "error", "manifest", "options", "segment::store", "sync"],
+    ),
     (
         "engine::refresh",
         &["engine::core", "engine::other_process", "engine::view", "engine::wakes", "error", "sync"],
@@ -574,7 +577,7 @@ fn system_apis_are_used_only_in_the_os_module() {
         ["std::fs", "fs2", "rustix", "std::process", "SystemTime", "RandomState", "std::env", "std::net"]
     {
         let named = who_names(needle);
-        // `mutant.rs` reads an environment variable. This code exists only in test builds.
+        // `mutant.rs` reads an environment variable, but only in test builds.
         let is_switch = |path: &str| needle == "std::env" && path == "mutant.rs";
         // `times.rs` converts the times that a caller passes. `times.rs` does not read the clock.
         let converts = |path: &str| needle == "SystemTime" && path == "times.rs";
@@ -585,8 +588,7 @@ fn system_apis_are_used_only_in_the_os_module() {
     }
     for needle in ["std::thread", "arc_swap", "shuttle::"] {
         let named = who_names(needle);
-        // shuttle never runs the fork handler. So the fork handler can use the atomics of the
-        // standard library.
+        // shuttle never runs the fork handler. So the fork handler can use `arc_swap` directly.
         let is_fork_handler = |path: &str| needle == "arc_swap" && path == "disk/fork.rs";
         assert!(
             named.iter().all(|path| path == "sync.rs" || is_fork_handler(path)),

@@ -1,7 +1,7 @@
 //! Runs the same operations on a log and on a simple model, and compares the results. The model
-//! keeps its records in a Vec. proptest chooses the operations. The log never crashes in these
-//! tests. Some tests use a simulated disk with segments of 4 KiB. Other tests use the real disk,
-//! with mapped reads and with buffered reads.
+//! keeps its records in a `Vec`. The `proptest` crate chooses the operations. The log never crashes
+//! in these tests. Some tests use a simulated disk with segments of 4 KiB. Other tests use the real
+//! disk, with mapped reads and with buffered reads.
 
 #[path = "support/property.rs"]
 mod property;
@@ -38,8 +38,8 @@ enum Op {
     /// excluded or unbounded.
     Records(u16, u16, u8),
     Reader(u16, u8),
-    /// Truncate the log at this offset. The number is a fraction of the log, in thousandths. A
-    /// number above 1000 stands for an offset after the end. For example, 1003 is the end plus 3.
+    /// Truncate the log. The number n selects the offset at n/1000 of the log. A number above 1000
+    /// stands for an offset after the end. For example, 1003 is the end plus 3.
     TruncateFront(u16),
     TruncateBack(u16),
     /// Truncate the back, and change a named value in the same step.
@@ -48,7 +48,7 @@ enum Op {
     RemoveMeta(u8),
     PutLazy(u8, u8),
     /// Change a named value only if its present value is equal to an expected value. If the flag is
-    /// false, the test passes a wrong expected value.
+    /// false, the test uses a wrong expected value.
     PutIf(u8, bool),
     /// Read all durable records with the follower.
     Follow,
@@ -113,8 +113,8 @@ impl Wake for Unpark {
     }
 }
 
-/// A very small async runtime. On a disk without threads, it is possible that nothing wakes the
-/// task. So this runtime polls the task again and again.
+/// A very small async runtime. If the log has no background threads, the task might never be woken.
+/// So this runtime polls the task again and again.
 fn block_on<F: Future>(future: F, threads: bool) -> F::Output {
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let mut future = pin!(future);
@@ -196,8 +196,8 @@ impl Model {
         start..self.end()
     }
 
-    /// Returns the offset at this fraction of the log, in thousandths. If the fraction is above
-    /// 1000, the offset is after the end.
+    /// Converts `share` to an offset: 0 is the front of the log, and 1000 is its end. If `share` is
+    /// above 1000, the offset is after the end.
     fn at(&self, share: u16) -> u64 {
         let span = self.end() - self.front;
         match share.checked_sub(1000) {

@@ -1,5 +1,5 @@
 //! Checks that the real disk behaves as the trait `Disk` describes. The result applies only to the
-//! filesystem on which the tests run. tests/kill/small_disk.rs tests full disks.
+//! filesystem on which the tests run. The tests for full disks are in `tests/kill/small_disk.rs`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -168,8 +168,8 @@ fn a_reservation_that_fails_leaves_the_file_as_it_was() {
 fn a_held_lock_names_its_holder() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("LOCK");
-    // An earlier process has left this file. The process id in the file has more digits than the id
-    // of this process.
+    // This file is left over from an earlier process. The process id in the file has more digits
+    // than the id of this process.
     fs::write(&path, "4294967295\nand more\n").unwrap();
     let LockAttempt::Acquired(guard) = OsDisk.lock(&path).unwrap() else { panic!("the lock is free") };
     let LockAttempt::Held { pid } = OsDisk.lock(&path).unwrap() else { panic!("the lock is held") };
@@ -198,7 +198,8 @@ fn os_disk_provides_random_numbers_time_and_process_id() {
     assert_eq!(OsDisk.background(), Background::Threads);
 }
 
-/// A pipe has the name of a deleted store. Opening the log must not wait for data from this pipe.
+/// The test creates a named pipe with the file name of a deleted store. Opening the log must not
+/// wait for data from this pipe.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_pipe_with_a_store_name_does_not_block_opening() {

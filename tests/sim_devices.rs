@@ -1,6 +1,6 @@
-//! Tests the simulated disk with different kinds of devices. If a file became longer before a power
-//! cut, the new part of the file can contain different bytes on each kind of device. Some devices
-//! are faulty. `sim_disk` tests everything that is the same on all devices.
+//! Tests the simulated disk with different kinds of devices. A file can grow just before a power
+//! cut. Then the content of the new part depends on the kind of device. Some devices are faulty.
+//! `sim_disk` tests everything that is the same on all devices.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -80,9 +80,9 @@ fn losses(disk: &SimDisk) -> Vec<Loss> {
     losses
 }
 
-/// Some tests repeat old failures from their seeds. The repetition works only if a seed gives the
-/// same run in every version of the default disk. So compare a hash of some runs with the hash from
-/// the first version.
+/// Some tests repeat old failures from their seeds. These tests work only if changes to `SimDisk`
+/// never change what a seed does on the default disk. So compare a hash of some runs with the hash
+/// from the first version.
 #[test]
 fn seeded_runs_of_the_default_disk_are_stable_across_versions() {
     let mut sum = 0_u64;
@@ -96,7 +96,7 @@ fn seeded_runs_of_the_default_disk_are_stable_across_versions() {
     assert_eq!(sum, 12_824_429_740_174_827_447);
 }
 
-/// After a power cut, the kind of device decides only which bytes replace the lost data. Data that
+/// After a power cut, devices differ only in the bytes that they return for lost data. Data that
 /// survived the power cut is the same on every device.
 #[test]
 fn every_device_preserves_surviving_data_and_is_deterministic() {
@@ -128,14 +128,14 @@ fn a_device_with_atomic_growth_never_exposes_unwritten_bytes() {
     for bytes in found {
         assert_eq!(bytes, whole[..bytes.len()]);
     }
-    // A write that made the file longer is lost. Then all later data in the file is lost too,
-    // except for a sector that the lost write shares with the next write.
+    // A write that made the file longer is lost. Then all later data in the file is lost too.
+    // Exception: if the lost write and the next write share a sector, that sector can survive.
     let shared = after(&disk, Loss::DropOne(1)).read_file("a").unwrap();
     assert_eq!(shared, whole[..shared.len()]);
     assert!(shared.len() < 1400, "{}", shared.len());
 
     // `reserve` makes the file longer. If the reservation survived without the earlier write, the
-    // lost bytes would read as zeros. This kind of device never shows such zeros, so the
+    // lost bytes would read as zeros. `UnwrittenBytes::Never` does not allow these zeros, so the
     // reservation is lost too.
     let disk = with(UnwrittenBytes::Never, 1);
     let file = durable(&disk, "a", b"");
@@ -279,8 +279,8 @@ fn a_misdirected_write_changes_other_sectors_instead_of_its_target() {
         assert_eq!(after(&again, Loss::Nothing).digest(), dark.digest(), "seed {seed} repeats itself");
     }
     assert!(same_file > 10 && other_file > 10, "{same_file} {other_file}");
-    // A misdirected write goes to a wrong position on the disk. If the disk has no other position,
-    // the write is lost.
+    // A misdirected write goes to a wrong position on the disk. If the disk has no other data to
+    // overwrite, the write is simply lost.
     let disk = SimDisk::new(1);
     let file = disk.open(Path::new("a"), OpenMode::CreateNew).unwrap();
     disk.inject(Fault::MisdirectedWrite { nth: 1 });

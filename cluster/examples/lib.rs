@@ -1,1 +1,1 @@
-//! Empty: each example is a separate program.
+//! This library is empty, because each example is a separate program.

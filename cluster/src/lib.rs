@@ -21,9 +21,9 @@
 //!
 //! ```text
 //! log            gives the write a number, which stays the same for all attempts
-//!  └ router      finds the leader, here or on another node (net), and repeats the request until one answers
-//!     └ proposer      on the leader: recognises repeated writes, checks conditions, builds one entry
-//!        └ openraft   sends it to the others (network, net), and counts the nodes that have it on disk
+//!  └ router      sends the request to the leader (net), and retries until it gets an answer
+//!     └ proposer      on the leader: detects duplicates, checks conditions, builds one entry
+//!        └ openraft   replicates the entry (network, net), and waits for a majority
 //!           └ store   appends it to a Stonelog directory, and gives its records offsets
 //!              └ machine   applies it once it is committed: state, consumers, answers
 //! ```
@@ -35,7 +35,7 @@
 //! | `node`, `log`, `follower`, `consumer`, `status` | the API |
 //! | `host` | runs the logs of one node, joins a cluster, and finds the leader of each log |
 //! | `replica` | one log on this node: storage, state machine, consensus, and proposer |
-//! | `format` | the encodings of files and messages, and the replicated state. No I/O. |
+//! | `format` | the encodings of files and messages, and the replicated state (no I/O) |
 //! | `net` | sockets, TLS, frames, and which nodes may connect |
 //! | `files` | small files next to the logs |
 //! | [`offline`], `backup` | tools for the directory of a node |

@@ -82,8 +82,8 @@ fn tool() -> Outcome<&'static Path> {
     }
 }
 
-/// If cargo started this program, lets cargo build the tool. Otherwise, uses the tool in the
-/// directory of this program's build.
+/// If cargo started this program, lets cargo build the tool. Otherwise, looks for the tool in the
+/// build directory, such as `target/release`.
 fn find() -> Outcome<PathBuf> {
     let binary = match std::env::var_os("CARGO") {
         Some(cargo) => Some(build(Path::new(&cargo))?),
@@ -112,7 +112,7 @@ fn build(cargo: &Path) -> Outcome<PathBuf> {
     if !built.status.success() {
         return Err(format!("log-repair cannot be built:\n{}", String::from_utf8_lossy(&built.stderr)).into());
     }
-    // There is one JSON object on each line. The last message with an executable contains the path
+    // Cargo prints one JSON object on each line. The last path in an `executable` field is the path
     // of the tool.
     let said = String::from_utf8(built.stdout)?;
     let mut paths = said.lines().filter_map(|line| line.split_once("\"executable\":\"")?.1.split_once('"'));
@@ -120,7 +120,8 @@ fn build(cargo: &Path) -> Outcome<PathBuf> {
     Ok(PathBuf::from(path.replace("\\\\", "\\")))
 }
 
-/// The path `target/release/log-repair`, if this program is `target/release/examples/crash`.
+/// Derives the path of `log-repair` from the path of this program. For example,
+/// `target/release/examples/crash` gives `target/release/log-repair`.
 fn beside_this_example() -> Option<PathBuf> {
     let here = std::env::current_exe().ok()?;
     Some(here.parent()?.parent()?.join(format!("log-repair{}", std::env::consts::EXE_SUFFIX)))

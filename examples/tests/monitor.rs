@@ -1,4 +1,5 @@
-//! Tests that the example `monitor` deletes old records, finds times, scrubs, and prints metrics.
+//! Tests that the example `monitor` deletes old records, finds records by time, scrubs the log, and
+//! prints metrics.
 
 mod support;
 

@@ -536,7 +536,8 @@ fn show_finding(
     });
     output.line(format!("{}  {}", styled(style, finding.code.text()), place.join(", ")).trim_end())?;
     let plain = Style::new();
-    output.field(plain, "  problem", &finding.what)?;
+    let label = if finding.code.severity() == Severity::Note { "  note" } else { "  problem" };
+    output.field(plain, label, &finding.what)?;
     output.field(plain, "  effect", &finding.effect())?;
     if let Some(proof) = &finding.proof {
         output.field(plain, "  evidence", proof)?;

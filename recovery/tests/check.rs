@@ -80,7 +80,7 @@ fn a_flipped_byte_in_a_sealed_segment_is_reported() {
     assert_eq!(*log.read(43).unwrap(), payload(43)[..]);
 }
 
-/// For each reported problem, `check` says how certain it is. Damage in a sealed segment is
+/// `check` shows a confidence level for each reported problem. Damage in a sealed segment is
 /// certain. Damage that could be a torn write is less certain. If the manifest is missing, all
 /// reported problems are less certain.
 #[test]
@@ -339,9 +339,9 @@ fn an_edit_that_is_missing_from_the_manifest_is_found() {
     log.close().unwrap();
     let (store, _) = bench.find(42);
     let bytes = fs::read(&store).unwrap();
-    // A frame is valid only in its own segment, so the test cannot copy frames to another store. So
-    // the test appends more records, which creates new stores. Then the test restores the old
-    // MANIFEST, which does not list these stores.
+    // A frame is valid only in its own segment, so the test cannot copy frames to another store.
+    // Instead, the test appends more records, which creates new stores. Then the test restores the
+    // old MANIFEST, which does not list these stores.
     let old = fs::read(bench.path("MANIFEST")).unwrap();
     let log = bench.open();
     for offset in 300..600 {

@@ -174,8 +174,8 @@ fn explain_shows_every_finding_at_its_position() {
     assert!(places > 40, "{places}");
 }
 
-/// Runs `explain` for places of every kind in every golden log. A second run gives the same answer.
-/// The command changes nothing, and does not panic.
+/// Runs `explain` on every golden log, for all kinds of offsets and file positions. The command
+/// changes nothing, and does not panic.
 #[test]
 fn every_kind_of_place_is_explained() {
     let mut kinds = BTreeSet::new();

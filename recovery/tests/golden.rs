@@ -100,11 +100,10 @@ fn check_gives_the_expected_result_for_every_golden_log() {
 }
 
 /// `check --help` lists a code for each kind of problem. For each code, there is a golden log with
-/// this problem. There are a few exceptions, because damaged files alone cannot cause these
-/// problems.
+/// this problem. The exceptions are a few problems that damaged files alone cannot cause.
 #[test]
 fn every_code_has_a_golden_log() {
-    // These problems occur only if the disk fails, or if a program uses the log.
+    // These problems occur only if the disk fails, or if a program uses the log during the check.
     let not_in_files = BTreeSet::from(["E-UNREADABLE", "N-IN-USE", "N-CHANGED"]);
     let help = support::run(&["check", "--help"]).stdout;
     let listed: BTreeSet<&str> = help

@@ -24,7 +24,7 @@ use stonelog::internals::names;
 
 const MIB: u64 = 1 << 20;
 
-/// A command may use this much memory. For a large directory, a command may use more.
+/// The memory limit of a command is `VERB`, plus `VERB_TIMES` times the size of the directory.
 const VERB: u64 = 64 * MIB;
 const VERB_TIMES: u64 = 48;
 
@@ -37,7 +37,7 @@ fn seeds() -> Vec<(PathBuf, Vec<u8>)> {
     paths.into_iter().map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
 }
 
-/// Runs every command on the log of `disk`, and measures its memory.
+/// Runs every command on the log of `disk`, and measures how much memory each command uses.
 fn weigh(disk: &SimDisk, told: &str) {
     let place = repair::Place::new();
     place.fill(disk);
@@ -168,7 +168,7 @@ fn commands_reject_forged_journals() {
             let aside = place.directory().join("repair/1");
             std::fs::create_dir_all(aside.join("old")).unwrap();
             std::fs::write(aside.join(name), journal).unwrap();
-            // Make the file as long as the disk allows. No command may read the whole file.
+            // In one case, extend the file to 1 TiB. No command may read the whole file.
             let long = std::fs::File::options().write(true).open(aside.join(name)).unwrap();
             if number == 5 {
                 long.set_len(1 << 40).unwrap();

@@ -106,7 +106,8 @@ fn start(copy: &Practice, verb: &str, arguments: &[String], blow: Blow) -> Resul
     follow(Path::new(env!("CARGO_BIN_EXE_log-repair")), &[&head[..], arguments].concat(), blow)
 }
 
-/// Kills the command before each step. Returns how many kills led to each state.
+/// Runs the command many times, and kills each run one step later. Returns how many kills led to
+/// each state.
 fn kill_everywhere(
     verb: &str,
     arguments: &[String],

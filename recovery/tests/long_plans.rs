@@ -124,8 +124,8 @@ fn a_loss_file_must_list_exactly_the_lost_ranges() {
     assert_eq!(ran.code, 1, "{ran:?}");
 }
 
-/// Sometimes the log's files do not show where the log ended. In this case, the last accepted range
-/// shows the end of the log.
+/// Sometimes the log's files do not show where the log ended. In this case, the last range in the
+/// `--accept-loss-from` file sets the end of the log.
 #[test]
 fn a_loss_file_can_specify_the_end_of_the_log() {
     let bench = Bench::killed(300);

@@ -109,9 +109,9 @@ fn compare_with_findings(bar: &Value, findings: &[Value], told: &str) {
             assert!(claimed("E-"), "{told}: {span} is called damaged, and no finding says so");
         }
         // When Stonelog opens a log with a gap, it also removes the intact records after
-        // the gap. In this case, `check` reports the file of these records together with
-        // the end of the log. If the store is damaged, `check` does not report the bytes
-        // after the end separately.
+        // the gap. Then the finding about the end of the log names the file that holds these
+        // records. If the store is damaged, `check` does not report the bytes after the end
+        // separately.
         let cut =
             findings.iter().any(|f| f["next"].as_str().unwrap().contains(bar["file"].as_str().unwrap()));
         if span["state"] == "torn" && !cut {

@@ -138,7 +138,7 @@ fn check_that_it_goes_on(practice: Practice) {
     for arguments in [&[][..], &["--apply"]] {
         let undo = practice.run("undo", arguments);
         assert_eq!(undo.code, 8, "{kind}: {undo:?}");
-        assert!(undo.stderr.contains("opened for writing since"), "{kind}: {undo:?}");
+        assert!(undo.stderr.contains("opened for writing after"), "{kind}: {undo:?}");
     }
     let after = everything(&practice.directory);
     let bytes = |path: &PathBuf| after.get(path).map(|known| &known.bytes);
@@ -210,7 +210,7 @@ fn planned(kind: &str) -> (Practice, Vec<String>) {
     (practice, arguments)
 }
 
-/// Changes the bytes of a file, and then restores the file's dates. So only the bytes differ.
+/// Changes the bytes of a file, and then restores the file's timestamps. So only the bytes differ.
 fn rewrite(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     let metadata = fs::metadata(path).unwrap();
     let times = FileTimes::new()
@@ -270,8 +270,8 @@ fn refused_as_stale(practice: &Practice, arguments: &[String], what: &str) {
     assert!(contents(&practice.directory) == before, "{kind}, {what}: changed by a stale plan");
 }
 
-/// To apply a plan, the user must give the same options as when the plan was made. These are the
-/// option --from-stores and the accepted losses.
+/// To apply a plan, the user must give the same options as when the plan was made. This rule covers
+/// `--from-stores` and the accepted losses.
 #[test]
 fn applying_a_plan_requires_the_same_options_and_losses() {
     let (practice, arguments) = planned("zeroed-block");
@@ -430,7 +430,8 @@ fn every_command_reports_an_interrupted_repair() {
     assert!(contents(&practice.directory) == before);
 }
 
-/// logrotate compresses old files. The operator runs only the commands that the plan prints.
+/// A tool such as `logrotate` has compressed a store. The commands that `plan` prints must be
+/// enough to unpack this store.
 #[test]
 fn a_compressed_store_is_unpacked_before_any_loss_is_offered() {
     let shell = |line: &str| assert!(Command::new("sh").args(["-c", line]).status().unwrap().success());
@@ -460,7 +461,8 @@ fn shifted_records_at_the_end_of_a_crashed_log_are_not_a_torn_write() {
     assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 10);
 }
 
-/// A transfer was interrupted. The second attempt appended the whole file to the first part.
+/// A file transfer was interrupted, and left a partial copy. The second attempt appended the whole
+/// file to this copy.
 #[test]
 fn check_reports_damage_if_the_log_cannot_be_opened() {
     let bench = support::Bench::killed(10);
@@ -483,7 +485,8 @@ fn a_store_with_the_name_of_the_lock_file_is_not_overwritten() {
     assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 200);
 }
 
-/// A login script has printed a line before `ssh host tar cz`. Another archive has several volumes.
+/// The first archive begins with a line of text. A login script can add such a line to the output
+/// of `ssh host tar cz`. The second archive is split into several files.
 #[test]
 fn the_printed_commands_unpack_split_archives_and_archives_after_text() {
     let shell = |line: &str| assert!(Command::new("sh").args(["-c", line]).status().unwrap().success());
@@ -501,7 +504,8 @@ fn the_printed_commands_unpack_split_archives_and_archives_after_text() {
     }
 }
 
-/// Opening this log would trust the old MANIFEST, and overwrite the later records.
+/// The test restores an old MANIFEST. A writer would trust this MANIFEST, and overwrite the newer
+/// records.
 #[test]
 fn records_after_the_end_of_a_closed_log_and_after_a_gap_are_reported() {
     let bench = support::Bench::closed(5);

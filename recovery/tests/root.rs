@@ -2,8 +2,8 @@
 //! have put links to other files into the directory. `log-repair` must not read or change these
 //! files.
 //!
-//! Each test checks two facts. The files of the victim have not changed, and no other user can read
-//! their content. The tests need root. If another user runs them, the tests are skipped.
+//! Each test checks that the linked files have not changed, and that their content has not leaked
+//! to another user. The tests need root. If another user runs them, the tests are skipped.
 #![cfg(unix)]
 #![allow(dead_code, reason = "the support modules serve several tests")]
 
@@ -202,7 +202,7 @@ fn the_service_can_open_its_log_after_root_repaired_it() {
             assert_eq!(status.mode() & 0o777, 0o600, "{path:?}");
         }
     }
-    // Undo the repair as the user of the service. This user can lock the log and move every file.
+    // Run `undo` as the user `SERVICE`. This user can lock the log and move every file.
     let tool = prepared.home.path().join("log-repair");
     fs::copy(env!("CARGO_BIN_EXE_log-repair"), &tool).unwrap();
     let mut command = Command::new(&tool);

@@ -404,7 +404,7 @@ fn every_schema_describes_every_field() {
     }
 }
 
-/// The validator notices a missing field, an extra field, a wrong type, and a word that the schema
+/// The validator notices a missing field, an extra field, a wrong type, and a value that the schema
 /// does not allow.
 #[test]
 fn the_validator_is_strict() {

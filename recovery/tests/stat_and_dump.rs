@@ -263,8 +263,8 @@ fn frames_are_shown_with_and_without_a_manifest() {
     assert!(ran.stderr.contains("MANIFEST is damaged or missing"), "{ran:?}");
     let few = bench.run("dump", &["--frames", "--format", "json", "--limit", "3"]).stdout;
     assert_eq!(few.lines().count(), 3);
-    // If there are stores but no MANIFEST, the log is damaged. Such a log does not count as
-    // missing.
+    // If there are stores but no MANIFEST, the log is damaged. `dump` must not report that there is
+    // no log.
     assert_eq!(bench.run("dump", &[]).code, 4);
     assert_eq!(bench.run("dump", &["--frames", "--format", "hex"]).code, 16);
 }

@@ -204,8 +204,8 @@ fn a_log_on_read_only_media_can_be_inspected() {
     }
 }
 
-/// The commands also work if the user may not write to the directory. (Root may write to any
-/// directory.)
+/// The commands also work without write permission for the directory. This test is skipped for
+/// root, who can write to any directory.
 #[test]
 fn a_log_can_be_inspected_without_write_permission() {
     use std::os::unix::fs::PermissionsExt;
@@ -240,9 +240,9 @@ fn a_log_in_use_is_inspected_without_locks_or_changes() {
     let elsewhere = tempfile::tempdir().unwrap();
     for arguments in looks(&directory, elsewhere.path()) {
         let ran = support::run(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
-        // The log is healthy, but some commands still fail. There is no repair to undo. The test
-        // passes some places to `explain` that do not exist. `salvage --carve` does not know the
-        // expected number of records.
+        // The log is healthy, but some commands still fail. `undo` finds no repair. `explain` is
+        // asked about some places that do not exist. `salvage --carve` does not know the expected
+        // number of records.
         let exits: &[i32] = match arguments[0].as_str() {
             "undo" => &[8],
             "explain" => &[0, 8],

@@ -1,5 +1,5 @@
-//! Runs the console examples in the README and in two pages of the folder docs. Compares their
-//! output with the text on the page.
+//! Runs the console examples in the README and in two pages under `docs/`. Compares their output
+//! with the text on the page.
 //!
 //! Each `###` section is one shell session in a new directory. Lines that begin with `$ ` are
 //! commands. The lines after a command must be the exact output of this command. `[DIGEST]` stands
@@ -7,7 +7,7 @@
 //! mounting is not allowed, these sections are skipped.
 //!
 //! After an intended change, run `STONELOG_BLESS=1 cargo test -p log-repair --test walkthroughs` to
-//! write the examples again. Then read the differences between the old and the new text.
+//! update the examples. Then read the differences between the old and the new text.
 #![cfg(unix)]
 
 use std::ffi::OsString;

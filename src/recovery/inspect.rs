@@ -344,8 +344,8 @@ impl Inspector<'_> {
         Ok(true)
     }
 
-    /// Whether the store has a valid record beyond `close.length`. That record would mean that the
-    /// MANIFEST is out of date: somebody replaced it with an old copy.
+    /// Whether the store has a valid record beyond `close.length`. If such a record exists,
+    /// somebody replaced the MANIFEST with an old copy.
     fn goes_on(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
         let base = segment.base.unwrap_or_else(|| self.state.sealed_end());
         let next = close.next_offset.checked_sub(base).and_then(|ordinal| u32::try_from(ordinal).ok());

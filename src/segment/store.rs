@@ -81,7 +81,7 @@ pub(crate) struct Store {
     file: Arc<dyn DiskFile>,
     reserved: AtomicU64,
     published: AtomicU64,
-    /// The position up to which this process has filled the preallocated space with zeros.
+    /// The end of the zeros that this process wrote into the preallocated space.
     zeroed: AtomicU64,
     /// The memory map, created lazily.
     map: OnceLock<Option<Arc<Map>>>,

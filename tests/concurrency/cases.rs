@@ -1,4 +1,4 @@
-//! Tests a complete log in small cases. Each test first tries all schedules with few preemptions.
+//! Small tests that use a complete log. Each test first tries all schedules with few preemptions.
 //! Then each test runs random schedules with any number of preemptions.
 //!
 //! When the log acknowledges a record or shows it to a reader, the test simulates a power cut on a
@@ -387,8 +387,8 @@ fn a_failed_write_is_reported_only_to_its_group() {
 /// acknowledge a later append. In an old version, another thread could become the leader before the
 /// log was poisoned. The new leader then acknowledged records without an fsync.
 ///
-/// In this test, the committer thread never panics, because shuttle stops a run if a thread ends
-/// with a panic.
+/// Shuttle stops a run if a thread ends with a panic. So the leader that panics is always a test
+/// thread that catches the panic, never the background thread.
 #[test]
 fn a_leader_that_panics() {
     tried_wider(|| {
@@ -433,8 +433,9 @@ fn a_truncation_that_panics() {
                 assert!(truncated.is_err(), "its fsync panics");
             },
             move || {
-                // This append came before the truncation. The simulated power cut can come at any
-                // step of the truncation. So the truncation may have removed the record or not.
+                // If this append succeeds, it ran before the truncation. The simulated power cut
+                // can come at any step of the truncation. So the truncation may have removed the
+                // record or not.
                 if let Ok(offset) = b.append(b"b") {
                     assert_eq!(offset, 3);
                     let end = found(&survivor, Loss::Nothing, |log| log.offsets().end);

@@ -1,5 +1,5 @@
-//! Tests commit groups and the thread pool, without a log. Each test tries nearly all schedules
-//! with at most one spurious wake-up.
+//! Tests commit groups and the thread pool, without a log. Each test tries nearly all schedules. A
+//! schedule has at most one spurious wake-up.
 //!
 //! Every thread must end. If a thread never ends, shuttle reports a deadlock.
 
@@ -14,7 +14,8 @@ use crate::group::{Group, Waiter, Waiting};
 use crate::pool::{Pool, Task};
 use crate::scheduler::{Bound, search};
 
-/// No schedule of these tests has 100 preemptions. So this bound does not limit the preemptions.
+/// Every schedule in these tests has fewer than 100 preemptions. So this bound does not limit the
+/// preemptions.
 const EVERY: Bound = Bound { preemptions: 100, wakes: 1, schedules: 2_000_000 };
 /// With three threads, there are millions of schedules. So this bound allows only schedules with
 /// few preemptions.
@@ -129,7 +130,7 @@ fn the_chosen_leader_completes_the_group_for_all_waiters() {
                         if let Some(outcome) = group.register(Waiter::Thread(thread::current()), true) {
                             return outcome.is_ok();
                         }
-                        // The group may choose a leader only after both threads have begun to wait.
+                        // Choose a leader only after both threads have begun to wait.
                         if leads.fetch_add(1, Ordering::Relaxed) == 1
                             && let Some(leader) = group.next_leader()
                         {
@@ -211,7 +212,7 @@ fn no_deadline_is_lost() {
     });
 }
 
-/// So many tasks hang that all threads of the pool are busy. The pool must still run another task.
+/// All threads of the pool are busy with tasks that hang. The pool must still run another task.
 #[test]
 fn a_task_runs_while_other_tasks_hang() {
     search(Bound { preemptions: 1, wakes: 0, schedules: 50_000 }, || {
@@ -241,8 +242,8 @@ fn a_task_runs_while_other_tasks_hang() {
     });
 }
 
-/// The test drops its task while a thread of the pool may still run the task. Then this thread
-/// drops the last reference to the pool.
+/// The test drops its task while a thread of the pool may still run the task. In this case, the
+/// pool's own thread drops the last reference to the pool.
 #[test]
 fn the_pool_can_be_dropped_on_its_own_thread() {
     search(Bound { preemptions: 2, wakes: 1, schedules: 200_000 }, || {

@@ -98,7 +98,7 @@ struct Found {
     longest: usize,
 }
 
-/// The method that chooses the next thread at random.
+/// A strategy for choosing the next thread at random.
 enum Manner {
     /// At every step, choose any thread.
     Uniform,
@@ -244,7 +244,8 @@ impl Explorer {
                             of.insert(usual, 900 - step as u64 % 900);
                         }
                         // The running thread has yielded. Give this thread the lowest priority.
-                        // With the highest priority, this thread would yield for ever.
+                        // Otherwise the scheduler would keep choosing this thread, and no other
+                        // thread would run.
                         if goes_on.is_none() {
                             let lowest = of.values().min().copied().unwrap_or(1);
                             of.insert(usual, lowest.saturating_sub(1));

@@ -3,7 +3,7 @@
 //! provides a disk on which an fsync can panic.
 //!
 //! While a test opens, closes or checks a log, no other thread runs. So the search tries different
-//! schedules only for the operations that the test checks.
+//! schedules only for the operations between these steps.
 
 use std::io;
 use std::panic::panic_any;

@@ -4,8 +4,8 @@
 //!
 //! Every record that was acknowledged or shown to a reader must exist. A record that was only
 //! submitted may exist or not. If such a record exists, it must be complete, and must exist only
-//! once. Such a record must be at the reported offset. The records of each thread must be in order.
-//! The log must not contain any other record.
+//! once. It must be at the offset that the log returned for it. The records of each thread must be
+//! in order. The log must not contain any other record.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -64,8 +64,7 @@ struct Knowledge {
     seen: BTreeMap<u64, Vec<u8>>,
     front: u64,
     fronts_under_way: Vec<u64>,
-    /// For each thread, the last value that the thread has saved successfully, and all values that
-    /// it tried to save later.
+    /// For each thread: its last saved value, and all values that it has tried to save since then.
     meta: BTreeMap<u64, (Option<u8>, Vec<u8>)>,
     /// Whether the log can remove the records of a failed write. If so, a later record can exist
     /// although an earlier record of the same thread is missing.
@@ -78,8 +77,8 @@ struct World {
     durability: Durability,
     threads: u64,
     operations: u64,
-    /// The machine crashes before the disk change with this number. If there are fewer changes, the
-    /// machine does not crash.
+    /// Changes to the disk are numbered, and the machine crashes before change number `crash`. If
+    /// there are fewer changes, the machine does not crash.
     crash: u64,
     mid_write: bool,
     fault: Option<Fault>,
@@ -514,7 +513,8 @@ fn worlds() {
     }
 }
 
-/// The same seed must always give the same run. Only then can a failure be repeated from its seed.
+/// The same seed must always give the same run. Otherwise, a failure cannot be reproduced from its
+/// seed.
 #[test]
 fn the_same_seed_gives_the_same_concurrent_run() {
     for seed in 1..=30 {

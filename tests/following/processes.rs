@@ -99,8 +99,8 @@ fn a_follower_outlives_the_writer() {
     for life in 0..LIVES {
         let mut writer = start(directory.path(), life);
         let mut said = BufReader::new(writer.stdout.take().unwrap()).lines();
-        // The follower reads only after some of the changes. So the follower sometimes finds
-        // several changes at once.
+        // The follower does not read after every change. So the follower sometimes finds several
+        // changes at once.
         for _ in 0..50 + dice.roll(300) {
             let line = said.next().expect("the writer ended by itself").unwrap();
             if line.starts_with("durable") && dice.roll(3) == 0 {

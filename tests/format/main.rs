@@ -1,9 +1,9 @@
 //! Checks docs/FORMAT.md. The hex dumps in this document must match the bytes on disk. The module
-//! `reader` can read logs too. The code of `reader` was written only from this document. `reader`
+//! `reader` is a second, independent log reader. `reader` is based only on docs/FORMAT.md. `reader`
 //! must return the same records as `Log`.
 //!
 //! If you change the format on purpose, run `STONELOG_BLESS=1 cargo test --test format`. This
-//! command writes the new dumps into docs/FORMAT.md. Then read the changes in this document.
+//! command writes the new dumps into docs/FORMAT.md. Then review the diff.
 
 mod reader;
 
@@ -117,8 +117,8 @@ const DUMPS: [(&str, &str, usize); 4] = [
     ("closed", "0000000000000001.index", 0),
 ];
 
-/// Finds a dump in docs/FORMAT.md. The dump is the code block after the HTML comment with the name
-/// of the file.
+/// Finds a dump in docs/FORMAT.md. The dump is the code block after the line `<!-- dump:
+/// {log}/{name} -->`.
 fn dump_in(page: &str, log: &str, name: &str) -> Range<usize> {
     let comment = format!("<!-- dump: {log}/{name} -->\n```text\n");
     let start =
@@ -150,8 +150,8 @@ fn the_dumps_in_format_md_match_the_files_on_disk() {
     );
     assert!(closed["LOCK"].starts_with(b"1000"), "the holder's process id");
     assert!(closed["MANIFEST.next"].iter().all(|byte| *byte == 0), "ballast holds nothing");
-    // docs/FORMAT.md has no dump of the store after closing the log. This store has the same bytes
-    // as the store after the kill, but it ends after the last record.
+    // docs/FORMAT.md has no dump of the closed log's store. This store equals the killed log's
+    // store, cut off after the last record.
     let name = "0000000000000001.store";
     assert_eq!(closed[name], logs["killed"][name][..0x460]);
 }
@@ -322,7 +322,8 @@ fn the_reference_reader_and_the_log_agree_on_damaged_records() {
                 Err(error) => panic!("{error}"),
             }
         }
-        // A flipped bit in the padding has no effect. The reader detects every other flipped bit.
+        // A flipped bit in the padding has no effect. The reader detects a flipped bit anywhere
+        // else.
         assert!(found.missing.len() <= 1);
     }
 }

@@ -1,5 +1,5 @@
-//! A second reader for the files of a log. The code was written only from docs/FORMAT.md. The
-//! reader uses no code of the library.
+//! A second reader for the files of a log. It is based only on the description in docs/FORMAT.md.
+//! The reader uses no code of the library.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -120,7 +120,7 @@ struct Frames {
     beyond: Vec<Frame>,
     /// The end of the last complete batch in `chain`, as a number of records and as a position.
     whole: (u64, usize),
-    /// Whether only mark frames and zeros follow the last complete batch.
+    /// True if the last complete batch is followed only by zeros and `Mark` frames.
     looks_whole: bool,
 }
 
@@ -179,7 +179,8 @@ fn frames(bytes: &[u8], start: usize, seed: u32, base: Option<u64>, ordinals: Op
 pub(crate) struct Segment {
     base: Option<u64>,
     born: Option<u64>,
-    /// If the segment is sealed, the offset after its last record, and the length of its store.
+    /// The offset after the last record, and the length of the store. `None` if the segment is not
+    /// sealed.
     pub(crate) seal: Option<(u64, u64)>,
 }
 
@@ -192,7 +193,8 @@ pub(crate) struct Manifest {
     pub(crate) damaged: Vec<Range<u64>>,
     pub(crate) lost: Vec<Range<u64>>,
     pub(crate) meta: BTreeMap<String, Vec<u8>>,
-    /// If the log was closed, the length of the last store, and the offset after the last record.
+    /// The length of the last store, and the offset after the last record. `None` if the log was
+    /// not closed.
     pub(crate) closed: Option<(u64, u64)>,
 }
 
@@ -342,8 +344,9 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
         indexes: 0,
     };
     let mut closed = manifest.closed;
-    // Both values describe the segments that were read so far. `valid` is the offset after their
-    // last valid record. `proven` is the offset after the last record that is proven to be durable.
+    // `valid` and `proven` describe the segments that were read so far. `valid` is the offset after
+    // their last valid record. `proven` is the offset after the last record that is proven to be
+    // durable.
     let first = manifest.segments.values().next().and_then(|segment| segment.base);
     let (mut valid, mut proven) = (first.unwrap_or(manifest.front), 0);
     let ids: Vec<u64> = manifest.segments.keys().copied().collect();
@@ -435,7 +438,8 @@ fn checked_store<'a>(files: &'a Directory, manifest: &Manifest, id: u64) -> Resu
     Ok(store)
 }
 
-/// Checks the stores that the manifest does not list. Returns the proven end that they imply.
+/// Checks the stores that the manifest does not list. These stores can prove that all records
+/// before an offset were durable. Returns this offset.
 fn proven_by_unnamed_stores(files: &Directory, manifest: &Manifest) -> Result<u64, String> {
     let mut proven = 0;
     for (name, store) in files {

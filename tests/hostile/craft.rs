@@ -76,9 +76,9 @@ fn chains(size: usize, length: impl Fn(usize, usize) -> u32) -> Vec<u8> {
     bytes
 }
 
-/// Builds a store in which a broken frame follows every valid frame. According to its length, the
-/// broken frame ends in the second half of the file. At this position, there is a header with the
-/// expected ordinal.
+/// Builds a store in which a broken frame follows every valid frame. The length field of each
+/// broken frame points to a position in the second half of the file. A header with the expected
+/// ordinal begins where the broken frame ends.
 fn far_guesses(size: usize) -> Vec<u8> {
     let half = size / 2 / 8 * 8;
     let mut bytes = vec![0; START as usize];
@@ -148,7 +148,8 @@ pub fn all(size: usize) -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// Makes a store valid as segment 1 of the log with this uuid. All valid frames get new checksums.
+/// Recomputes the checksums of all valid frames. Afterwards, the frames belong to segment 1 of the
+/// log `uuid`.
 pub fn with_identity(mut bytes: Vec<u8>, uuid: &[u8; 16]) -> Vec<u8> {
     let other = Seed::of_segment(uuid, 1);
     let mut frames = Vec::new();

@@ -30,7 +30,7 @@ const SCAN: u64 = 26 * MIB;
 const MANIFEST_TIMES: u64 = 16;
 /// The memory limit for opening a log has two parts: a fixed amount, and a multiple of the size of
 /// the files. The multiple is large because of Create edits. A Create edit has only 32 bytes on
-/// disk. If its store is missing, opening the log adds several entries to lists in memory.
+/// disk. But if the store of this edit is missing, the log allocates several list entries for it.
 const OPEN: u64 = SCAN;
 const OPEN_TIMES: u64 = 48;
 

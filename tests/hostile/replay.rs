@@ -74,8 +74,8 @@ fn config(cases: u32) -> ProptestConfig {
 }
 
 fn input(most: usize) -> impl Strategy<Value = Vec<u8>> {
-    // In half of the inputs, most bytes are small. Small bytes lead to small numbers and to common
-    // choices.
+    // In half of the inputs, most bytes have a value below 32. The fuzz targets decode such bytes
+    // as small numbers and common cases.
     prop_oneof![
         prop::collection::vec(any::<u8>(), 0..most),
         prop::collection::vec(prop_oneof![0u8..32, any::<u8>()], 0..most),

@@ -65,8 +65,8 @@ fn scan_work_is_linear_in_the_size_of_a_crafted_store() {
                 hashed as f64 / size as f64,
                 outcome.runs.len()
             );
-            // The number of read calls is limited too. The scan may make one call for each frame,
-            // and one call for each frame that seems to be very long.
+            // The number of read calls is limited too. The scan may make one call for each frame.
+            // If a header claims a very long frame, the scan may make one more call.
             if read > MOST_READ * size || hashed > MOST_HASHED * size || calls > 64 + size / 8 {
                 over.push(format!("{name} ({size}): read {read}, hashed {hashed}, {calls} calls"));
             }

@@ -113,7 +113,8 @@ fn backup_links_complete_segments_and_copies_the_active_one() {
     assert!(disk.used_bytes() - before < (150 << 10), "{}", disk.used_bytes() - before);
 }
 
-/// Crashes the first backup and a later backup at every step, with every kind of loss.
+/// Simulates a crash at every step of a backup, with every kind of data loss. Tests both the first
+/// backup and a later backup.
 #[test]
 fn a_crash_leaves_the_earlier_backup_or_the_new_one() {
     for (links, seed) in [(true, 1), (false, 2)] {
@@ -136,7 +137,7 @@ fn a_crash_leaves_the_earlier_backup_or_the_new_one() {
 }
 
 /// Crashes a backup at every step. After each crash, the directory must contain one of the backups
-/// in `allowed`. If there was no earlier backup, the directory may be without a backup.
+/// in `allowed`. If `earlier` is `None`, a directory with no backup is also accepted.
 fn crash_at_every_step(start: &SimDisk, earlier: Option<Range<u64>>, allowed: &[Range<u64>]) {
     assert_eq!(backed_up(start, BACKUP, "before"), earlier);
     for step in 1.. {
@@ -346,8 +347,8 @@ fn a_backup_can_end_at_a_given_offset() {
     }
 }
 
-/// A backup checks each copied file before it replaces the earlier backup. So damage in the log
-/// never replaces an intact backup.
+/// `backup_to` checks each copied file, and only then replaces the earlier backup. So damage in the
+/// log never replaces an intact backup.
 #[test]
 fn damage_does_not_replace_an_intact_backup() {
     let disk = without_links(1);

@@ -236,9 +236,9 @@ impl Wake for Woken {
     }
 }
 
-/// Polls a future until it is ready, even if nothing wakes its task. Tests on disks without threads
-/// need this function. The second returned value says whether the future would finish on a real
-/// runtime. A real runtime polls a task only after something has woken it.
+/// Polls a future until it is ready, even if nothing wakes its task. Tests need this function if
+/// the log has no background threads. The second returned value says whether the future would
+/// finish on a real runtime. A real runtime polls a task only after something has woken it.
 pub fn poll_to_end<F: Future>(future: F) -> (F::Output, bool) {
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(woken.clone());

@@ -65,8 +65,8 @@ pub(crate) fn subjects() -> Vec<Subject> {
     subjects
 }
 
-/// The bytes `hit` of one store are damaged. Returns the offset before which all records are still
-/// proven to be durable. The proof can be in the manifest or in other frames.
+/// `hit` is the damaged byte range in `store`. Returns the offset before which all records are
+/// still proven to be durable. The proof can be in the manifest or in other frames.
 pub(crate) fn proven(rest: &AtRest, store: &StoreAt, hit: &Range<u64>) -> u64 {
     let mut proven = rest.closed.unwrap_or(0);
     for other in &rest.stores {
@@ -180,7 +180,7 @@ pub(crate) fn judge(subject: &Subject, store: &StoreAt, damaged: &SimDisk, hit: 
 
 /// Whether the damage has destroyed the head and all frames of the last unsealed store. If so, the
 /// end of the log is unknown, and the log can only be read. The end of an earlier store is always
-/// known, because the next store contains this end.
+/// known, because the next store begins at that offset.
 pub(crate) fn nothing_left(subject: &Subject, store: &StoreAt, hit: &Range<u64>) -> bool {
     let headless = hit.start < 52 || (hit.end >= store.length && hit.start < 1024);
     let frameless = store.frames.iter().all(|frame| hit.start < frame.end && frame.position < hit.end);

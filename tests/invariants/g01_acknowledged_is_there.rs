@@ -45,7 +45,7 @@ fn the_power_fails_after_each_acknowledgement() {
 }
 
 /// When `sync` returns or a ticket is ready, all earlier records in all segments are durable.
-/// `Durability::Manual` makes no exception.
+/// This is also true with `Durability::Manual`.
 #[test]
 fn tickets_and_sync_make_all_earlier_records_durable() {
     for seed in 0..12 {
@@ -147,7 +147,7 @@ fn on_other_devices() {
 }
 
 /// Runs random operations on each kind of device. The log deletes segments and replaces manifests.
-/// So after a crash, the device can show the old bytes of these files. The log crashes at many
+/// After a crash, bytes of the deleted files can appear in other files. The log crashes at many
 /// moments, and its recoveries crash too.
 #[test]
 fn random_operations_on_other_devices() {

@@ -103,7 +103,7 @@ fn any_part_of_a_group_may_be_missing() {
                 assert_eq!(&*found.unwrap(), record(0, offset as u64), "{loss:?}");
             }
             // New records get the offsets of the records that the power cut removed. The removed
-            // records must never return.
+            // records must never reappear.
             for offset in end..end + 4 {
                 assert_eq!(log.append(record(1, offset)).unwrap(), offset);
             }
@@ -117,8 +117,8 @@ fn any_part_of_a_group_may_be_missing() {
 }
 
 /// A write of two records fails after the first record. The log removes both records, and another
-/// record gets the first offset. After a power cut, the removed record must never return. The test
-/// tries many combinations of surviving writes.
+/// record gets the first offset. After a power cut, the removed records must never reappear. The
+/// test tries many combinations of surviving writes.
 #[test]
 fn records_of_a_failed_write_never_reappear() {
     let mut cuts = 0;

@@ -64,7 +64,7 @@ fn the_back() {
             assert_eq!(log.offsets(), 0..end, "{how}");
             check(&log, 0..end);
             // New records get the offsets of the truncated records. The truncated records must
-            // never return.
+            // never reappear.
             let fresh = |offset: u64| {
                 format!("another record {offset}, in place of the one that was cut").into_bytes()
             };

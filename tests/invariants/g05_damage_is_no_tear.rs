@@ -146,7 +146,7 @@ fn garbage_after_the_last_frame_does_not_prevent_opening() {
     }
 }
 
-/// Shortens each store to the end of each frame, and to a position inside of a frame.
+/// Truncates each store at many positions: between frames, and inside frames.
 #[test]
 fn truncated_stores() {
     for subject in subjects() {
@@ -198,8 +198,8 @@ fn truncated_stores() {
     }
 }
 
-/// If a store is missing that the manifest lists, the log always reports damage. The records of all
-/// other stores can be read.
+/// If the manifest lists a store that does not exist, the log always reports damage. The records of
+/// all other stores can be read.
 #[test]
 fn removed_stores() {
     for subject in subjects() {
@@ -308,7 +308,7 @@ fn damage_to_each_byte_of_the_manifest_is_detected_or_harmless() {
                 match options(&disk.fork()).on_damage(policy).open(DIRECTORY) {
                     Ok(log) => {
                         // The changed byte has destroyed only the last edit. This edit is a Close,
-                        // a Seal or a Create. The log has the same records without this edit.
+                        // a Seal or a Create. Losing this edit does not change the log's records.
                         assert_eq!(log.offsets(), 0..subject.end, "{what}: silently another log");
                         never_wrong(&log, subject.end, &[], &what);
                     }

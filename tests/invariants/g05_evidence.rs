@@ -22,9 +22,9 @@ use crate::common::{
 };
 
 /// The first recovery finds eight records that are proven to be durable. The only proof is a
-/// watermark that exists only in the page cache. The recovery writes the proven end into the base
-/// of its copy, and then crashes. The crash loses the watermark. But the base of the copy still
-/// proves the eight records.
+/// watermark that exists only in the page cache. The recovery starts to copy the later records into
+/// a new store with base offset 8, and then crashes. The crash loses the watermark. But the base of
+/// the copy still proves that the eight records were durable.
 #[test]
 fn a_copy_left_by_a_crashed_recovery_proves_durability() {
     let mut leftovers = 0;
@@ -66,8 +66,8 @@ fn a_copy_left_by_a_crashed_recovery_proves_durability() {
     assert!(leftovers > 0, "no recovery left a copy that proves anything");
 }
 
-/// The log adds a store to the manifest before it writes the first frame to this store. So if the
-/// manifest does not list a store with frames, the manifest has lost an edit.
+/// The log adds a store to the manifest before it writes the first frame to this store. So if an
+/// unlisted store has frames, the manifest has lost an edit.
 #[test]
 fn frames_in_an_unlisted_store_prove_a_lost_manifest_edit() {
     let disk = SimDisk::new(1);
@@ -101,8 +101,7 @@ fn a_frame_with_an_unknown_lag_does_not_prove_durability() {
         let bytes = world.read_file(path(&store.name)).unwrap();
         let head = Head::parse(&bytes).unwrap();
         let seed = Seed::of_segment(&head.uuid, head.id);
-        // Create the state after a crash during a long write. Record 6 is torn, and record 7 is
-        // complete.
+        // Simulate a crash during a long write. Record 6 is torn, and record 7 is complete.
         let payload = content(7);
         let header =
             frame::Header { kind: Kind::Record, timed: false, length: payload.len() as u32, ordinal: 7, lag };
@@ -115,8 +114,8 @@ fn a_frame_with_an_unknown_lag_does_not_prove_durability() {
         if lag == Lag::NONE {
             check(&open(&world), 0..6);
         } else {
-            // Now the same frame says which records are durable. So the frame proves that record 6
-            // was durable.
+            // With this `lag`, the frame of record 7 says which records are durable. So the frame
+            // proves that record 6 was durable.
             let found = damage(options(&world).open(DIRECTORY));
             assert_eq!(found.offsets, Some(6..7));
         }
@@ -143,8 +142,8 @@ fn the_durability_proof_of_a_clean_close_survives_reopening() {
     }
 }
 
-/// Tests promise G5. The last frame of a file can end with zeros, and only zeros may follow this
-/// frame. Even then, a scan must find this frame after a gap.
+/// Tests promise G5. The last frame of a file comes after a gap. This frame ends with zeros, and
+/// the rest of the file is zeros too. A scan must still find this frame.
 #[test]
 fn a_frame_that_ends_in_zeros_is_found_after_a_gap() {
     let seed = Seed::of_segment(&[7; 16], 1);
@@ -191,8 +190,9 @@ fn a_frame_that_ends_in_zeros_is_found_after_a_gap() {
     }
 }
 
-/// Tests promise G5. On a real disk, the scan reads reserved space without the page cache. A frame
-/// far after a gap may exist only in the page cache. The scan must still find this frame.
+/// Tests promise G5. On a real disk, the scan bypasses the page cache when it reads reserved space.
+/// But a frame far after a gap might exist only in the page cache. The scan must still find this
+/// frame.
 #[test]
 fn a_frame_after_reserved_space_is_found_on_a_real_disk() {
     let dir = tempfile::tempdir().unwrap();
@@ -231,8 +231,8 @@ fn a_frame_after_reserved_space_is_found_on_a_real_disk() {
     }
 }
 
-/// Tests promise G5. Before the search, a scan looks for the last byte that is not zero. If a read
-/// fails at this time, the same bytes may be readable later. So the search must include these
+/// Tests promise G5. Before the search, a scan looks for the last byte that is not zero. Bytes that
+/// are unreadable during this first step may be readable later. So the search must include these
 /// bytes.
 #[test]
 fn temporarily_unreadable_bytes_are_searched_again() {
@@ -271,7 +271,8 @@ fn temporarily_unreadable_bytes_are_searched_again() {
 /// record was durable. The log writes this frame even if the records fill the store completely.
 #[test]
 fn a_mark_follows_the_last_record_even_in_a_full_store() {
-    // The first record has a different length in each run, so that some run fills the store exactly.
+    // The first record has a different length in each run, so that at least one run fills the store
+    // exactly.
     for first in (0..128).step_by(8) {
         let disk = SimDisk::new(1);
         let log = open(&disk);

@@ -1,6 +1,7 @@
 //! Tests G5 and G9 on a faulty device. The device reports success for every write and every sync.
 //! But the device loses one write, or writes the bytes to a wrong place. Such a device breaks
-//! assumption A1, so some promises do not hold. The following promises still hold:
+//! assumption A1 (synced data survives a crash), so some promises do not hold. The following
+//! promises still hold:
 //!
 //! - **Never wrong data.** A read returns an error, or a record that was submitted at this offset.
 //! - **A lost record is reported, if a later record was acknowledged.** The watermark of the later
@@ -38,8 +39,8 @@ impl Lie {
     }
 }
 
-/// Creates a device with small sectors. If a sector has only 8 bytes, a later write next to a lost
-/// write never repairs the lost bytes.
+/// Creates a device with sectors of `sector` bytes. With 8-byte sectors, two frames never share a
+/// sector. So writing the next frame cannot restore the bytes of a lost write by accident.
 fn device(seed: u64, sector: u64) -> SimDisk {
     let mut device = Capabilities::default();
     device.sector_bytes = sector;
@@ -77,8 +78,8 @@ impl History {
         bytes
     }
 
-    /// Runs random operations. The device loses or misdirects the write with the number `lied`. The
-    /// run ends without closing the log, as in a crash.
+    /// Runs random operations. The device loses or misdirects the n-th write, where n is `lied`.
+    /// The run ends without closing the log, as in a crash.
     fn run(seed: u64, disk: &SimDisk, lied: u64) -> History {
         let mut history = History::default();
         let mut dice = Dice::new(seed);
@@ -210,8 +211,8 @@ fn a_lost_or_misdirected_write_gives_no_wrong_data_or_hidden_proven_loss() {
 
 /// The device loses the write of one record. The test repeats this for each record. If a later
 /// record was acknowledged, the log must report the loss. The report can come when the log is
-/// opened, or when the lost record is read. If there is no later record, only the lost record is
-/// missing.
+/// opened, or when the lost record is read. If the last record is lost, all earlier records must
+/// still exist.
 #[test]
 fn a_lost_record_is_reported_if_a_later_one_proves_it_was_durable() {
     const RECORDS: u64 = 24;

@@ -337,7 +337,8 @@ fn no_append_is_acknowledged_while_an_fsync_error_is_pending() {
         let first = append();
         entered.recv().unwrap();
         let second = append();
-        // The second append must wait. If this append does not wait, it ends during this loop.
+        // The second append must block. If a bug lets it continue, this loop gives it time to
+        // finish.
         for _ in 0..50 {
             if second.is_finished() {
                 break;

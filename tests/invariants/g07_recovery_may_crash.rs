@@ -1,5 +1,5 @@
-//! Promise G7: a recovery may crash at any moment, any number of times. The next successful
-//! recovery finds the same records and named values as without these crashes.
+//! Promise G7: a recovery may crash at any moment, any number of times. These crashes do not change
+//! which records and named values the next successful recovery finds.
 //!
 //! These tests fail if:
 //!
@@ -35,7 +35,7 @@ fn crashed() -> Vec<(SimDisk, u64)> {
 }
 
 /// Crashes the recovery at every step, with every kind of loss. Then crashes the next recovery too.
-/// All durable records must survive. The log must not contain any unknown record.
+/// All durable records must survive. The log must contain only records that the test appended.
 #[test]
 fn records_survive_two_nested_recovery_crashes_at_every_step() {
     let mut recoveries = 0u32;

@@ -19,7 +19,8 @@ use crate::common::{DIRECTORY, options};
 use crate::support::dice::Dice;
 use crate::support::neighbour::Neighbour;
 
-/// A writer, its durable records, and a follower that was opened once.
+/// A writer, its durable records, and a follower. The follower uses a read-only log that is never
+/// reopened.
 struct Pair {
     disk: SimDisk,
     durability: Durability,

@@ -234,7 +234,7 @@ fn a_store_full_of_headers_is_searched_in_bounded_work() {
     assert!(world.steps() - before < 2_000, "{} calls for 2 MiB", world.steps() - before);
 }
 
-/// Logs whose first offset is near a limit of `u64`.
+/// Tests logs whose first offset is near an integer limit, such as `u64::MAX`.
 #[test]
 fn offsets_near_integer_limits_do_not_panic() {
     for first in [u64::MAX, u64::MAX - 1, u64::MAX - 3, 1 << 63, u64::from(u32::MAX) - 2] {

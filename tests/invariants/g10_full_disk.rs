@@ -158,8 +158,8 @@ fn truncating_frees_space() {
             let front = end - 10;
             log.truncate_front(front)
                 .unwrap_or_else(|error| panic!("{pages} pages: truncate_front on a full disk: {error}"));
-            // Appends may still fail for lack of space. The log first uses freed space as a reserve
-            // for the manifest and for the next segment.
+            // The log reserves a part of the freed space for the manifest and the next segment.
+            // Appends must still succeed.
             check(&log, front..end);
             append(&log, 5);
             for loss in [Loss::Nothing, Loss::Everything] {
@@ -218,7 +218,7 @@ fn metadata_on_a_full_disk() {
 }
 
 /// With `Durability::Always`, a failed write affects only the records in this write. The log
-/// removes these records and continues. The removed records must never return.
+/// removes these records and continues. The removed records must never reappear.
 #[test]
 fn a_failed_write_fails_its_group_only() {
     for nth in 1..90 {
@@ -229,11 +229,11 @@ fn a_failed_write_fails_its_group_only() {
         for _ in 0..40 {
             let next = log.offsets().end;
             // This record has the same length as the real record at this offset, but other bytes.
-            // So the test notices if a failed record returns.
+            // So the test notices if the record of a failed append reappears.
             let real = content(next);
             match log.append(vec![b'!'; real.len().max(1)]) {
-                // The fault has hit the manifest edit of the truncation. Such a fault poisons the
-                // log. Another test covers this case.
+                // The injected error happened while `truncate_back` wrote to the manifest. This
+                // error poisons the log. Another test covers this case.
                 Ok(_) if log.truncate_back(next).is_err() => break,
                 Ok(_) => {}
                 Err(Error::Poisoned { .. }) => break,
@@ -274,8 +274,8 @@ fn a_failed_append_is_removed_and_its_offset_is_reused() {
             let failed = log.append(vec![b'!'; 150]);
             disk.clear_faults();
             match failed {
-                // The fault did not hit the record. The fault hit the preparation or the start of a
-                // segment. Skip this case.
+                // The fault did not hit the record. The fault happened while the log prepared or
+                // started a segment. Skip this case.
                 Ok(_) | Err(Error::Poisoned { .. }) => continue,
                 Err(_) => {}
             }
@@ -374,7 +374,8 @@ fn interruptions_everywhere() {
     }
 }
 
-/// Some writes accept only a part of their bytes. The log must then write the remaining bytes.
+/// In a short write, the disk accepts only some of the bytes. The log must then write the remaining
+/// bytes.
 #[test]
 fn short_writes_everywhere() {
     for seed in 0..20 {

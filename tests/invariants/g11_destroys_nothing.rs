@@ -51,8 +51,8 @@ fn nothing_is_gone(before: &SimDisk, now: &SimDisk, end: u64, what: &str) {
     }
 }
 
-/// Checks that every removed byte still exists. The report must say in which file the byte is.
-/// Returns the number of removed ranges.
+/// Checks that the bytes that recovery removed from the log still exist in a file. The recovery
+/// report must name this file. Returns the number of removed ranges.
 fn cuts_are_kept(before: &SimDisk, now: &SimDisk, log: &stonelog::Log, what: &str) -> usize {
     for cut in &log.recovery().cut {
         let was = before.read_file(path(&cut.file)).unwrap();

@@ -2,7 +2,8 @@
 //! these records are lost. Usually, at most 1 MiB is lost. If more than 1 MiB is waiting in memory,
 //! the log writes the records to the file, even if nobody calls `sync`.
 //!
-//! If no thread writes the records, the first test never ends. These tests do not measure time.
+//! The first test waits for this write, and hangs if the write never happens. These tests do not
+//! measure time.
 
 use stonelog::Durability;
 use stonelog::disk::Background;
@@ -11,8 +12,8 @@ use stonelog::disk::sim::SimDisk;
 use crate::common::{DIRECTORY, options};
 
 const RECORD: [u8; 500] = [7; 500];
-/// The total size of this many records is between 1 MiB and 1.5 MiB. Above 1 MiB, the background
-/// thread writes the records. Above 1.5 MiB, an append writes the records itself.
+/// Enough records to fill between 1 MiB and 1.5 MiB. Above 1 MiB, the background thread writes the
+/// records. Above 1.5 MiB, an append writes the records itself.
 const SOME_MORE_THAN_A_PIECE: u64 = 2200;
 
 #[test]

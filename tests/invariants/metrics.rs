@@ -1,5 +1,5 @@
-//! Tests the metrics. docs/OPERATIONS.md lists their names. The value of each metric must match the
-//! work of the log.
+//! Tests the metrics. docs/OPERATIONS.md lists their names. The value of each metric must match
+//! what the log really did.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

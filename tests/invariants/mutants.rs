@@ -1,5 +1,5 @@
-//! A mutant is a deliberate bug in the log's engine. Checks that the tests of the promises catch
-//! every mutant.
+//! Checks that the tests in `tests/invariants` catch every mutant. A mutant is a deliberate bug in
+//! the log's engine.
 
 use crate::support::mutants::{self, Suite};
 

@@ -1,6 +1,6 @@
 //! Tests G1, G5 and G9 when a log is opened. The tests check which files the log trusts, which
-//! files it rebuilds, and when it returns an error. The tests also check how little the log reads
-//! after a clean close.
+//! files it rebuilds, and when it returns an error. The tests also check that reopening after a
+//! clean close reads only a little data.
 //!
 //! These tests fail if:
 //!
@@ -304,8 +304,8 @@ fn opening_does_not_change_unrelated_files() {
     assert!(stores(&disk).len() >= 2);
 }
 
-/// With `Durability::Manual`, the log syncs by itself after every 16 MiB. So at most 16 MiB and one
-/// more group are unsynced. This limit keeps the recovery after a crash short.
+/// With `Durability::Manual`, the log syncs by itself after every 16 MiB. If more than 64 MiB are
+/// unsynced, `append` waits for a sync. This limit keeps the recovery after a crash short.
 #[test]
 fn manual_mode_syncs_automatically_to_limit_unsynced_bytes() {
     let directory = tempfile::tempdir().unwrap();
@@ -356,7 +356,7 @@ fn a_thousand_tickets_need_few_fsyncs() {
 }
 
 /// An async task awaits a ticket, and no other thread waits for the same commit. The task must
-/// still finish, even on a disk without threads. On such a disk, nothing can wake the task later.
+/// still finish, even if the log has no background threads that could wake it later.
 #[test]
 fn an_awaited_ticket_never_sleeps_for_ever() {
     for seed in 0..20 {

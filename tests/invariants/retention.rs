@@ -1,6 +1,6 @@
-//! Tests retention. The log deletes exactly the records that exceed a limit. The limits work on an
-//! idle log and on a full disk too. The log keeps records that a consumer still needs, up to the
-//! limits of this consumer.
+//! Tests retention. The log deletes exactly as many records as the retention limits require. The
+//! limits work on an idle log and on a full disk too. The log keeps records that a consumer still
+//! needs, unless they exceed a limit such as `max_held_bytes`.
 
 use std::time::Duration;
 

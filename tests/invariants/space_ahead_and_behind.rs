@@ -18,8 +18,8 @@ use crate::common::{DIRECTORY, after, killed, no_space, options, path, poisoned,
 use crate::support::gated::Gated;
 use crate::support::losses;
 
-/// Each segment has room for several groups of a few KiB. So the log reserves space by writing
-/// zeros.
+/// Each segment has room for several groups of a few KiB. In segments of this size, the log
+/// reserves space by writing zeros.
 fn roomy(disk: &SimDisk) -> Options {
     options(disk).segment_bytes(160 << 10)
 }
@@ -98,8 +98,8 @@ fn a_reservation_overwrites_no_record() {
             }
             log.sync().unwrap();
         });
-        // The appender must wait for the reservation. If the appender does not wait, it ends during
-        // this loop.
+        // The appender must wait for the reservation. If a bug lets the appender continue, this
+        // loop gives it time to finish.
         for _ in 0..50 {
             if appender.is_finished() {
                 break;
@@ -172,9 +172,8 @@ fn sealing_a_store_frees_its_unused_space() {
     assert!(trimmed + 2 >= sealed.len(), "{trimmed} of {} sealed stores were trimmed", sealed.len());
 }
 
-/// Background tasks delete the files of removed segments. If such a task has not run yet, other
-/// operations delete the files. These operations are an append on a full disk, closing the log, and
-/// opening the log again.
+/// Background tasks delete the files of removed segments. If such a task has not run yet, the log
+/// deletes the files when it is closed or reopened. An append on a full disk also deletes them.
 #[test]
 fn dropped_files_go() {
     for seed in 0..16 {
@@ -219,10 +218,9 @@ fn dropped_files_go() {
     }
 }
 
-/// After a truncation has removed a segment, the next append can use the space of this segment. The
-/// next append can use this space even if the segment was sealed just before. In an old version, a
-/// background task could still have the deleted file open, to shorten it. Then the deleted file
-/// still used space.
+/// After a truncation has removed a segment, the next append can use the space of this segment.
+/// This is true even for a segment that was just sealed. In an old version, the background task
+/// that shortens stores could keep the deleted file open. Then the deleted file still used space.
 #[test]
 fn a_dropped_store_that_was_just_sealed_holds_no_space() {
     for seed in 0..24 {
@@ -248,8 +246,8 @@ fn a_dropped_store_that_was_just_sealed_holds_no_space() {
 }
 
 /// If there is no space for a change of the manifest, the log deletes the files of removed segments
-/// and tries again. Opening the log needs space for a new manifest. If there would be too little
-/// space for this new manifest, the log deletes the files too.
+/// and tries again. The log also reserves space for the manifest that the next `open` will write.
+/// If the disk is too full for this reservation, the log first deletes the same files.
 #[test]
 fn space_of_dropped_segments_is_available_for_the_next_manifest() {
     for seed in 0..24 {
@@ -337,7 +335,7 @@ fn files_deleted_by_recovery_are_closed_later() {
 #[test]
 fn files_deleted_by_recovery_are_closed_when_the_disk_is_full() {
     for seed in 0..16 {
-        // The disk has room for the copy and the manifests, but for nothing else.
+        // The disk has room only for the manifests and for the records that the recovery copies.
         let full = || {
             let (disk, next) = killed_with_a_tail(seed, Some(2 << 20));
             let log = roomy(&disk).open(DIRECTORY).unwrap();
@@ -402,15 +400,15 @@ fn opening_does_not_need_the_space_of_deleted_open_files() {
 }
 
 /// Opening a log reserves space for the next manifest. If there is too little space for this
-/// reservation, the log closes all deleted files at once.
+/// reservation, the log immediately closes all deleted files to free their space.
 #[test]
 fn deleted_files_are_closed_at_once_if_the_manifest_reservation_fails() {
     let (mut with, mut without) = (0, 0);
     for seed in 0..4 {
         for nth in 1..12 {
             let (disk, _) = killed_with_a_tail(seed, None);
-            // The log makes two attempts to reserve this space. First the log asks for the usual
-            // size, and then for the smallest possible size. Make both attempts fail.
+            // The log makes two attempts to reserve space for the next manifest. First the log asks
+            // for the usual size, and then for the smallest possible size. Make both attempts fail.
             disk.inject(Fault::storage_full(Operation::Reserve, nth));
             disk.inject(Fault::storage_full(Operation::Reserve, nth + 1));
             let log = roomy(&disk).open(DIRECTORY).unwrap();

@@ -65,7 +65,7 @@ fn timestamps_stay_monotonic_when_the_clock_goes_back() {
     append_at(&disk, &log, 50_000, 3);
     append_at(&disk, &log, 10_000, 3);
     assert_eq!(log.written_at(5).unwrap(), Some(millis(50_000)), "the time of the last record");
-    // Open the log again, so that it must read the last time from the files.
+    // Open the log again, so that it must read the latest timestamp from the files.
     for crashed in [false, true] {
         let disk = if crashed { killed(&disk) } else { disk.fork() };
         if !crashed {

@@ -26,8 +26,8 @@ fn a_value_becomes_visible_when_it_is_durable() {
     assert_eq!(open(&after(&disk, Loss::Nothing)).meta("key").unwrap().unwrap(), b"last");
 }
 
-/// A truncation also changes a named value. After a crash, either both changes have happened, or no
-/// change has happened.
+/// One `Change` truncates the log and also changes a named value. After a crash, either both
+/// changes have happened, or no change has happened.
 #[test]
 fn a_truncation_with_a_value_change_is_atomic() {
     let truncations = [

@@ -17,7 +17,7 @@ use crate::model::{Model, walk};
 use crate::record::Name;
 use crate::scratch::Scratch;
 
-/// The parent process also appends records. These records contain this thread number.
+/// The thread number that the parent process uses when it appends records.
 const PARENT: u32 = 99;
 
 /// Counts how often the log was opened in each state. The counts show that the test covers all

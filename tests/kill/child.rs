@@ -34,8 +34,8 @@ const THREADS: u32 = 4;
 /// truncates the log while no other thread works.
 pub const MAIN: u32 = 50;
 
-/// Each time that a child opens the log, the child takes a new number. The name of every record
-/// begins with this number. So each record has a unique name.
+/// A counter that gives a child a new number each time the child opens the log. The name of every
+/// record begins with this number. So each record has a unique name.
 #[derive(Debug, Default)]
 pub struct Lives(u32);
 
@@ -79,7 +79,8 @@ pub fn command(directory: &Path, life: u32, seed: u64, work: Work) -> Command {
 
 /// Sends a message to the parent. If the parent has ended, this process ends too.
 fn say(said: Said) {
-    // The test harness may have printed the start of a line. The first line feed ends this line.
+    // The test harness may have printed the start of a line. The leading `\n` ends that unfinished
+    // line.
     if std::io::stdout().lock().write_all(format!("\n@{said}\n").as_bytes()).is_err() {
         std::process::exit(0);
     }
@@ -119,7 +120,7 @@ pub fn options(dice: &mut Dice) -> Options {
     Options::new().segment_bytes(segment_bytes).read_mode(mode).on_damage(DamagePolicy::Refuse)
 }
 
-/// Looks at the directory, and returns the phase that begins when the log is opened.
+/// Predicts the phase for the next opening of the log: `Begin`, `Reopen` or `Recover`.
 pub fn phase_of_opening(directory: &Path) -> Phase {
     match manifest::read(&OsDisk, directory) {
         Ok(Reading::Whole { state, .. }) if state.closed.is_some() => Phase::Reopen,
@@ -194,8 +195,8 @@ fn wait_for_the_end() {
     let _ = std::io::stdin().read_line(&mut String::new());
 }
 
-/// Truncates the log. No other thread may append at the same time. With appends at the same time,
-/// the parent could not know the right result.
+/// Truncates the log. No other thread may append at the same time. Otherwise, the parent would not
+/// know which records to expect.
 fn change_alone(log: &Log, dice: &mut Dice) {
     let offsets = log.offsets();
     if dice.one_in(2) {
@@ -244,8 +245,8 @@ impl Worker<'_> {
         }
     }
 
-    /// Returns the result of a call. Returns `None` if the disk is full and this kind of work
-    /// allows a full disk.
+    /// Returns the result of a call. Returns `None` if the disk is full and `self.work` allows this
+    /// error.
     fn unless_full<T>(&self, result: stonelog::Result<T>, doing: &str) -> Option<T> {
         match result {
             Err(Error::NoSpace { .. }) if self.work != Work::Cycles => {

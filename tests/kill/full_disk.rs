@@ -1,10 +1,10 @@
 //! Tests G10 on real filesystems. The disk gets full while a process uses the log. Some tests kill
 //! this process.
 //!
-//! If there is no space for a record, the append returns `NoSpace`, and the log does not use the
-//! offset. Accepted records survive a kill. Usually, the log can be opened on the full disk. There
-//! is one exception: truncations or changes of named values may have used the reserved space. Such
-//! a log can be opened when there is space again. A full disk never poisons the log.
+//! If there is no space for a record, the append returns `NoSpace`, and the offset stays free for
+//! the next record. Accepted records survive a kill. Usually, the log can be opened on the full
+//! disk. Opening can fail only if truncations or changes of named values have used up the reserved
+//! space. Such a log can be opened when there is space again. A full disk never poisons the log.
 //!
 //! The tests use a small tmpfs, a small ext4, and the directory in the environment variable
 //! STONELOG_SMALL_DISK. The filesystems tmpfs and ext4 need space for different things. These two
@@ -47,7 +47,7 @@ fn a_full_ext4() {
 #[test]
 fn a_full_disk_provided_by_the_user() {
     // On most machines, the other tests of this module run, and this test is not necessary. So if
-    // the variable is not set, do not report a skipped test.
+    // `STONELOG_SMALL_DISK` is not set, do not report a skipped test.
     let Some(small) = std::env::var_os("STONELOG_SMALL_DISK").map(PathBuf::from) else { return };
     let size = fs2::total_space(&small).unwrap();
     assert!(size <= MOST_SMALL_DISK, "STONELOG_SMALL_DISK has {size} bytes: too large to be filled");
@@ -89,7 +89,8 @@ fn fill(model: &mut Model, log: &Log, thread: u32) {
     }
 }
 
-/// Uses one handle on a full disk. Appends, truncates, changes named values, and then frees space.
+/// Uses a log on a full disk, without a child process. Appends, truncates, changes named values,
+/// and then frees space.
 fn one_process(scratch: &Scratch, place: &Path, free: u64, durability: Durability) {
     let filler = Filler::leaving(place, free);
     let open = || stonelog::Options::new().segment_bytes(16 << 10).durability(durability).open(scratch.log());
@@ -103,8 +104,8 @@ fn one_process(scratch: &Scratch, place: &Path, free: u64, durability: Durabilit
 
     // Close the log and open it again on the full disk.
     log.close().unwrap_or_else(|error| panic!("closing on the full disk: {error}"));
-    // A closed handle can still read, so it keeps its files open. Deleted files need space while
-    // they are open. So drop the closed handle.
+    // A closed handle can still read, so it keeps its files open. A deleted file still occupies
+    // disk space while it is open. So drop the closed handle.
     drop(log);
     let log = open().unwrap_or_else(|error| panic!("opening on the full disk: {error}"));
     model.check(&log).unwrap();
@@ -128,7 +129,7 @@ fn one_process(scratch: &Scratch, place: &Path, free: u64, durability: Durabilit
     model.hear(&Said::Back { end: cut, step: crate::said::Step::Done }).unwrap();
     model.check(&log).unwrap();
 
-    // When there is space again, the same handle continues.
+    // When there is space again, appends succeed without reopening the log.
     filler.give_back();
     for number in 0..50 {
         model
@@ -165,7 +166,7 @@ fn killed_while_full(place: &Path, keep: Option<PathBuf>, seed: u64, kind: &str)
         let scratch = Scratch::on(place, keep.clone(), seed, REPLAY);
         let mut model = Model::default();
         tally.rounds += 1;
-        // Run two rounds. In the second round, the log has already been on a full disk.
+        // Fill the disk twice, to also test a log that has run out of space before.
         let mut lives = Lives::default();
         for _ in 0..2 {
             let work = if dice.one_in(2) { Work::Fill } else { Work::FillWithChanges };
@@ -220,7 +221,8 @@ fn kill_when_full(
         let Some((_, said)) = running.next()? else { return Err("the child ended by itself".to_string()) };
         model.hear(&said)?;
         full |= matches!(said, Said::NoSpace { .. });
-        // If a child cannot open the log on the full disk, it sends this message and waits.
+        // If a child cannot open the log on the full disk, its main thread sends `NoSpace` and
+        // waits.
         let waits = matches!(said, Said::NoSpace { thread: child::MAIN });
         if waits || (full && after == 0) {
             break;

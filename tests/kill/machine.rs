@@ -3,8 +3,7 @@
 //!
 //! The test runs in two processes. The outer process checks what the machine allows. Then the outer
 //! process creates a mount namespace, and mounts the filesystem in this namespace. Finally, the
-//! outer process starts the inner process in the namespace. The inner process runs the same test
-//! again.
+//! outer process starts the inner process in the namespace. The inner process runs the actual test.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -48,8 +47,7 @@ pub fn run_in(filesystem: Filesystem, megabytes: u64, inner: &str, hint: &str) {
     let mut command = in_namespace(&mount);
     command.arg(exe).args([inner, "--exact", "--ignored", "--nocapture", "--test-threads=1"]);
     command.env(DIRECTORY, &directory).env(KEEP, kept.path()).env(KIND, format!("{filesystem:?}"));
-    // The inner test prints its messages on standard error. So the standard output of this test is
-    // not needed.
+    // The inner test prints its messages on standard error. So its standard output is not needed.
     let status = command.stdout(Stdio::null()).status().unwrap();
     if !status.success() {
         panic!("{inner} on {filesystem:?} failed ({status}), see above; kept: {}", kept.keep().display());

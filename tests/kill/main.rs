@@ -1,5 +1,5 @@
-//! Kills a real process with `kill -9` in every phase of its work. Other tests use full disks, and
-//! disks that stop.
+//! Kills a real process with `kill -9` in every phase of its work. Some tests also fill the disk,
+//! or simulate a power cut.
 //!
 //! The parent process starts this test binary again, as a child process. The child works on a log.
 //! Before each call on the log, the child announces the call through a pipe. The child also reports
@@ -22,12 +22,12 @@
 //! - [`full_disk`]: the process gets SIGKILL on a filesystem without free space.
 //! - [`power`]: the filesystem stops and loses unsynced data, as in a power cut.
 //!
-//! These tests do not cover torn or reordered sectors. tests/worlds covers such sectors with a
-//! simulated disk. The tests in [`full_disk`] and [`power`] need a mount namespace. If the machine
-//! does not allow mounts, these tests are skipped with a message.
+//! These tests do not cover torn or reordered sectors. The tests in `tests/worlds` cover such
+//! sectors with a simulated disk. The tests in [`full_disk`] and [`power`] need a mount namespace.
+//! If the machine does not allow mounts, these tests are skipped with a message.
 //!
-//! To run more rounds, use `STONELOG_KILL_ROUNDS=500 cargo test --test kill`. The ignored tests in
-//! [`rounds`] run for ten minutes on each filesystem. `STONELOG_KILL_SEED` repeats the random
+//! To run more rounds, use `STONELOG_KILL_ROUNDS=500 cargo test --test kill`. The `#[ignore]` tests
+//! in [`rounds`] run for ten minutes on each filesystem. `STONELOG_KILL_SEED` repeats the random
 //! choices of a run, but not its timing. `STONELOG_SMALL_DISK` can contain the path of a small
 //! filesystem. The tests fill this filesystem. If a test fails, its files are kept.
 

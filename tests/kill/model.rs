@@ -2,8 +2,8 @@
 //! children.
 //!
 //! Acknowledged records must exist. Records that were only submitted may exist or not. The records
-//! of each thread must be in order. The log must not contain any other record. If the log returns a
-//! record after it was opened, this record counts as acknowledged (G7).
+//! of each thread must be in order. The log must not contain any other record. If the reopened log
+//! returns a record, this record counts as acknowledged (G7).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +17,8 @@ use crate::said::{Said, Step};
 pub struct Model {
     /// Records that must exist.
     pub there: BTreeMap<u64, Name>,
-    /// The number of records that a thread has submitted since the log was opened. The key has the
-    /// fields `life` and `thread` of the records.
+    /// The number of records that a thread has submitted since the log was opened. The map key is
+    /// `(life, thread)`, as in `Name`.
     tried: BTreeMap<(u32, u32), u32>,
     /// The first offset of the log after all acknowledged truncations.
     pub front: u64,
@@ -80,11 +80,11 @@ impl Model {
             Said::Front { offset, step: Step::Tried } => {
                 self.fronts_tried.insert(*offset);
             }
-            // The truncation may have started before the disk stopped. Then later appends may also
-            // be on disk.
+            // The truncation may have started before the disk stopped. In this case, records
+            // appended after the truncation may also be on disk.
             Said::Back { end, step: Step::Tried | Step::Done } => {
-                // The end of the log before the truncation is unknown. So remove all records after
-                // the truncation from the model.
+                // The end of the log before the truncation is unknown. So the model drops all
+                // records at offset `end` or higher.
                 self.cut_back((*end).min(self.end));
             }
             Said::Meta { key, value, step: Step::Tried } => {
@@ -95,8 +95,8 @@ impl Model {
         }
     }
 
-    /// Call this function before a thread appends records. The numbers of these records are lower
-    /// than `below`.
+    /// Call this function before a thread appends records. `below` is the exclusive upper bound of
+    /// their record numbers.
     pub fn tries(&mut self, life: u32, thread: u32, below: u32) {
         let tried = self.tried.entry((life, thread)).or_default();
         *tried = below.max(*tried);

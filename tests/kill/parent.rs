@@ -1,8 +1,8 @@
 //! Decides when to kill the child, and kills it.
 //!
-//! The parent waits until the child begins the chosen phase. Then the parent waits for a random
-//! part of the phase's usual duration, and sends SIGKILL. After the kill, the parent reads the pipe
-//! to the end. If the child began a phase and did not end it, the kill interrupted this phase.
+//! The parent waits until the child begins the chosen phase. Then the parent waits a random
+//! fraction of the phase's usual duration, and sends SIGKILL. After the kill, the parent reads the
+//! pipe to the end. If the child began a phase and did not end it, the kill interrupted this phase.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
@@ -37,8 +37,8 @@ impl Running {
         Running { child, says }
     }
 
-    /// Returns the next message, and the time at which it came. Returns `None` at the end of the
-    /// pipe.
+    /// Returns the next message, and the time at which it came. Returns `None` when the pipe
+    /// reaches EOF.
     pub fn next(&self) -> Result<Option<(Instant, Said)>, String> {
         match self.says.recv_timeout(SILENCE) {
             Ok((when, said)) => Ok(Some((when, said.parse()?))),

@@ -1,4 +1,4 @@
-//! The phases of the child's work. A kill can interrupt every phase.
+//! The phases of the child's work. The parent can kill the child in any phase.
 //!
 //! The child sends one message right before a call, and another message right after the call. So
 //! the parent can kill the child during the call. If you add a phase, add a line to [`PHASES`], and
@@ -31,8 +31,8 @@ pub enum Phase {
     Close,
 }
 
-/// Each row has a phase, its name, and a number n. The kill comes at the latest when the child runs
-/// this phase for the n-th time.
+/// Each row has a phase, its name, and a number n. The child is killed during one of its first n
+/// runs of this phase.
 const PHASES: [(Phase, &str, u64); 13] = [
     (Phase::Begin, "begin", 1),
     (Phase::Recover, "recover", 1),
@@ -54,7 +54,8 @@ impl Phase {
         PHASES.iter().map(|(phase, _, _)| *phase).collect()
     }
 
-    /// Returns the number n of this phase from [`PHASES`].
+    /// Returns the maximum number of times that the child runs this phase before the kill. See
+    /// [`PHASES`].
     pub fn occurrences(self) -> u64 {
         PHASES.iter().find(|(phase, _, _)| *phase == self).map_or(1, |(_, _, most)| *most)
     }

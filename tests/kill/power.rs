@@ -76,8 +76,8 @@ impl Switch {
 
 impl Drop for Switch {
     fn drop(&mut self) {
-        // End the script. The script has a directory of the filesystem open. So the filesystem
-        // cannot be unmounted while the script runs.
+        // End the script. The script holds an open directory handle on the filesystem. So the
+        // filesystem cannot be unmounted while the script runs.
         drop(self.child.stdin.take());
         let _ = self.child.wait();
     }
@@ -141,8 +141,7 @@ fn inside() {
         let stopped = |running: &mut Running| {
             stopping.set(Some(Instant::now()));
             switch.stop(flags)?;
-            // Wait a moment, so that the child can get an error and end. If the child is still
-            // running, the next line kills the child.
+            // Wait a moment, so that the child can get an error and end.
             std::thread::sleep(Duration::from_millis(dice.below(5)));
             let _ = running.kill();
             Ok(())

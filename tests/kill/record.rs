@@ -11,7 +11,7 @@ use crate::dice::Dice;
 /// The name of a record. All bytes of the record are computed from this name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Name {
-    /// Each time that a child opens the log, it takes a higher number. Each record contains the
+    /// A child increases this number each time that it opens the log. Each record contains the
     /// number that the child had when it appended the record.
     pub life: u32,
     pub thread: u32,

@@ -113,7 +113,7 @@ impl Rounds {
         self.tally.acknowledged += std::mem::take(&mut self.model).acknowledged;
     }
 
-    /// Starts a child and tries to kill it in this phase.
+    /// Starts a child and tries to kill it during `phase`.
     fn run_and_kill(&mut self, phase: Phase) -> Result<(), String> {
         self.tally.rounds += 1;
         let aim = Aim::at(phase, &mut self.dice);
@@ -131,12 +131,12 @@ impl Rounds {
     }
 
     /// Kills a child in this phase. If `looks` is true, this process then checks the log. If
-    /// `looks` is false, the next child opens the log first.
+    /// `looks` is false, this process leaves the log unopened for the next child.
     fn round(&mut self, phase: Phase, looks: bool) -> Result<(), String> {
         match phase {
             Phase::Begin => self.begin_anew(),
-            // The phase `Recover` needs a log that must recover. If the kill came before the first
-            // record, or after the log was closed, there is nothing to recover. Then try again.
+            // The phase `Recover` needs a crashed log. If the kill came before the first record, or
+            // after the log was closed, there is nothing to recover. Then try again.
             Phase::Recover => {
                 while child::phase_of_opening(&self.scratch.log()) != Phase::Recover {
                     self.run_and_kill(Phase::Append)?;
@@ -204,8 +204,8 @@ fn a_killed_process_loses_nothing_that_was_acknowledged() {
     );
 }
 
-/// Kills children at random moments, for ten minutes or for `STONELOG_MINUTES`. The log is on a
-/// filesystem of this kind.
+/// Kills child processes at random moments, with the log on `filesystem`. Runs for ten minutes,
+/// unless `STONELOG_MINUTES` sets another duration.
 fn ten_minutes_on(filesystem: Filesystem) {
     run_in(filesystem, 320, "rounds::inside", "run as root, with loop devices and the mkfs programs");
 }

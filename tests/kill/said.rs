@@ -14,12 +14,12 @@ use crate::record::Name;
 /// A message from the child.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Said {
-    /// This thread begins this phase.
+    /// `thread` begins `phase`.
     In {
         thread: u32,
         phase: Phase,
     },
-    /// This thread has ended this phase, because the call has returned.
+    /// `thread` has finished `phase`: its call has returned.
     Out {
         thread: u32,
         phase: Phase,

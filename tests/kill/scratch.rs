@@ -63,7 +63,7 @@ impl Drop for Scratch {
 }
 
 fn copy_all(from: &Path, to: &Path) {
-    // The child was killed before it created the directory.
+    // The child may have been killed before it created the directory.
     let Ok(entries) = std::fs::read_dir(from) else { return };
     std::fs::create_dir_all(to).unwrap();
     for entry in entries.map(Result::unwrap) {

@@ -12,7 +12,7 @@ pub struct Filler {
 }
 
 impl Filler {
-    /// Fills the disk until about this many bytes are free.
+    /// Fills the disk until only about `free` bytes are left.
     pub fn leaving(place: &Path, free: u64) -> Filler {
         let filler = Filler { path: place.join("filler") };
         let file = File::create(&filler.path).unwrap();

@@ -37,8 +37,7 @@ type Answer<T> = object_store::Result<T>;
 type Request<'a, T> = Pin<Box<dyn Future<Output = Answer<T>> + Send + 'a>>;
 type Answers<T> = Pin<Box<dyn Stream<Item = Answer<T>> + Send>>;
 
-/// The number of the request that fails, and the number of requests so far. The first request has
-/// the number 1.
+/// Counts the requests, and says which request must fail. The first request has the number 1.
 #[derive(Debug, Default)]
 struct Faults {
     requests: AtomicU64,
@@ -252,8 +251,8 @@ fn only_new_files_are_uploaded() {
     assert!(matches!(outcome, Err(Error::OutOfRange { offset: 101, .. })), "{outcome:?}");
 }
 
-/// Each request of a backup fails once. The test tries two kinds of failure: the request is not
-/// executed, or only its answer is lost.
+/// Repeats a backup, and makes a different request fail each time. The test tries two kinds of
+/// failure: the request is not executed, or only its answer is lost.
 #[test]
 fn any_request_of_a_backup_may_fail() {
     let disk = SimDisk::new(1);
@@ -288,8 +287,8 @@ fn any_request_of_a_backup_may_fail() {
     }
 }
 
-/// Each request of a restore fails once. After the failure, the directory cannot be opened as a
-/// log. The next restore continues the work of the failed restore.
+/// Repeats a restore, and makes a different request fail each time. After the failure, the
+/// directory cannot be opened as a log. The next restore continues the work of the failed restore.
 #[test]
 fn any_request_of_a_restore_may_fail() {
     let (disk, store) = (SimDisk::new(1), Arc::new(InMemory::new()));
@@ -338,8 +337,9 @@ fn conflicting_backup_writers_are_detected() {
     assert!(matches!(outcome, Err(Error::BackupRefused { .. })), "{outcome:?}");
     assert_eq!(newest(&store), Some(0..60));
 
-    // A restored log gets new records, and makes a backup at the same place. After that, the
-    // backups at this place belong to the restored log. So a backup of the original log is refused.
+    // A restored log gets new records, and is backed up to the same location as the original log.
+    // After that, this location belongs to the restored log. So a backup of the original log is
+    // refused.
     backups.restore("/copy", Some(45)).unwrap();
     let copy = options(&disk).open("/copy").unwrap();
     append(&copy, 25);

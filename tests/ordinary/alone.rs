@@ -9,8 +9,8 @@ const PLACE: &str = "STONELOG_ORDINARY_PLACE";
 
 /// Runs `body` in a new process of this test binary. The process gets an empty directory.
 ///
-/// The test function runs in the old process and in the new process. So a test must call this
-/// function once, and do nothing else.
+/// The calling test runs in both the parent and the child process. So a test must call `alone`
+/// once, and do nothing else.
 pub fn alone<F: FnOnce(&Path)>(body: F) {
     match place::<F>() {
         Some(place) => body(&place),
@@ -29,7 +29,7 @@ pub fn place<F>() -> Option<PathBuf> {
 }
 
 /// Runs `command`, which starts this test binary. The new process runs only the test that contains
-/// the closure `F`. Waits until the new process has ended.
+/// the closure `F`. This function waits until the new process has ended.
 ///
 /// # Panics
 /// Panics if the test fails in the other process.

@@ -54,7 +54,7 @@ impl History {
     }
 
     /// Checks that every acknowledged record is at its offset. A record may be missing only if a
-    /// `truncate_back` ended after the append of this record had begun. Returns all records.
+    /// `truncate_back` ran during or after its append. Returns all records.
     fn check(&self, log: &Log) -> BTreeMap<u64, (u64, u64)> {
         let found: BTreeMap<u64, (u64, u64)> =
             log.records(..).map(Result::unwrap).map(|record| (record.offset(), check(&record))).collect();

@@ -1,11 +1,11 @@
-//! An fsync of an index fails. The same error of the disk may have lost data in other files.
+//! An fsync of an index fails. Other files may have lost data too, because of the same disk error.
 
 use std::sync::Arc;
 
 use stonelog::disk::sim::{Fault, Operation, SimDisk};
 use stonelog::{Error, Log, Options};
 
-/// Appends until the log has written an index, or until an append fails.
+/// Appends enough records to make the log write an index. Stops if an append fails.
 fn append(disk: &SimDisk) -> (Log, Option<Error>) {
     let log = Options::new().disk(Arc::new(disk.clone())).segment_bytes(4096).open("/log").unwrap();
     let failed = (0..60).find_map(|_| log.append([7; 300]).err());

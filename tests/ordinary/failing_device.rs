@@ -19,14 +19,14 @@ const MOST_WRITTEN: u32 = 128 << 10;
 const EIO: i32 = 5;
 const ENOSYS: i32 = 38;
 
-/// The bytes of the device, and a counter for the flush that fails.
+/// The bytes of the device, and a countdown to the flush that will fail.
 #[derive(Default)]
 struct Medium {
     bytes: Mutex<Vec<u8>>,
     fail_in: AtomicU32,
 }
 
-/// A block device on which a chosen flush fails. Dropping this value unmounts the file.
+/// A block device on which a chosen flush fails. Dropping the device unmounts its backing file.
 pub struct FailingDevice {
     medium: Arc<Medium>,
     file: PathBuf,

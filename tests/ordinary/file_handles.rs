@@ -1,4 +1,4 @@
-//! The program may open only a few files. Sometimes no file handle is free.
+//! Tests the log with a low limit on open files. Sometimes no file handle is free.
 
 use std::fs::File;
 use std::path::Path;

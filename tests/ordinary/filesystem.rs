@@ -5,8 +5,8 @@ use std::path::Path;
 use crate::alone;
 pub use crate::mounted::{Filesystem, in_namespace, succeeds};
 
-/// Creates an empty filesystem of `megabytes` MB. Then runs `body` in a new process, with the root
-/// directory of this filesystem. If the machine does not allow this, the test is skipped.
+/// Creates an empty filesystem of `megabytes` MB. Then runs `body` in a new process, with the mount
+/// point as its argument. If the machine does not allow this, the test is skipped.
 ///
 /// The test function runs in the old process and in the new process. So a test must call this
 /// function once, and do nothing else.

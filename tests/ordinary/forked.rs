@@ -15,8 +15,8 @@ use crate::alone::alone;
 /// If the child hangs, it is killed after this many seconds.
 const PATIENCE: u32 = 60;
 
-/// Forks, and runs `work` in the child. The child then ends without dropping any value of its
-/// parent. Returns the process id of the child.
+/// Forks, and runs `work` in the child. The child then exits without running the destructors of
+/// inherited values. Returns the process id of the child.
 pub fn fork(work: impl FnOnce()) -> i32 {
     // SAFETY: the parent has other threads, so the Rust code in the child may hang. This test must
     // check what a log does in such a child. If the child hangs, the alarm ends it.

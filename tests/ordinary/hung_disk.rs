@@ -119,11 +119,11 @@ fn the_last_handle_is_dropped_on_a_thread_of_the_pool() {
 }
 
 /// A truncation locks the manifest, and then commits the waiting records. In an old version, this
-/// commit called the wakers of the records. If a waker used the log, the waker needed the same
-/// lock. So the thread waited for itself.
+/// commit called the wakers of async tasks while it held the lock. If a waker used the log, the
+/// waker needed the same lock. So the thread deadlocked.
 #[test]
 fn a_waker_may_call_the_log_while_a_truncation_commits() {
-    // Chance decides which thread leads the commit. So repeat the test.
+    // A different thread may lead the commit in each run. So repeat the test.
     for _ in 0..20 {
         let (disk, log) = Gated::open(Background::Threads, Durability::Manual);
         log.append(b"first").unwrap();

@@ -75,7 +75,7 @@ fn open_idle_logs(place: &Path, count: usize) {
     check(threads, handles, memory);
 }
 
-/// Some programs create many logs. So creating a log must need only a few syncs.
+/// Some programs create many logs. So creating a log must not take more than a few syncs.
 #[test]
 fn creating_a_log_takes_few_syncs() {
     let disk = SimDisk::new(1);
@@ -109,7 +109,7 @@ fn idle_logs_cause_few_thread_wakeups() {
         let (woken, busy) = (sleeps_after.saturating_sub(sleeps), busy_after.saturating_sub(busy));
         println!("{} idle logs: {woken} wake-ups, {:.3} % of a core", logs.len(), busy as f64 / 5e6);
         // If each log had a timer, there would be 10,000 wake-ups. Some wake-ups are allowed,
-        // because a few threads may have ended.
+        // because a few idle threads may wake up to exit.
         assert!(woken < 100, "{woken} times");
     });
 }

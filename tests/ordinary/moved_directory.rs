@@ -8,8 +8,8 @@ use stonelog::{Error, Log, Options};
 
 use crate::alone::alone;
 
-/// The segments are small, so that the log creates and removes files after the directory has
-/// changed.
+/// Small segments force the log to create and remove files after the rename, `chdir`, or link
+/// change.
 fn options() -> Options {
     Options::new().segment_bytes(4096)
 }

@@ -1,6 +1,6 @@
-//! Root repairs or opens a log whose directory belongs to a less trusted user. This user may have
-//! put links to other files into the directory. Each test checks that root does not read or change
-//! these other files.
+//! In these tests, the root user opens or repairs a log. A less trusted user owns the log's
+//! directory, and may have put links to other files into the directory. Each test checks that root
+//! does not read or change these other files.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use stonelog::{Log, Options, Result};
 
 use crate::filesystem::skipped;
 
-/// The user ids of the log's owner and of another user.
+/// The user id of the log's owner.
 const SERVICE: u32 = 12_345;
 
 /// A damaged log that belongs to `SERVICE`. Next to the log, there is a directory with a file that
@@ -76,7 +76,7 @@ impl Prepared {
         self.check_no_copy(&self.log);
     }
 
-    /// Checks that the service cannot read any file that contains the secret.
+    /// Checks that the log's owner (`SERVICE`) cannot read any file that contains the secret.
     fn check_no_copy(&self, directory: &Path) {
         for entry in std::fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
@@ -168,7 +168,7 @@ fn a_link_in_place_of_the_quarantine_is_not_followed() {
     prepared.check_unharmed();
 }
 
-/// Somebody has made a store several terabytes long. The file is sparse, so it needs almost no
+/// Somebody has extended a store to several terabytes. The file is sparse, so it needs almost no
 /// space. Opening the log must skip the hole in this file.
 #[test]
 fn a_huge_sparse_store_does_not_slow_down_opening() {

@@ -6,7 +6,7 @@ use stonelog::{Error, Log, Options};
 
 use crate::alone::alone;
 
-/// Returns the path of the missing file from an error. If the log is poisoned, the path is in the
+/// Returns the path that `error` reports as missing. If the log is poisoned, the path is in the
 /// cause of the error.
 fn missing_file(error: &Error) -> &Path {
     match error {

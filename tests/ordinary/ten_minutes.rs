@@ -14,7 +14,7 @@ fn time() -> Duration {
     Duration::from_secs(minutes.unwrap_or(10) * 60)
 }
 
-/// Creates one ignored test for each line.
+/// Creates one `#[ignore]` test for each line of the macro's input.
 macro_rules! long_runs {
     ($($test:ident on $filesystem:ident, $megabytes:literal MB: $run:expr;)*) => {$(
         #[test]

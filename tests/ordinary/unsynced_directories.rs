@@ -40,8 +40,8 @@ impl Subscriber for Counting {
     fn exit(&self, _: &Id) {}
 }
 
-/// After this call, `fsync` fails with EINVAL in this thread, and in all threads that it starts
-/// later. The log syncs files with `fdatasync`. So only syncs of directories fail.
+/// After this call, `fsync` fails with EINVAL in this thread, and in all threads that this thread
+/// starts later. The log syncs files with `fdatasync`. So only syncs of directories fail.
 fn refuse_fsync() {
     let statement = |code: u32, k: u32| libc::sock_filter { code: code as u16, jt: 0, jf: 0, k };
     let mut filter = [

@@ -4,9 +4,9 @@ use stonelog::repair::{self, Basis, Session};
 
 use super::*;
 
-/// According to a Close edit, a store had more records than the store can contain. Opening the log
-/// needed gigabytes of memory (G9). Now the log compares the number of records with the length of
-/// the store. If the number is too high, the log reports damage.
+/// According to a Close edit, a store had more records than the store can contain. An old version
+/// needed gigabytes of memory to open this log (G9). Now the log compares the number of records
+/// with the length of the store. If the number is too high, the log reports damage.
 #[test]
 fn a_close_edit_with_a_forged_count_is_damage() {
     let disk = SimDisk::new(1);
@@ -17,7 +17,7 @@ fn a_close_edit_with_a_forged_count_is_damage() {
     let found = manifest::read(&disk, Path::new(DIRECTORY)).unwrap();
     let Reading::Whole { state, generation, length, .. } = found else { panic!("{found:?}") };
     // The Close edit is the last frame. This frame has a header of 16 bytes, a payload of 18 bytes,
-    // and padding. The number of records is at the end of the payload.
+    // and padding. The last 8 bytes of the payload hold the record count.
     let mut bytes = disk.read_file(path("MANIFEST")).unwrap();
     let frame = &mut bytes[usize::try_from(length).unwrap() - 40..];
     let header = decode_header(frame[..16].try_into().unwrap()).unwrap();
@@ -29,8 +29,8 @@ fn a_close_edit_with_a_forged_count_is_damage() {
     assert!(matches!(options(&disk).open(DIRECTORY), Err(Error::Damaged(_))));
 }
 
-/// A Close edit had a store length at which no frame can start. The log appended at that position,
-/// and acknowledged records that it could not read.
+/// A Close edit had a store length at which no frame can start. An old version appended records at
+/// that position. These records were acknowledged, but could not be read.
 #[test]
 fn a_close_edit_with_an_impossible_length_is_not_trusted() {
     for forged_length in [8, 1000, 1057, 1060] {
@@ -48,6 +48,11 @@ fn a_close_edit_with_an_impossible_length_is_not_trusted() {
         store.extend([0; 64]);
         disk.write_file(path(FIRST_STORE), store).unwrap();
 
+        if forged_length < 1024 {
+            // A store of this length cannot contain the record.
+            assert!(is_damage(options(&disk).open(DIRECTORY)));
+            continue;
+        }
         let log = open(&disk);
         append(&log, "r", 1..3);
         check(&log, "r", 0..3);
@@ -72,7 +77,7 @@ fn sealed(id: u64, next_offset: u64, length: u64) -> Edit {
     Edit::Seal { id, seal: Seal { next_offset, length, first_millis: 0, last_millis: 0 } }
 }
 
-/// Creates a disk that contains only this MANIFEST.
+/// Creates a disk that contains only a MANIFEST with the given edits.
 fn forged(edits: &[Edit]) -> SimDisk {
     let disk = SimDisk::new(1);
     let bytes = fuzz::mutate::forge_manifest(&UUID, 1, edits, None);
@@ -107,9 +112,9 @@ fn a_forged_seal_length_does_not_determine_the_index_size() {
     check(&log, "r", 0..1);
     assert!(is_damage(log.read(1)));
     assert!(is_damage(log.read(end - 1)));
-    // The length of the store limits the number of records. A frame has at least 16 bytes, and the
-    // frame of this record has 32 bytes, because it contains a time. So the store may contain two
-    // records.
+    // The length of the store limits the number of records. The only frame in this store has 32
+    // bytes, including a timestamp. The smallest possible frame has 16 bytes. So a store of this
+    // length can hold at most two records.
     assert_eq!(store.len(), 1024 + 32);
     assert_eq!(log.readable_from(2), end, "nobody has to ask for each of them");
 }
@@ -127,8 +132,8 @@ fn a_record_that_no_store_holds_is_damaged_and_not_out_of_range() {
     assert_eq!(log.readable_from(0), 10);
 }
 
-/// Tests promise G1. In an old version, the manifest could have damaged and lost ranges after the
-/// end of the log. Later, new records got offsets in these ranges, and the log reported the new
+/// Tests promise G1. In an old version, the manifest could list `Damaged` and `Lost` ranges beyond
+/// the end of the log. Later, new records got offsets in these ranges, and the log reported the new
 /// records as damaged. Now opening the log removes such ranges.
 #[test]
 fn records_appended_at_offsets_once_marked_damaged_are_readable() {
@@ -145,9 +150,9 @@ fn records_appended_at_offsets_once_marked_damaged_are_readable() {
     }
 }
 
-/// When the log reads a manifest, a lost range replaces the same offsets in earlier damaged ranges.
-/// So the order of the ranges matters. An old version wrote all damaged ranges before all lost
-/// ranges. So a new manifest could have another meaning than the old manifest.
+/// If a manifest lists an offset first as damaged and then as lost, the offset counts as lost. So
+/// the order of the ranges matters. An old version wrote all damaged ranges before all lost ranges.
+/// So rewriting a manifest could change damaged offsets into lost offsets.
 #[test]
 fn a_rewritten_manifest_keeps_overlapping_damaged_and_lost_ranges() {
     let edits = [init(0, 0), Edit::Lost { offsets: 3..5 }, Edit::Damaged { offsets: 0..9 }];
@@ -196,8 +201,8 @@ fn serve_or_not(disk: &SimDisk) -> Result<Log, Error> {
     options(disk).on_damage(DamagePolicy::Serve).open(DIRECTORY)
 }
 
-/// A manifest can say that the highest segment id is already used. In an old version, the next
-/// segment got an invalid id, and the log did not open again. Now such a log rejects appends.
+/// A manifest can say that the highest possible segment id is already used. In an old version, the
+/// next segment got an invalid id, and the log did not open again. Now such a log rejects appends.
 #[test]
 fn a_log_without_free_segment_ids_rejects_appends_and_reopens() {
     let disk = forged(&[init(0, 1 << 62)]);
@@ -219,7 +224,7 @@ fn a_stored_offset_above_the_maximum_is_rejected() {
         assert!(matches!(reading, Reading::Damaged(_)), "{reading:?}");
         assert!(is_damage(serve_or_not(&disk)));
     }
-    // This offset is valid in an Init edit. But no valid offset is left for a Close edit.
+    // The offset `1 << 63` is also above the limit, `LARGEST_END`.
     assert!(is_damage(serve_or_not(&forged(&[init(1 << 63, 0)]))));
     let disk = forged(&[init(1 << 62, 0)]);
     let log = serve_or_not(&disk).unwrap();
@@ -229,7 +234,8 @@ fn a_stored_offset_above_the_maximum_is_rejected() {
 }
 
 /// A manifest contains the same Seal edit twice. In an old version, the second edit split a lost
-/// range into two ranges. Then the log reported some of the lost records as missing.
+/// range into two ranges. Then some lost records were no longer marked as lost, and the log
+/// reported them as missing.
 #[test]
 fn a_duplicate_seal_edit_does_not_change_a_lost_range() {
     let edits =

@@ -2,7 +2,7 @@
 //! the test describes the bug and the fix. The comment also says which promise of
 //! docs/GUARANTEES.md was broken.
 //!
-//! The tests do not measure time. If a bug with a lost wake-up comes back, its test never ends.
+//! The tests do not measure time. So if a wake-up is lost, the test hangs.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -111,7 +111,7 @@ fn a_reader_does_not_return_truncated_records() {
 
 /// A truncation removed damaged records, and new records got their offsets. An old version reported
 /// the new records as damaged (G1). The reason was that the manifest had kept the damaged ranges of
-/// removed segments. Now a Drop edit and a Create edit remove these ranges.
+/// removed segments. Now `Edit::Drop` and `Edit::Create` remove these ranges.
 #[test]
 fn truncation_clears_the_damaged_ranges_of_removed_records() {
     let disk = SimDisk::new(1);
@@ -145,7 +145,7 @@ fn a_log_rejects_appends_after_a_failed_close() {
 
 /// A foreign file had the name of a store with the highest possible id. An old version treated this
 /// id as used, so no id was left for new segments. The log did not open again (G1, G9). Now the log
-/// ignores names and edits with ids above 2^62.
+/// ignores a file name or a manifest edit if its id is above 2^62.
 #[test]
 fn a_stray_store_with_the_highest_id_uses_up_no_ids() {
     let disk = SimDisk::new(1);
@@ -204,9 +204,9 @@ fn an_interrupted_recovery_does_not_fill_the_disk() {
     }
 }
 
-/// In an old version, the log could not be truncated at a damaged record (G4). The reason was that
-/// the log read the position of the cut from this record. Now the log computes this position from
-/// the previous record.
+/// In an old version, the log could not be truncated at a damaged record (G4). The log read the
+/// damaged record to find the byte position for the truncation. Now the log computes this position
+/// from the previous record.
 #[test]
 fn the_back_can_be_truncated_at_a_damaged_record() {
     let disk = SimDisk::new(1);
@@ -281,7 +281,7 @@ fn a_log_whose_front_is_past_its_last_store_reopens_after_a_kill() {
     }
 }
 
-/// In an old version, the first offset could be near the end of u64. Then no offsets were left for
+/// In an old version, the first offset could be close to `u64::MAX`. Then no offsets were left for
 /// appends, and sums overflowed (G9). Now the log rejects offsets above 2^62 before it changes
 /// anything.
 #[test]
@@ -325,9 +325,9 @@ fn a_reader_refuses_a_manifest_that_lacks_an_edit() {
 }
 
 /// Tests promise G11. Somebody had restored a store under a wrong name. The MANIFEST did not list
-/// this file. The frames in the file did not belong to the segment to which this name belongs. So
-/// an old version deleted the file when it opened the log. But the file could be the only copy of a
-/// segment. Now the log checks the head of such a file, and moves the file to quarantine/.
+/// this file. The frames did not match the segment id in the file name. So an old version deleted
+/// the file when it opened the log. But the file could be the only copy of a segment. Now the log
+/// checks the head of such a file, and moves the file to quarantine/.
 #[test]
 fn a_store_with_an_unlisted_name_is_kept() {
     const STRAY: [&str; 2] = ["00000000000000ff.store", "0000000000000001.store"];
@@ -341,7 +341,7 @@ fn a_store_with_an_unlisted_name_is_kept() {
         Reading::Whole { state, .. } => state,
         reading => panic!("{reading:?}"),
     };
-    // No segment ever had the first name. The second name belonged to a store that was removed.
+    // No store ever had the name `STRAY[0]`. `STRAY[1]` is the name of a removed store.
     let second = *state.segments.keys().nth(1).unwrap();
     let store = disk.read_file(path(&format!("{second:016x}.store"))).unwrap();
     for name in STRAY {
@@ -370,8 +370,8 @@ fn with_an_index_gone() -> SimDisk {
 
 /// Tests promise G5. While the log rebuilt an index, the disk could not read some bytes. An old
 /// version treated these bytes as missing frames. So after one failed read, the old version kept a
-/// wrong index, and reported intact records as damaged. Now the scan reports unreadable bytes. When
-/// the log needs these bytes, the log reads these bytes again.
+/// wrong index, and reported intact records as damaged. Now the scan reports unreadable bytes. The
+/// log retries the read when it needs the bytes.
 #[test]
 fn a_read_error_during_an_index_rebuild_is_not_damage() {
     let is = |log: &Log, offset: u64| match log.read(offset) {

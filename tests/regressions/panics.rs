@@ -5,8 +5,8 @@ use super::*;
 
 /// In an old version, `sync` could wait for ever if `truncate_back` ran at the same time (G1).
 /// During the truncation, the log chose the thread in `sync` as the next leader. This thread could
-/// not lead during the truncation, and nothing woke it later. Now the truncation wakes the next
-/// leader when it ends.
+/// not lead during the truncation, and nothing woke it later. Now the log wakes the next leader
+/// after the truncation.
 #[test]
 fn a_sync_that_waits_during_a_truncation_is_woken() {
     // Chance decides which thread is faster. So repeat the test.
@@ -33,7 +33,7 @@ fn a_sync_that_waits_during_a_truncation_is_woken() {
 
 /// In an old version, the log lost a group of records if the thread that wrote the group panicked.
 /// So the other threads that waited for this group slept for ever (G6). Now the log keeps the group
-/// until it has a result.
+/// until the commit has succeeded or failed.
 #[test]
 fn a_leader_that_panics_leaves_nobody_waiting() {
     let (disk, log) = Gated::open(Background::Inline, Durability::Manual);
@@ -46,9 +46,9 @@ fn a_leader_that_panics_leaves_nobody_waiting() {
     assert!(matches!(log.append("d"), Err(Error::Poisoned { .. })));
 }
 
-/// A write panicked, but not during a commit, and its records were lost. An old version wrote later
-/// records after the gap, and acknowledged the later records (G1, G2). Now such a panic poisons the
-/// log.
+/// A write panicked outside a commit. The records of this write were lost. An old version wrote
+/// later records after the gap, and acknowledged the later records (G1, G2). Now such a panic
+/// poisons the log.
 #[test]
 fn a_write_that_panics_leaves_no_hole() {
     for background in [Background::Inline, Background::Threads] {
@@ -64,8 +64,8 @@ fn a_write_that_panics_leaves_no_hole() {
     }
 }
 
-/// While a thread unwinds from another panic, a `drop` appends a record. An old version believed
-/// that the commit had panicked, and poisoned the log.
+/// A thread panics outside the log. During unwinding, a destructor appends a record. An old version
+/// believed that the commit had panicked, and poisoned the log.
 #[test]
 fn an_append_during_unwinding_does_not_poison_the_log() {
     struct Says(Log);
@@ -84,9 +84,9 @@ fn an_append_during_unwinding_does_not_poison_the_log() {
 }
 
 /// In an old version, a panic during a truncation stopped all later appends for ever (G6). Now a
-/// thread that panics during a sync first poisons the log, and then lets other threads sync. In the
-/// wrong order, another thread could acknowledge unsynced records (G1). `tests/concurrency` tests
-/// this order with two threads.
+/// thread that panics during a sync first poisons the log, and then lets other threads sync. If
+/// these two steps were swapped, another thread could acknowledge unsynced records (G1).
+/// `tests/concurrency` tests this order with two threads.
 #[test]
 fn a_truncation_that_panics_leaves_no_append_waiting() {
     let (disk, log) = Gated::open(Background::Inline, Durability::Manual);
@@ -112,9 +112,9 @@ fn poll(ticket: &mut Ticket, tell: Option<&Sender<()>>) -> Poll<stonelog::Result
     Pin::new(ticket).poll(&mut Context::from_waker(&waker))
 }
 
-/// In an old version, a panic in one waker stopped the background thread for commits, and the log
-/// did not call the other wakers. The log was poisoned, although the records were durable (G1). Now
-/// the log catches the panic of each waker separately.
+/// In an old version, a panic in one waker stopped the background commit thread. The other wakers
+/// were not called. The log was poisoned, although the records were durable (G1). Now the log
+/// catches the panic of each waker separately.
 #[test]
 fn a_panicking_waker_does_not_affect_other_waiters() {
     let (disk, log) = Gated::open(Background::Threads, Durability::Manual);
@@ -141,10 +141,10 @@ impl Drop for Says {
     }
 }
 
-/// Tests promises G1 and G6. While a thread unwinds from another panic, a write in a `drop` panics.
-/// An old version did not notice the second panic, and did not poison the log. Later records were
-/// acknowledged, although the records of the failed write were missing. Now each leader reports
-/// explicitly that it has finished.
+/// Tests promises G1 and G6. While a thread unwinds from a panic, a `drop` writes a record and
+/// causes a second panic. An old version did not notice the second panic, and did not poison the
+/// log. Later records were acknowledged, although the records of the failed write were missing. Now
+/// the leader of a commit must report that it has finished, so the log notices the second panic.
 #[test]
 fn a_write_that_panics_in_a_drop_leaves_no_hole() {
     let (disk, log) = Gated::open(Background::Inline, Durability::Always);

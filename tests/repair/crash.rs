@@ -182,8 +182,8 @@ fn an_undo_killed_at_any_step_can_be_resumed() {
     assert!(counts["anew"] > 50 && counts["went on"] > 500 && counts["done"] > 50, "{counts:?}");
 }
 
-/// Tests promise G11. An undo needs the old files of the repair. If one of these files is missing,
-/// the undo moves no file.
+/// Tests promise G11. An undo needs the files that the repair saved in `old/`. If one of these
+/// files is missing, the undo moves no file.
 #[test]
 fn an_undo_moves_nothing_if_an_old_file_is_missing() {
     let old = |name: &str| format!("/log/repair/1/old/{name}");

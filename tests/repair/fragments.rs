@@ -1,5 +1,5 @@
 //! A repair reassembles large records from their parts, and finds segments that no MANIFEST lists.
-//! Testers found each of these accidents.
+//! Each test reproduces a case that testers found.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -120,7 +120,7 @@ fn headers_between_pages_are_removed() {
     assert_complete(&disk, "HTTP chunks");
 }
 
-/// An earlier repair moved intact frames beyond the end of the store, and so lost them.
+/// In an old version, the repair moved intact frames beyond the end of the store, and so lost them.
 #[test]
 fn repairing_shuffled_parts_loses_no_intact_record() {
     for seed in 0..20 {
@@ -196,7 +196,8 @@ fn a_backup_does_not_bring_back_truncated_records() {
     assert!(recovered(&disk, "truncated").into_keys().eq(15..40));
 }
 
-/// A backup seals its last segment early. The original store has more records.
+/// In a backup, the last segment is sealed before it is full. In the original log, the same segment
+/// gets more records.
 #[test]
 fn a_restored_backup_gets_the_rest_of_its_last_segment() {
     for end in [22, RECORDS] {
@@ -223,7 +224,8 @@ fn add_copy(disk: &SimDisk, folder: &str, copy: &SimDisk, is_copied: impl Fn(&st
     disk.zero(path(&first), 0..512).unwrap();
 }
 
-/// The fork has larger records, so its later segments begin before the end of the log.
+/// `fork` is a copy of the log that continues with larger records, so its segments fill sooner. Its
+/// new segments begin at offsets that the original log also uses.
 #[test]
 fn later_segments_of_a_fork_replace_nothing() {
     for (end, has_first_store) in [(4, true), (10, true), (10, false)] {
@@ -248,7 +250,8 @@ fn two_copies_that_disagree_are_not_mixed() {
     assert!(recovered(&disk, "two forks").into_keys().eq(0..20));
 }
 
-/// Crash recovery has moved the log's last records to a segment that the fork does not have.
+/// A fork is a copy of the log that received different records. In the original log, crash recovery
+/// has moved the last records to a new segment. The fork does not have this segment.
 #[test]
 fn a_fork_is_recognised_after_a_recovery() {
     let disk = log(0..3);

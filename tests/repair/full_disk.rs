@@ -1,6 +1,6 @@
 //! Tests G10 for repairs. If a full disk has too little space for a repair, the repair returns a
-//! clear error and loses no data. Some repairs only give up records. These repairs need no more
-//! space than the log has reserved.
+//! clear error and loses no data. Some repairs only mark records as lost. These repairs need no
+//! more space than the log has reserved.
 
 use stonelog::Error;
 use stonelog::repair::{Basis, plan};

@@ -1,4 +1,4 @@
-//! Tests a repaired log in normal use. Other tests check when an undo is refused.
+//! Tests a repaired log in normal use. Also tests the cases in which an undo is refused.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -85,7 +85,7 @@ fn the_caller_must_specify_an_unknown_log_end() {
     check_records(&log, 0..52);
 }
 
-/// Intact records can follow a gap, although nothing proves that they were acknowledged. The caller
+/// There are intact records after a gap, but nothing proves that they were acknowledged. The caller
 /// can decide to keep these records.
 #[test]
 fn unproven_records_after_a_gap_are_kept_on_request() {
@@ -172,7 +172,7 @@ fn repairs_are_undone_in_reverse_order() {
     undo(&disk, &first, "the first");
 }
 
-/// While a log is open, it cannot be repaired. While a log is repaired, it cannot be opened.
+/// While a log is open, it cannot be repaired. During a repair, the log cannot be opened.
 #[test]
 fn open_and_repair_are_mutually_exclusive() {
     let disk = load("closed");
@@ -269,8 +269,8 @@ fn misnamed_stores_get_their_names_back() {
 }
 
 /// A damaged log is opened with `Serve`, and loses its last records. Then the log crashes. New
-/// records must not get the offsets of the lost records. In an old version, only a Damaged range
-/// contained these offsets, and the recovery ignored this range.
+/// records must not get the offsets of the lost records. In an old version, these offsets were
+/// recorded only in a `Damaged` range, which the recovery ignored.
 #[test]
 fn the_serve_policy_never_reuses_the_offsets_of_a_lost_tail() {
     use stonelog::disk::sim::Loss;
@@ -349,7 +349,8 @@ fn an_unknown_end_after_a_partial_batch_loses_no_earlier_record() {
     // Remove the prepared store too. Then nothing shows whether this store contained records.
     rest.remove_file(path(&stores.last().unwrap().name)).unwrap();
     assert_ne!(stores.last().unwrap().name, holder.name);
-    // If the caller says that the batch was acknowledged, the repair keeps the batch.
+    // If the caller says that the batch was acknowledged, the repair keeps the intact records of
+    // the batch.
     for (end, loss) in [(None, 20..20), (Some(20), 20..20), (Some(30), 23..30)] {
         let disk = rest.fork();
         let before = contents(&disk);
@@ -364,7 +365,8 @@ fn an_unknown_end_after_a_partial_batch_loses_no_earlier_record() {
 }
 
 /// If the base of a segment is unknown, a repair does not guess the base. The end of the previous
-/// store is not always the right base, because this store may contain truncated records.
+/// store is not always the right base, because the previous store may still contain records that
+/// `truncate_back` removed.
 #[test]
 fn a_repair_does_not_guess_a_lost_base() {
     let disk = SimDisk::new(1);

@@ -1,4 +1,4 @@
-//! Repairs a log. Then checks everything that is true after any repair.
+//! Repairs a log. Then checks the conditions that every repaired log must meet.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -58,13 +58,13 @@ pub fn served(disk: &SimDisk, policy: DamagePolicy) -> stonelog::Result<(Range<u
     Ok((log.offsets(), records, lost))
 }
 
-/// Checks a log after the repair with this plan.
+/// Checks a log that was repaired according to `plan`.
 pub fn check(disk: &SimDisk, plan: &Plan, name: &str) -> Records {
     let findings = inspect(disk, Path::new(DIRECTORY), Depth::Everything).unwrap();
     let assessment = findings.assessment.clone().unwrap();
     assert_eq!(assessment.damage, [], "{name}: damage after the repair");
-    // A closed log may have other bytes after its end. The log ignores these bytes, so they need no
-    // repair.
+    // A closed log may have extra bytes after its last frame. The log ignores these bytes, so they
+    // need no repair.
     assert!(plan.is_nothing() || assessment.verdict == Verdict::Clean, "{name}");
     for segment in &findings.segments {
         assert_eq!(segment.index_defect, None, "{name}: segment {:x}", segment.id);

@@ -27,8 +27,8 @@ pub fn repaired(disk: &SimDisk, name: &str, renamed: bool) {
     undo(disk, &before, name);
 }
 
-/// Tests promise G11. A foreign file has the name of a store. The repair gives the name back to the
-/// store, and keeps the foreign file.
+/// Tests promise G11. A store was renamed, and an unrelated file now has its old name. The repair
+/// restores the store's name, and keeps the unrelated file.
 #[test]
 fn a_foreign_file_with_a_store_name_is_kept() {
     for (name, bytes) in [("nothing", Vec::new()), ("text", b"not a store\n".repeat(500))] {
@@ -51,7 +51,8 @@ fn a_misnamed_store_is_identified_by_its_frames() {
     for name in [names::store(2), names::index(2)] {
         disk.remove_file(path(&name)).unwrap();
     }
-    // Damage one named value in the MANIFEST. The entry with the base stays intact.
+    // Damage one named value in the MANIFEST. The MANIFEST entry with the store's base offset stays
+    // intact.
     let manifest = disk.read_file(path("MANIFEST")).unwrap();
     let key = manifest.windows(4).position(|bytes| bytes == b"vote").unwrap();
     disk.flip_bit(path("MANIFEST"), key as u64, 0).unwrap();
@@ -70,8 +71,8 @@ fn an_incomplete_copy_does_not_replace_a_store_with_intact_frames() {
 }
 
 /// If a repair removes a store, the plan contains the reason. This reason must depend on the
-/// content of the store, and not on its name. In an old version, the plan said that a copied store
-/// had been removed before, which was wrong.
+/// content of the store, and not on its name. In an old version, the plan wrongly described a
+/// copied store as already removed.
 #[test]
 fn a_plan_describes_a_removed_store_by_its_content() {
     let why = |disk: &SimDisk, id: u64| {

@@ -100,7 +100,7 @@ fn strike(world: &World, disk: &SimDisk, dice: &mut Dice) -> Blow {
     let name = path(&store.name);
     let Some(bytes) = disk.read_file(&name) else { return blow };
     let length = bytes.len() as u64;
-    // Usually, damage bytes that are in use. Damage reserved zeros only seldom.
+    // In most cases, choose a position in the used part of the store, not in its reserved space.
     let reach = if dice.roll(8) == 0 { length } else { store.end_of_frames().min(length) };
     if reach == 0 {
         return blow;
@@ -173,13 +173,13 @@ struct Hit {
     /// The records that have no intact frame in any file. A frame with one flipped bit counts as
     /// intact, because the repair can correct this bit.
     lost: BTreeSet<u64>,
-    /// Records with one flipped bit that the repair may be unable to correct, because it does not
-    /// know where the record begins or ends, or that the record existed.
+    /// Records that have only one flipped bit, but may still be lost. The repair does not know
+    /// their boundaries, or does not know that they existed.
     unsure: BTreeSet<u64>,
 }
 
-/// Compares all frames with the frames before the damage. `is_end_known` is whether an intact
-/// MANIFEST contains the end of the log, and `has_manifest` is whether the MANIFEST is intact.
+/// Compares all frames with the frames before the damage. `has_manifest` is true if the MANIFEST is
+/// intact. `is_end_known` is true if this intact MANIFEST also says where the log ends.
 fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) -> Hit {
     let files: Vec<Vec<u8>> =
         disk.file_names("/log").iter().map(|name| disk.read_file(path(name)).unwrap()).collect();
@@ -205,12 +205,12 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
                 is_start_known = true;
             } else {
                 flipped.extend(frame.offset);
-                // The MANIFEST contains the end of a store. Without this end, the repair cannot
+                // The MANIFEST says where a store ends. Without the MANIFEST, the repair cannot
                 // check a corrected length or ordinal (bytes 4 to 11) of the last record.
                 let fields = range.start + 4..range.start + 12;
                 let is_in_fields = best.is_some_and(|now| now[4..12] != before[fields]);
                 let is_end_unknown = !has_manifest && frame.offset == last && is_in_fields;
-                // The frame before this frame shows where this frame begins.
+                // If the previous frame is lost, the repair does not know where this frame begins.
                 if !is_start_known || is_end_unknown {
                     hit.unsure.extend(frame.offset);
                 }
@@ -232,7 +232,7 @@ fn one(seed: u64) -> &'static str {
     let blows: Vec<Blow> =
         (0..1 + dice.roll(4) / 2 * dice.roll(3)).map(|_| strike(world, &disk, &mut dice)).collect();
     let manifest = blows.iter().any(|blow| matches!(blow, Blow::ManifestFlip | Blow::ManifestGone));
-    // Only the MANIFEST of a closed log contains the end of the log.
+    // The MANIFEST contains the log's end offset only after a clean close.
     let is_end_known = world.name != "unclean" && !manifest;
     let Hit { lost: hit, unsure } = hit(world, &disk, !manifest, is_end_known);
     let name = format!("{} {blows:?}", world.name);
@@ -270,8 +270,8 @@ fn one(seed: u64) -> &'static str {
         (0..world.end).filter(|offset| !records.contains_key(offset) && is_expected(offset)).collect();
     assert_eq!(left_out, [], "{name}: intact records that are not served");
     if blows.iter().any(|blow| matches!(blow, Blow::Copy | Blow::Swap)) {
-        // The damage can copy frames to other places. So the repair may restore more records than
-        // expected.
+        // `Blow::Copy` and `Blow::Swap` can copy frames to other places. So the repair may restore
+        // more records than expected.
         assert!(plan.offsets.end >= world.end, "{name}");
     } else {
         // Without a MANIFEST, missing records at the start look like truncated records.

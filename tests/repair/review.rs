@@ -1,4 +1,4 @@
-//! Tests for bugs that a review found. Each test is the smallest case of its bug.
+//! Tests for bugs that a review found. Each test is a minimal reproduction of one bug.
 
 use stonelog::Error;
 use stonelog::disk::sim::SimDisk;
@@ -13,9 +13,8 @@ fn store(id: u64) -> String {
     path(&names::store(id))
 }
 
-/// A store has a damaged head. Another file has a wrong name, and its right name is the name of
-/// this store. In an old version, the repair renamed the other file, and overwrote the damaged
-/// store.
+/// A store has a damaged head. Another file is an intact copy of this store, but has a wrong name.
+/// In an old version, the repair renamed the other file, and overwrote the damaged store.
 #[test]
 fn a_rename_never_overwrites_a_store_with_a_damaged_head() {
     let stray = |disk: &SimDisk| {
@@ -81,7 +80,7 @@ fn an_unfinished_copy_does_not_replace_the_original_store() {
     }
 }
 
-/// Returns the position of a store's fourth frame.
+/// Returns the position after the first four frames of a store.
 fn take_apart_of(disk: &SimDisk, id: u64) -> u64 {
     let bytes = disk.read_file(store(id)).unwrap();
     let mut position = 1024;
@@ -145,8 +144,8 @@ fn an_unreadable_head_loses_only_the_unreadable_records() {
     assert_eq!(check(&disk, &plan, "an unreadable head").len(), 400);
 }
 
-/// A user makes a typing error in an accepted range. In an old version, this created a gap of
-/// millions of offsets in the log.
+/// A user accepts the loss of a range of offsets, but mistypes the range. In an old version, this
+/// created a gap of millions of offsets in the log.
 #[test]
 fn an_impossibly_large_log_end_is_rejected() {
     let disk = load("torn-frame");

@@ -160,8 +160,8 @@ fn a_store_is_put_together_from_pieces() {
     }
 }
 
-/// The MANIFEST and one store are missing. So no file mentions the missing store. The records of
-/// this store are in the file of another store, after the other store's own records.
+/// The MANIFEST and one store are missing. So no file mentions the missing store. Its records were
+/// appended to the file of another store.
 #[test]
 fn an_unreferenced_store_is_found_inside_another_file() {
     let disk = load("closed");
@@ -197,9 +197,8 @@ fn other_directories_are_searched_on_request() {
     undo(&disk, &before, "a backup");
 }
 
-/// A copy of the log was opened for writing, and has got new records. The original log has other
-/// records with the same offsets. A repair of the original log must not use the records of the
-/// copy.
+/// Somebody appended new records to a copy of the log. The original log has other records with the
+/// same offsets. A repair of the original log must not use the records of the copy.
 #[test]
 fn records_of_a_diverged_copy_are_not_used() {
     let disk = load("closed");
@@ -240,8 +239,8 @@ fn an_undo_restores_the_lock_file() {
     }
 }
 
-/// A repair cannot move one of the files. In an old version, this repair could not be finished, and
-/// it could not be undone. Now the repair undoes itself.
+/// During a repair, moving one of the files fails. In an old version, this repair could not be
+/// finished, and it could not be undone. Now the repair undoes itself.
 #[test]
 fn a_repair_rolls_back_if_a_file_cannot_be_moved() {
     for nth in 2..20 {
@@ -275,7 +274,8 @@ fn stores_that_were_copied_as_text_are_restored() {
     }
 }
 
-/// In the last store of a crashed log, the shifted records look like an unfinished write.
+/// Inserting bytes into a store shifts the later records. In the last store of a crashed log, these
+/// records look like an unfinished write.
 #[test]
 fn records_after_inserted_bytes_are_found() {
     for (log, nth) in [("closed", 0), ("unclean", 2)] {
@@ -291,7 +291,8 @@ fn records_after_inserted_bytes_are_found() {
     }
 }
 
-/// Nothing in the log proves that these records existed.
+/// The last records of a store are replaced with zeros. Only a copy of the store shows that they
+/// existed.
 #[test]
 fn the_last_records_are_found_in_a_newer_copy() {
     let disk = load("unclean");
@@ -301,7 +302,8 @@ fn the_last_records_are_found_in_a_newer_copy() {
     whole(&disk, "a newer copy");
 }
 
-/// Both copies of a closed log append to the same store, so their stores have the same epoch.
+/// A closed log is copied. Then each of the two logs appends to its existing store, so the two
+/// stores have the same epoch.
 #[test]
 fn later_records_of_a_diverged_copy_with_the_same_epoch_are_not_used() {
     let disk = load("closed");
@@ -334,7 +336,8 @@ fn a_store_that_was_cut_after_a_header_loses_nothing() {
     assert_eq!(listed, at.frames.iter().filter_map(|frame| frame.offset).collect::<Vec<_>>());
 }
 
-/// No head is intact, so the repair must find the uuid in the converted files.
+/// All files were converted to UTF-8, so no head is intact. The repair must still find the log's
+/// uuid in these files.
 #[test]
 fn a_log_that_was_saved_as_utf8_is_restored() {
     let disk = load("closed");

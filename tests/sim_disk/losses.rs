@@ -43,8 +43,8 @@ fn a_name_is_durable_only_once_its_directory_was_synced() {
     disk.sync_dir(Path::new("/")).unwrap();
     assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), b"bytes");
 
-    // A directory was synced, but its own name is not durable. So the power cut removes the whole
-    // directory.
+    // A new directory was synced, but its parent directory was not. So the power cut removes the
+    // whole directory.
     disk.create_dir(Path::new("d")).unwrap();
     durable(&disk, "d/a", b"bytes");
     assert_eq!(after(&disk, Loss::Nothing).file_names("/"), ["a"]);

@@ -58,10 +58,10 @@ struct Job {
     from: usize,
 }
 
-/// Each sequence has at most `length` operations, and starts after a prelude. A prelude is a list
-/// of operations that prepares the log. Returns one job for each prelude and each sequence. A job
-/// crashes only during its last operation, because other jobs cover the earlier operations. The
-/// first job of each prelude crashes at every step of the prelude.
+/// Returns one job for each combination of a prelude and a sequence. A prelude is a list of
+/// operations that prepares the log. The sequence runs after the prelude, and has at most `length`
+/// operations. A job crashes only during its last operation, because other jobs cover the earlier
+/// operations. The first job of each prelude crashes at every step of the prelude.
 ///
 /// Some jobs use a filesystem without `fallocate`. On such a filesystem, the log reserves space in
 /// several steps, and a crash can happen between two steps. The sequences of these jobs are one
@@ -92,10 +92,11 @@ fn add_sequences(jobs: &mut Vec<Job>, setup: Setup, prelude: &[Op], length: usiz
     }
 }
 
-/// Runs all sequences, on every processor core. Returns the search, and the number of sequences.
+/// Runs all sequences, on every processor core. Returns the finished `Search`, and the number of
+/// sequences.
 ///
 /// # Errors
-/// Returns the promise that was broken, and the command that repeats the failure.
+/// The error names the broken promise, and the command that repeats the failure.
 pub fn search(seed: u64, preludes: &[&[Op]], length: usize, reach: Reach) -> Result<(Search, usize), String> {
     let search = Search::new(reach);
     let jobs = jobs(seed, preludes, length);

@@ -2,8 +2,8 @@
 //! Then the recovery crashes, and the next recovery crashes too.
 //!
 //! A state consists of a disk with its pending writes, and of everything that is known about the
-//! log at that moment. Usually, the search tries each state only once. The search tries a state
-//! again only if more recoveries may crash than the first time.
+//! log at that moment. Usually, the search tries each state only once. It tries a state again only
+//! if it now has more recovery crashes left to simulate.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher, Hash, Hasher};
@@ -24,7 +24,8 @@ const PROGRESS: u64 = 1_000_000;
 /// The limits of a search.
 #[derive(Debug, Clone, Copy)]
 pub struct Reach {
-    /// How many recoveries crash, one after the other. Each recovery crashes at every step.
+    /// How many recoveries crash, one after the other. The search tries a crash at every step of
+    /// each recovery.
     pub recoveries: u8,
     /// Whether the search tries every possible loss after a recovery has crashed. If not, the
     /// search tries only three cases: no write is lost, all unsynced writes are lost, or a random
@@ -35,8 +36,8 @@ pub struct Reach {
 }
 
 impl Reach {
-    /// Limits for a search in which this many recoveries crash in a row. Each crash tries only a
-    /// few kinds of loss.
+    /// Limits for a search in which the recovery crashes `recoveries` times in a row. After each
+    /// crash, the search tries only a few kinds of loss.
     pub fn deep(recoveries: u8) -> Reach {
         Reach { recoveries, every_loss: false, most_states: u64::MAX }
     }
@@ -88,8 +89,9 @@ type Seen = HashMap<u64, u8, BuildHasherDefault<Unchanged>>;
 pub struct Search {
     reach: Reach,
     pub counts: Counts,
-    /// For each state, how many more recoveries could crash when the search tried this state. The
-    /// map is split into parts, so that threads seldom wait for each other.
+    /// The visited states, each with its search depth. The depth is the number of recovery crashes
+    /// that were still allowed. The map is split into parts, so that threads seldom wait for each
+    /// other.
     seen: Vec<Mutex<Seen>>,
 }
 

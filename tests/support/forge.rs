@@ -52,7 +52,7 @@ pub fn edits(disk: &SimDisk) -> Vec<Edit> {
     manifest_frames(disk).into_iter().map(payload).collect()
 }
 
-/// Builds one frame of a manifest. The frame belongs to a batch from edit `first` to edit `last`.
+/// Builds one frame of a manifest. The frame belongs to the batch with the ordinals `first..=last`.
 fn manifest_frame(payload: &[u8], ordinal: u32, first: u32, last: u32, seed: Seed) -> Vec<u8> {
     let header = Header {
         kind: if ordinal == last { Kind::Record } else { Kind::RecordMore },

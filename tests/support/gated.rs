@@ -39,7 +39,7 @@ pub struct Gated {
 }
 
 impl Gated {
-    /// Opens a log in `/log` on a new disk of this kind.
+    /// Opens a log in `/log` on a new `Gated` disk.
     pub fn open(background: Background, durability: Durability) -> (Gated, Log) {
         let disk = Gated {
             inner: SimDisk::new(1).with_background(background),
@@ -65,9 +65,9 @@ impl Gated {
         (has_entered, release)
     }
 
-    /// Pauses the next reservation in a file whose name begins with `file`, until the test sends a
-    /// message. The reservation works as on a filesystem without fallocate. During the pause, the
-    /// file is already longer, but the zeros are not written yet.
+    /// Pauses the next space reservation until the test sends a message. Only files with the name
+    /// prefix `file` are affected. The reservation works as on a filesystem without fallocate.
+    /// During the pause, the file is already longer, but the zeros are not written yet.
     pub fn hold_reservation(&self, file: &'static str) -> (Receiver<()>, Sender<()>) {
         let ((entered, has_entered), (release, go_on)) = (channel(), channel());
         *self.reservation.lock().unwrap() = Some((file, (entered, go_on)));

@@ -177,7 +177,7 @@ pub fn no_store() -> SimDisk {
     disk
 }
 
-/// A recovery has left a copy, which proves that there were five records. No store contains these
+/// A leftover store from a recovery proves that the log had five records. No store contains these
 /// records.
 pub fn no_store_at_all() -> SimDisk {
     let disk = begun();
@@ -278,7 +278,7 @@ pub fn index_of_another_count() -> SimDisk {
 }
 
 /// The log was opened with `Serve`, and crashed before it had prepared a new segment. Only the
-/// Damaged range shows that there were more records.
+/// `Damaged` edit in the manifest shows that there were more records.
 pub fn damaged_at_the_end() -> SimDisk {
     let disk = missing(closed(), 2);
     rewrite(&disk, |edits| {

@@ -1,7 +1,7 @@
 //! Creates the golden logs. Each golden log is an example of one state that the files of a log can
 //! have.
 //!
-//! This code runs only with `STONELOG_BLESS=logs`. Normal test runs use the committed files. The
+//! This module runs only with `STONELOG_BLESS=logs`. Normal test runs use the committed files. The
 //! logs are small: they have few records, in segments of 4 KiB. The module `golden_damage` damages
 //! these logs.
 
@@ -56,8 +56,8 @@ pub fn all() -> Vec<(&'static str, SimDisk)> {
         ("manifest-torn", manifest_torn),
         // Logs that were already damaged when they were last opened.
         ("damaged-standing", damaged_standing),
-        // Somebody has repaired the damaged bytes, for example from a backup. The log still counts
-        // as damaged until `log-repair` has repaired the log.
+        // Somebody has restored the original bytes, for example from a backup. But the log stays
+        // marked as damaged until `log-repair` repairs it.
         ("damaged-standing-healed", || {
             let disk = damaged_standing();
             let name = store_at(&unclean(), 2).name;
@@ -286,8 +286,7 @@ fn truncated() -> SimDisk {
     after(&disk, Loss::Everything)
 }
 
-/// Creates a log with many records of different sizes. The records do not fit into one block of an
-/// index.
+/// Creates a log with many records of different sizes. Their index needs more than one block.
 fn many_small() -> SimDisk {
     let disk = SimDisk::new(15);
     let log = open(&disk);
@@ -322,8 +321,8 @@ fn cut_back_often() -> SimDisk {
     left
 }
 
-/// The power failed while the log joined small segments in a new store. The new store has frames,
-/// but no head.
+/// The power failed while the log was merging small segments into a new store. The new store has
+/// frames, but no head.
 fn cut_back_crashed() -> SimDisk {
     let (disk, log) = cut_back(3);
     log.append_batch([[b'c'; 30]; 3]).unwrap();
@@ -358,7 +357,7 @@ fn unclean_with_mark() -> SimDisk {
     unclean
 }
 
-/// In this log, each group has several records and batches. So the frames contain older watermarks
+/// In this log, each group has several records and batches. So the watermarks lag further behind
 /// than in other logs.
 fn unclean_batches() -> SimDisk {
     let disk = SimDisk::new(6);
@@ -451,8 +450,8 @@ pub fn recovery_crashed() -> SimDisk {
     crash_recovery_of(unclean)
 }
 
-/// A recovery was interrupted, and has left a copy. The copy contains the proven end of the log.
-/// The frames that proved this end are missing now.
+/// A recovery was interrupted, and has left a copy. The copy says up to which offset the log was
+/// durable. The recovery got this offset from frames that are now missing.
 fn leftover_copy_attests() -> SimDisk {
     let disk = crash_recovery_of(torn_garbage);
     let store = store_at(&disk, 2);
@@ -484,8 +483,8 @@ fn crash_recovery_of(crashed: fn() -> SimDisk) -> SimDisk {
     panic!("no crash leaves a copy");
 }
 
-/// The log crashed, was opened, and crashed again at once. The first edit for the copied store
-/// proves how many of its records are durable.
+/// The log crashed, was opened, and crashed again at once. The recovery copied a store. The first
+/// MANIFEST edit for the copy proves how many records in the copy are durable.
 fn born_copy_alone() -> SimDisk {
     let disk = unclean();
     let log = open(&disk);

@@ -1,8 +1,9 @@
 //! Describes a log directory as one JSON document. The document contains the result of opening the
-//! log with each damage policy, the readable records, and the problems that an inspection found.
+//! log with each damage policy. It also lists the readable records, and the problems that an
+//! inspection found.
 //!
-//! The document contains no message texts and no times. The document does not contain bytes that
-//! are written when the log is opened.
+//! The document contains no message texts and no times. Opening a log can write new bytes, and the
+//! document omits those too.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -125,7 +126,8 @@ fn refused(error: &Error) -> Value {
 fn damaged(damage: &Damage) -> Value {
     json!({
         "error": "Damaged",
-        // Each copy of the directory has another name. So the document does not contain this name.
+        // Leave the directory name out of the JSON, because each copy of the directory has a
+        // different name.
         "file": (damage.file != damage.directory).then(|| name(&damage.file)),
         "position": damage.position,
         "offsets": damage.offsets.as_ref().map(range),

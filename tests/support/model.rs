@@ -26,8 +26,8 @@ pub struct Model {
     /// The offset of a truncation that was in progress during the crash.
     pub front_under_way: Option<u64>,
     pub back_under_way: Option<u64>,
-    /// Whether the truncation at the back also changes a named value. This is the last value in
-    /// `values_under_way`.
+    /// Whether the truncation at the back also changes a named value. If so, that value is the last
+    /// entry of `values_under_way`.
     pub back_has_value: bool,
     pub reset_under_way: Option<u64>,
     /// Named values that were submitted, but may not be durable yet. The oldest value comes first.
@@ -109,7 +109,7 @@ impl Model {
         self.batches.retain(|batch| batch.end <= end);
     }
 
-    /// Removes all records from the model. The next record gets this offset.
+    /// Removes all records from the model. The next record will be at `offset`.
     pub fn restart(&mut self, offset: u64) {
         self.records.clear();
         self.batches.clear();
@@ -177,7 +177,7 @@ impl Model {
     }
 
     /// Checks for each saved position whether the log accepts this position. `unsure` is true if a
-    /// truncation was in progress, because then both answers can be right.
+    /// truncation was in progress. In that case, accepting and rejecting can both be correct.
     pub fn check_positions(&self, log: &Log, unsure: bool) -> Result<(), String> {
         for Saved { position, holds_to } in &self.saved {
             let fits = match log.resume(*position) {
@@ -198,7 +198,8 @@ impl Model {
         self.values_under_way.push(put);
     }
 
-    /// Updates the values of the model from the log. After this call, no value is in progress.
+    /// For each name in `values_under_way`, copies the log's value into the model. Clears
+    /// `values_under_way`.
     pub fn adopt_values(&mut self, log: &Log) {
         for Put { key, .. } in std::mem::take(&mut self.values_under_way) {
             match log.meta(&key).expect("meta") {
@@ -211,11 +212,11 @@ impl Model {
     }
 
     /// Checks the named values of the log. The log must show all durable values. The log may also
-    /// show the first few of the values that were in progress. For each visible value, all earlier
-    /// records must exist too. Returns how many of the values that were in progress are visible.
+    /// show the first few pending values. If a value is visible, all records submitted before it
+    /// must exist too. Returns the number of pending values that are visible.
     ///
     /// A truncation can also change named values. `cut` is true if the last step was a truncation.
-    /// The returned number must be in `counts`.
+    /// `counts` is the allowed range for the return value.
     pub fn check_values(&self, log: &Log, cut: bool, counts: RangeInclusive<usize>) -> Result<usize, String> {
         let mut expected = self.meta.clone();
         let mut shown = BTreeMap::new();
@@ -223,8 +224,8 @@ impl Model {
             let value = log.meta(key).map_err(|error| error.to_string())?;
             shown.extend(value.map(|value| (key.clone(), value)));
         }
-        // The same value may have been submitted twice. So several numbers can be right. Use the
-        // highest number.
+        // The same value may have been submitted twice. So more than one `count` can match the log.
+        // Use the highest one.
         let mut fit = (expected == shown && counts.contains(&0)).then_some(0);
         let end = log.offsets().end;
         for (count, put) in (1..).zip(&self.values_under_way) {
@@ -244,8 +245,7 @@ impl Model {
         })
     }
 
-    /// Compares a log that was opened again with the model. This function checks promises G1 to G4
-    /// and G8.
+    /// Compares a reopened log with the model. This function checks promises G1 to G4 and G8.
     pub fn check(&self, log: &Log) -> Result<(), String> {
         let offsets = log.offsets();
         if log.durable_end() != offsets.end {
@@ -289,7 +289,8 @@ impl Model {
         let all = self.values_under_way.len();
         let counts = match self.back_under_way {
             // The truncation also changes a named value. The end of the log shows whether the
-            // truncation happened. The value must exist only if the truncation happened.
+            // truncation happened. The log must have the new value if and only if the truncation
+            // happened.
             Some(end) if self.back_has_value && end < self.acknowledged => {
                 if cut {
                     all..=all
@@ -329,8 +330,8 @@ impl Model {
 }
 
 /// Checks the times of all records. Every record has a time. This time is not earlier than the time
-/// of the previous record. Searching for a time finds the first record with this time. (The
-/// simulated clock goes back at each restart.)
+/// of the previous record. Searching for a time finds the first record with this time. These rules
+/// must hold although the simulated clock goes back at each restart.
 pub fn check_times(log: &Log) -> Result<(), String> {
     let mut first = (log.offsets().start, SystemTime::UNIX_EPOCH);
     for offset in log.offsets() {

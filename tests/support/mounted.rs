@@ -1,8 +1,8 @@
 //! Creates a filesystem for a test, and mounts this filesystem in a mount namespace.
 //!
-//! The filesystem is in a file, behind a loop device. When the last process of the namespace ends,
-//! the kernel unmounts the filesystem and detaches the device. The kernel does this even if the
-//! test crashes.
+//! The filesystem is in an image file, which is attached to a loop device. When the last process of
+//! the namespace ends, the kernel unmounts the filesystem and detaches the device. The kernel does
+//! this even if the test crashes.
 
 #![allow(
     missing_docs,
@@ -64,7 +64,7 @@ pub fn image(outside: &Path) -> PathBuf {
 /// that mounts the filesystem at `place`.
 ///
 /// # Errors
-/// Returns the reason why the machine does not allow a mount.
+/// If the machine does not allow a mount, returns the reason.
 pub fn prepare(
     filesystem: Filesystem,
     megabytes: u64,

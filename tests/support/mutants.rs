@@ -3,7 +3,7 @@
 //!
 //! With `STONELOG_MUTANTS=all`, all tests run against each mutant. The results are written to the
 //! tables in docs/TESTING.md. Each row of a table has a mutant, and a test that catches this
-//! mutant. A normal run checks only these rows.
+//! mutant. By default, each mutant runs only against the test in its row.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -24,7 +24,7 @@ const WAIT: Duration = Duration::from_millis(100);
 /// A test binary that must catch certain mutants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Suite {
-    /// tests/invariants, which catches all other mutants.
+    /// tests/invariants, which catches all mutants except those of the two suites below.
     Invariants,
     /// tests/repair, which catches the mutants whose names begin with `repair-`.
     Repair,
@@ -135,7 +135,7 @@ fn rows(suite: Suite, page: &str) -> Vec<(String, String)> {
 /// `STONELOG_MUTANTS=all`, this function only writes a new table.
 ///
 /// # Panics
-/// Panics if no test catches a mutant.
+/// Panics if any mutant is not caught.
 pub fn every_mutant_is_caught(suite: Suite) {
     if std::env::var_os("STONELOG_MUTANT").is_some() {
         return; // in the child process
@@ -163,8 +163,8 @@ pub fn every_mutant_is_caught(suite: Suite) {
     assert!(survivors.is_empty(), "{survivors:#?}");
 }
 
-/// Several tests can catch the same mutant. If possible, the table contains a short test that is
-/// not random.
+/// Several tests can catch the same mutant. `write_table` lists only one of them, and prefers a
+/// short test that is not random.
 fn rank(test: &str) -> (bool, bool, &str) {
     (test.starts_with("g09_"), test.starts_with("worlds::"), test)
 }

@@ -1,8 +1,8 @@
-//! The simulated disk, as another process sees it. The other process continues when the writer's
-//! process ends.
+//! The simulated disk, as another process sees it. The other process keeps running even if the
+//! writer crashes.
 //!
 //! A simulated crash makes all open files of the disk invalid. But only the writer has crashed, and
-//! the other process still needs its files. So this disk opens these files again by name.
+//! the other process still needs its files. So this module reopens the files by name.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -99,8 +99,8 @@ impl DiskFile for File {
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        // The closure may run a second time after the first run has ended. So both runs can use the
-        // same buffer.
+        // `self.read` may call the closure twice. The calls never overlap, so they can share the
+        // buffer.
         let buffer = std::cell::RefCell::new(buffer);
         self.read(|file| file.read_at(&mut buffer.borrow_mut(), position))
     }

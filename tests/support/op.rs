@@ -13,13 +13,13 @@ pub enum Op {
     Batch(u8, u16),
     Submit(u16),
     Sync,
-    /// Truncate the front. The number is the new first offset, in eighths of the log.
+    /// Truncate the front. The number n puts the new first offset at n/8 of the log.
     TruncateFront(u8),
-    /// Truncate the back. The number is the new end, in eighths of the log.
+    /// Truncate the back. The number n puts the new end at n/8 of the log.
     TruncateBack(u8),
     /// Truncate the back, and change a named value in the same step.
     BackWithValue(u8, u8),
-    /// Remove all records, and continue at another offset. The number is this offset, in eighths of
+    /// Remove all records, and continue at another offset. The number n puts this offset at n/8 of
     /// the log. The number 9 stands for an offset after the end.
     Reset(u8),
     /// Set the clock forward, so that all durable records expire. Then set the clock back.
@@ -34,7 +34,8 @@ pub enum Op {
     Kill,
     /// Cut the power, and open the log again. The seed decides which unsynced changes survive.
     PowerCut(u16),
-    /// Make one of the next disk calls of this kind fail. The number 1 stands for the next call.
+    /// `Fault(kind, n)` injects an error into the n-th disk call of that kind. The next call has n
+    /// = 1.
     Fault(FaultKind, u8),
     /// Limit the free space of the disk to this many pages of 4096 bytes.
     Fill(u8),

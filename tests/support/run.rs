@@ -125,16 +125,15 @@ pub fn observe(
         }
         match outcome {
             Ok(()) if run.faulty && run.log.offsets().end < model.end() => {
-                // A commit in the background has failed, and the log has removed its records. The
-                // tickets of these records return the error.
+                // A background commit has failed, and the log has removed the records of that
+                // commit. The tickets of these records return the error.
                 run.reconcile(model).map_err(|why| format!("after a cut behind {op}: {why}"))?;
             }
             Ok(()) => {}
             Err(Trouble::Broken(why)) => return Err(format!("{op}: {why}")),
             Err(Trouble::Refused(error)) => {
                 // A fault may have happened in the background, and the log reports it only now.
-                // Usually, another call shows whether the log is poisoned. A closed log does not
-                // show this, so check the error too.
+                // `is_poisoned` does not work on a closed log, so also check for `Error::Poisoned`.
                 let poisoned = matches!(error, Error::Poisoned { .. }) || run.is_poisoned();
                 if run.was_faulty && poisoned {
                     observer(model, vec![last_moment(disk)])?;
@@ -162,7 +161,8 @@ fn last_moment(disk: &SimDisk) -> Moment {
 
 /// The reason why a step failed.
 enum Trouble {
-    /// The log rejected the operation, or the disk failed. Such an error can be correct.
+    /// The log rejected the operation, or the disk failed. This does not always mean that the log
+    /// has a bug.
     Refused(Error),
     /// A promise is broken.
     Broken(String),
@@ -198,9 +198,9 @@ struct Running<'a> {
 }
 
 impl Running<'_> {
-    /// Runs one operation. Before the call, the model is updated with everything that may happen.
-    /// Then the observer gets all possible crash points of the call. After that, the model is
-    /// updated with the result of the call.
+    /// Runs one operation. Before the call to the log, all possible outcomes are added to the
+    /// model. Then the observer gets all possible crash points of the call. After that, the model
+    /// is updated with the result of the call.
     #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn step(&mut self, op: Op, model: &mut Model, observer: &mut Observer<'_>) -> Result<(), Trouble> {
         let always = self.setup.durability == Durability::Always;
@@ -255,7 +255,8 @@ impl Running<'_> {
                 model.acknowledged = model.end();
                 self.values_settled(model)?;
             }
-            // Some old regression tests use this number for a truncation after the end of the log.
+            // Some old regression tests use `TruncateFront(9)` to truncate beyond the end of the
+            // log.
             Op::TruncateFront(9..) => return self.step(Op::Reset(9), model, observer),
             Op::TruncateFront(eighths) => {
                 let front = share(self.log.offsets(), eighths);
@@ -272,7 +273,7 @@ impl Running<'_> {
                 self.step(Op::Sync, model, observer)?;
                 let offsets = self.log.offsets();
                 model.front_under_way = Some(offsets.end);
-                // All records were written before this time, so all records expire now.
+                // Move the clock forward, so that all records expire.
                 self.expiries += 1;
                 let age = MAX_AGE.as_millis() as u64 + 1;
                 self.disk.set_now_millis(EARLY_MILLIS + self.expiries * age);
@@ -308,7 +309,7 @@ impl Running<'_> {
                 let put = self.log.put_meta(&key, &value);
                 self.tell(model, observer)?;
                 if put.is_err() && !self.disk.has_crashed() && !self.is_poisoned() {
-                    // The log rejected the change. So the values must not appear later.
+                    // The log rejected the change. So the rejected value must not appear later.
                     model.adopt_values(&self.log);
                 }
                 put?;
@@ -408,7 +409,7 @@ impl Running<'_> {
         self.disk.set_capacity(None);
     }
 
-    /// Opens the log again and checks it. Then the model gets the content of the log.
+    /// Opens the log again and checks it. Then updates the model to match the log.
     fn reopen(&mut self, model: &mut Model, observer: &mut Observer<'_>) -> Result<(), Trouble> {
         self.tickets.clear();
         self.disk.set_now_millis(EARLY_MILLIS);
@@ -457,7 +458,7 @@ impl Running<'_> {
             return Err(format!("G4: the front is {}, not {}", offsets.start, model.front));
         }
         model.front_under_way = None;
-        // The log may have removed records that were not durable, even during a truncation.
+        // Even a failed truncation may have removed records that were not durable.
         model.back_under_way = None;
         if offsets.end < model.acknowledged || offsets.end > model.end() {
             return Err(format!(

@@ -22,8 +22,8 @@ pub enum Fate {
     Power(Loss),
 }
 
-/// One crash. The crash happened during the disk change with the number `mutation`, counted from
-/// the start of the run. `fate` says what survived the crash.
+/// One crash. Changes to the disk are numbered from the start of the run. The crash happened during
+/// change number `mutation`. `fate` says what survived the crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Crash {
     pub mutation: u64,
@@ -56,8 +56,8 @@ impl Crash {
     }
 }
 
-/// A whole simulated run. The first crash ends the operations. Each later crash interrupts a
-/// recovery.
+/// A whole simulated run. The operations in `ops` run until the first crash. Each later crash
+/// interrupts a recovery.
 #[derive(Debug, Clone, PartialEq)]
 pub struct World {
     pub setup: Setup,
@@ -69,15 +69,15 @@ impl World {
     /// Runs the world. Checks the log after the last recovery.
     ///
     /// # Errors
-    /// Returns the promise that was broken.
+    /// If a promise was broken, the error says which one.
     pub fn replay(&self) -> Result<(), String> {
         self.replay_from(|_| ())
     }
 
-    /// Like [`World::replay`], but calls `look` with the disk after the first crash.
+    /// Like [`World::replay`], but lets `look` inspect the disk right after the first crash.
     ///
     /// # Errors
-    /// Returns the promise that was broken.
+    /// If a promise was broken, the error says which one.
     pub fn replay_from(&self, look: impl FnOnce(&SimDisk)) -> Result<(), String> {
         let mut struck: Option<(SimDisk, Model)> = None;
         let first = self.crashes.first();
@@ -124,7 +124,7 @@ pub struct Recovered {
 /// accept new records.
 ///
 /// # Errors
-/// Returns the promise that was broken.
+/// If a promise was broken, the error says which one.
 pub fn recover_and_check(
     setup: &Setup,
     disk: &SimDisk,
@@ -143,7 +143,8 @@ pub fn recover_and_check(
     }
     let mut after = model.clone();
     after.adopt(&log);
-    // After the log was opened, no readable record may exist only in the page cache (G6, G7).
+    // After the log was opened, every readable record must be on disk, not just in the page cache
+    // (G6, G7).
     disk.power_loss(Loss::Nothing);
     drop(log);
     let log =

@@ -1,5 +1,5 @@
-//! Tests operations that wait for the disk, such as named values and tickets. In an async runtime,
-//! no call may block a thread while it waits for the disk.
+//! Tests operations that wait for the disk, such as saving a named value or awaiting a ticket. In
+//! an async runtime, no call may block a thread while it waits for the disk.
 
 mod frozen;
 mod positions;

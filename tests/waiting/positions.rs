@@ -71,8 +71,8 @@ fn each_position_mismatch_reports_its_cause() {
     assert_eq!(why(&log, position), Misfit::CutBack { end: 2, next: 2 });
 }
 
-/// A truncation removes only records after the position of a reader. So the reader continues, and
-/// its position gets the new epoch.
+/// In this test, the truncation removes only records that the reader has not reached yet. So the
+/// reader continues, and its position gets the new epoch.
 #[test]
 fn a_reader_position_gets_the_new_epoch_after_truncation() {
     let log = log_of(&SimDisk::new(1), 10);

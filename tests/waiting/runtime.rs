@@ -30,8 +30,8 @@ fn others_go_on_in(disk: &Frozen, work: impl Future<Output = Result<()>> + Send 
     let done = Arc::new(AtomicBool::new(false));
     let watch = (disk.clone(), done.clone());
     let watchdog = std::thread::spawn(move || {
-        // If a task blocks the thread, the test would hang. So after some time, the disk continues
-        // and the test fails.
+        // If a task blocks the thread, the test would hang. So after 60 seconds, this watchdog
+        // unfreezes the disk, and the test fails.
         for _ in 0..600 {
             if watch.1.load(Ordering::Relaxed) {
                 return true;

@@ -1,4 +1,4 @@
-//! There are three ways to use a ticket: wait for it, await it, or give it a callback.
+//! There are three ways to use a ticket: call `wait`, use `.await`, or register a callback.
 
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -57,8 +57,8 @@ fn three_ways_to_wait() {
     }
 }
 
-/// The record already belongs to the commit that is running. So `sync` waits for the next commit,
-/// although this commit has no records. `sync` must still return.
+/// `sync` is called while the last record is already being committed. `sync` waits for the next
+/// commit, which has no records. `sync` must still return.
 #[test]
 fn a_sync_during_a_commit_does_not_hang() {
     let disk = Frozen::new();

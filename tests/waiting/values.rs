@@ -111,8 +111,7 @@ fn a_change_that_expects_another_value_is_refused() {
     let log = open(&disk);
     let from = |old: Option<&[u8]>, new: &str| Change::values().only_if("position", old).put("position", new);
     log.change(from(None, "1")).unwrap();
-    // A condition compares the expected value with the newest value, even if this value is not
-    // durable yet.
+    // `only_if` checks the newest value, even if that value is not durable yet.
     let under_way = log.start(from(Some(b"1"), "2")).unwrap();
     for stale in [None, Some(&b"1"[..])] {
         let refused = log.change(from(stale, "3").put("other", "x")).unwrap_err();

@@ -5,7 +5,7 @@
 //! search has shorter sequences, and the recovery crashes too. The third search has the shortest
 //! sequences, with two crashed recoveries. `STONELOG_DEEP=1` makes all sequences one operation
 //! longer. Then the third search ends after `STONELOG_STATES` distinct states, by default ten
-//! million. `STONELOG_SEED` changes when background work happens.
+//! million. `STONELOG_SEED` controls the timing of background work.
 
 use std::io::Write;
 

@@ -1,6 +1,6 @@
-//! Tests large random worlds. proptest chooses the operations, faults, full disks, kills and power
-//! cuts of each world. The worlds use all durability modes and all kinds of devices. If a world
-//! fails, proptest reduces this world to a short list of operations.
+//! Tests long random runs, called worlds. `proptest` chooses the operations, faults, full disks,
+//! kills and power cuts of each world. The worlds use all durability modes and all kinds of
+//! devices. If a world fails, proptest reduces this world to a short list of operations.
 
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -86,7 +86,7 @@ type Blow = (Index, Index);
 
 fn fates(pending: usize) -> Vec<Fate> {
     let power = losses(pending, 6).into_iter().map(Fate::Power);
-    // Add this entry twice, so that it is chosen often enough.
+    // Add `Fate::Process` twice, so that it is chosen often enough.
     power.chain(std::iter::repeat_n(Fate::Process, 2)).collect()
 }
 

@@ -1,5 +1,5 @@
-//! Repeats one world from the text that a failed test has printed. Other tests check that a world
-//! always runs in the same way.
+//! Replays one simulated run (a world). The input is the text that a failed test has printed. This
+//! module also checks that each world (a simulated run) is deterministic.
 
 use stonelog::disk::sim::SimDisk;
 
@@ -27,7 +27,7 @@ fn previously_failing_worlds_pass() {
         // record as damaged.
         "seed=39109 durability=interval segment=4096 ops=append:0,append:4200,fill:3,submit:0,fault:read:1,append:0,\
          fault:read:2,front:2 crash=",
-        // To reserve space, the log wrote zeros at a wrong position. (This bug was made on
+        // To reserve space, the log wrote zeros at a wrong position. (This bug was added on
         // purpose.)
         "seed=0 durability=always segment=4096 ops=submit:33000,sync crash=",
         // A full segment was not sealed yet. Because of this, old records did not expire.

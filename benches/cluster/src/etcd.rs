@@ -54,8 +54,8 @@ impl Client {
     }
 }
 
-/// Finds a protobuf field, and returns its number or its bytes. Returns `None` if the message does
-/// not contain the field.
+/// Finds a protobuf field, and returns its value: an integer or bytes. Returns `None` if the
+/// message does not contain the field.
 fn field(mut message: &[u8], wanted: u64) -> Option<(u64, &[u8])> {
     fn number(message: &mut &[u8]) -> Option<u64> {
         let mut value = 0;

@@ -69,7 +69,7 @@ const RECORD_BYTES: usize = 256;
 
 /// A running cluster of three processes.
 pub trait Cluster {
-    /// Appends records for the time in `load`. Returns the number of acknowledged records per
+    /// Appends records until `load.time` has passed. Returns the number of acknowledged records per
     /// second.
     fn append<'a>(&'a mut self, load: Load) -> Pin<Box<dyn Future<Output = Result<f64>> + 'a>>;
 }

@@ -65,7 +65,7 @@ pub async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<
 
 /// A client that appends one record after the other.
 pub trait Writer: Send + 'static {
-    /// Returns when the record is acknowledged.
+    /// Appends the record, and waits until it is acknowledged.
     fn append(&mut self, record: &[u8]) -> impl Future<Output = Result<()>> + Send;
 }
 

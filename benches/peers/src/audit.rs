@@ -3,8 +3,8 @@
 //! A traced process appends records one by one. Before each append, it tries to open a file that
 //! does not exist. In the trace, each failed call is a mark between two appends. Between two marks
 //! there must be a complete sync: fsync, fdatasync, sync, syncfs, msync(MS_SYNC), or a write with
-//! O_SYNC or O_DSYNC. sync_file_range does not count, because it does not flush the device. The
-//! trace does not show syncs through io_uring.
+//! O_SYNC or O_DSYNC. A call to `sync_file_range` does not count, because it does not flush the
+//! device. The trace does not show syncs through io_uring.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -66,7 +66,7 @@ impl std::fmt::Display for Audit {
     }
 }
 
-/// Appends records. This is the work of the traced process.
+/// Appends records. This function runs in the traced process.
 pub fn appends(task: &Task<'_>) -> Result<Outcome> {
     let subject = task.kind.open(task.directory, Mode::Durable)?;
     let size = KIB as usize;

@@ -25,7 +25,8 @@ pub enum Limit {
     Write,
     /// Copies 1 MiB from one buffer to another.
     Memcpy,
-    /// Writes 4 KiB and calls fdatasync. The blocks already contain data, so no metadata changes.
+    /// Writes 4 KiB and calls fdatasync. The blocks already contain data, so the write does not
+    /// change any metadata.
     SyncWrittenBefore,
     /// Writes 4 KiB and calls fdatasync. The blocks were reserved with fallocate.
     SyncFallocated,
@@ -288,5 +289,5 @@ fn copy_and_sync(path: &Path) -> Result<f64> {
     Ok(start.elapsed().as_secs_f64())
 }
 
-/// The kind of log whose frames are read.
+/// The kind of log that `Limit::Frames` reads.
 pub const KIND: &dyn Kind = &Stonelog;

@@ -91,7 +91,7 @@ pub fn space(directory: &Path) -> Result<Space> {
     Ok(sum)
 }
 
-/// Reads this process's anonymous memory every millisecond, and keeps the highest value.
+/// Measures this process's anonymous memory usage every millisecond, and keeps the highest value.
 pub struct MemoryWatch {
     over: Arc<AtomicBool>,
     thread: JoinHandle<u64>,
@@ -130,8 +130,7 @@ fn status(key: &str) -> Result<u64> {
     kibibytes(&read("/proc/self/status")?, key)
 }
 
-/// Finds a value in the text of a `/proc` file. The file contains kB, and this function returns
-/// bytes.
+/// Finds a value in the text of a `/proc` file. Converts the value from kB to bytes.
 fn kibibytes(text: &str, key: &str) -> Result<u64> {
     let line = text.lines().find(|line| line.starts_with(key)).with_context(|| format!("no {key}"))?;
     let number = line.split_whitespace().nth(1).with_context(|| format!("no number in {line}"))?;

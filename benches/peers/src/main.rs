@@ -62,7 +62,7 @@ struct TableArguments {
     /// Uses small sizes and one round, to show that everything works. The numbers are rough.
     #[arg(long)]
     quick: bool,
-    /// Only workloads with these names or prefixes, separated by commas.
+    /// The workloads to run, as a comma-separated list of names or name prefixes.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Only these subjects, separated by commas.
@@ -71,10 +71,10 @@ struct TableArguments {
     /// The number of rounds (3, or 1 with --quick).
     #[arg(long)]
     rounds: Option<usize>,
-    /// The directory for the logs, on the disk to measure.
+    /// The directory for the logs. Put it on the disk that you want to measure.
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     directory: PathBuf,
-    /// The time limit for one process in seconds.
+    /// The time limit for each process, in seconds.
     #[arg(long, default_value_t = 40)]
     patience: u64,
     /// Writes all results to this JSON file.

@@ -20,7 +20,7 @@ pub enum Phase {
     Prepare,
     Measure,
     Verify,
-    /// The appends that the audit traces.
+    /// Append records while strace traces the system calls.
     Audit,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! The first 8 bytes of each payload are its number. The upper 24 bits of the number identify the
 //! thread. The other bits count the records of this thread. The bytes after the number are
-//! pseudo-random, and are prepared before the measurement. So the bench must write only 8 bytes to
-//! create a new payload. The records of one thread must be in order.
+//! pseudo-random, and are prepared before the measurement. So the bench needs to write only 8 bytes
+//! to create a new payload. The records of one thread must be in order.
 
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 /// The number of bits that count the records of one thread.
 const COUNT_BITS: u32 = 40;
 
-/// The size of a number in bytes.
+/// The size of a record number, in bytes.
 pub const NUMBER_BYTES: usize = 8;
 
-/// The number of a thread's n-th record.
+/// The number that identifies a thread's n-th record.
 pub fn number(thread: usize, nth: u64) -> u64 {
     ((thread as u64) << COUNT_BITS) | nth
 }
@@ -93,7 +93,7 @@ pub struct Expected {
     pub counts: Vec<u64>,
     /// Whether the last records may be missing, because the process was killed before a sync.
     pub tail_may_be_lost: bool,
-    /// Records below this number may be deleted.
+    /// Records below this number were truncated, so they may be missing.
     pub given_up_below: u64,
 }
 

@@ -104,7 +104,7 @@ struct Bar<'a> {
     instead: String,
     /// A note that is shown after the name.
     note: &'static str,
-    /// Whether the chart is about durable appends, but this peer does not sync.
+    /// True if the chart shows durable appends and this peer does not sync.
     is_pale: bool,
 }
 
@@ -209,7 +209,7 @@ fn chart(report: &Report, panel: &Panel, row: &Row) -> Group {
     }
 }
 
-/// The bars of all measured libraries. The best bar is on top. Libraries without a number are at
+/// The bars of all measured libraries. The best bar is on top. Libraries without a result are at
 /// the bottom.
 fn bars<'a>(report: &'a Report, panel: &Panel, row: &Row) -> Vec<Bar<'a>> {
     let mut bars: Vec<Bar<'a>> = report
@@ -235,9 +235,8 @@ fn bars<'a>(report: &'a Report, panel: &Panel, row: &Row) -> Vec<Bar<'a>> {
     bars
 }
 
-/// The value of a bar that has the full width. This is the largest value of the bars that are not
-/// pale. If the limit of the machine is larger than this value, but less than three times as large,
-/// the limit has the full width.
+/// The value that a full-width bar represents. This is the largest value of the bars that are not
+/// pale. If `limit` is between one and three times this value, returns `limit` instead.
 fn scale(bars: &[Bar<'_>], limit: Option<f64>) -> f64 {
     let greatest = |pale: bool| {
         let counted = bars.iter().filter(|bar| pale || !bar.is_pale);
@@ -290,7 +289,7 @@ fn draw_number(bar: &Bar<'_>, unit: Unit, scale: f64, y: f64) -> Text {
         .set("paint-order", "stroke")
 }
 
-/// Draws the mark on a bar that was cut off.
+/// Draws a white slash across a bar, to show that the bar was cut off.
 fn cut(x: f64, y: f64) -> Shape {
     let (top, bottom) = (y - 1.0, y + BAR + 1.0);
     let outline = format!("M{x} {bottom} L{} {top} L{} {top} L{} {bottom} Z", x + 5.0, x + 9.0, x + 4.0);

@@ -34,11 +34,11 @@ pub struct About {
 pub struct Cell {
     pub workload: String,
     pub subject: String,
-    /// Whether this is a limit of the machine, not the result of a library.
+    /// True if the cell measures a limit of the machine. False if it measures a library.
     pub is_limit: bool,
     /// The results of all verified rounds.
     pub rounds: Vec<Metrics>,
-    /// The reason, if some rounds have no result.
+    /// Why a round failed. `None` if no round failed.
     pub failure: Option<Failure>,
 }
 
@@ -95,7 +95,7 @@ impl Report {
         self.cells.iter().find(|cell| cell.workload == workload && cell.subject == subject)
     }
 
-    /// The statistics of a metric, if no round failed.
+    /// The statistics of a metric. Returns `None` if any round failed.
     pub fn statistic(
         &self,
         workload: &str,
@@ -117,7 +117,7 @@ impl Report {
         Some(self.statistic(workload, subject, metric, better)?.best)
     }
 
-    /// The limits that belong to this workload.
+    /// The names of the machine limits that were measured for `workload`.
     pub fn limits(&self, workload: &str) -> impl Iterator<Item = &str> {
         let cells = self.cells.iter().filter(move |cell| cell.workload == workload && cell.is_limit);
         cells.map(|cell| cell.subject.as_str())

@@ -109,7 +109,7 @@ pub fn chosen_subjects(names: &[String]) -> Result<Vec<&'static dyn Kind>> {
         .collect())
 }
 
-/// The workloads with the chosen names or prefixes. If the user chose none, all workloads.
+/// The workloads with the chosen names or prefixes. If the user chose none, returns all workloads.
 fn chosen_workloads(settings: &Settings) -> Result<Vec<Box<dyn Workload>>> {
     let all = workloads::all();
     let names: Vec<_> = all.iter().map(|workload| workload.name().to_string()).collect();

@@ -11,7 +11,7 @@ use anyhow::Result;
 
 use crate::payload::Payloads;
 
-/// The peer does not support this. The table shows a dash.
+/// The peer does not support the requested operation. The table shows a dash.
 #[derive(Debug)]
 pub struct Unsupported;
 
@@ -74,8 +74,8 @@ pub trait Subject: Send + Sync {
         Err(Unsupported.into())
     }
 
-    /// Appends `count` payloads without waiting for each of them. At any time, at most `window`
-    /// records are not durable yet. Returns when all records are durable.
+    /// Appends `count` payloads without waiting for each of them. At most `window` records wait for
+    /// a sync at the same time. Returns when all records are durable.
     fn append_with_tickets(&self, _payloads: &mut Payloads, _count: u64, _window: u64) -> Result<()> {
         Err(Unsupported.into())
     }

@@ -25,7 +25,7 @@ pub struct Row {
     pub unit: Unit,
 }
 
-/// Facts that the reader needs to judge the numbers of a library.
+/// Facts that help to interpret the results of a library.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Beside {
     /// The result of the audit for durable appends.
@@ -303,7 +303,7 @@ pub fn render_audits(subjects: &[About]) -> String {
     format!("\n## Audit\n\n{}\n", markdown(header.map(str::to_string).to_vec(), lines.collect()))
 }
 
-/// The tables of all groups that have numbers, and a list of all failures.
+/// Renders one table for each `Group` that has results. Also lists all failures.
 pub fn render(report: &Report) -> String {
     let mut out = format!("{}\n\n{}\n", report.command, report.machine);
     out += &format!(

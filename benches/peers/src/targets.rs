@@ -7,8 +7,8 @@ use crate::task::{KIB, MIB};
 
 const SUBJECT: &str = "stonelog";
 
-/// The time to open a log counts as "flat" if it hardly grows with the log. Opening the largest log
-/// may take at most this many times as long as opening the smallest log.
+/// The time to open a log counts as "flat" if it hardly grows with the log. The largest log may be
+/// slower to open than the smallest log, but at most by this factor.
 const FLAT: f64 = 1.5;
 
 /// What the target requires of the measured number.
@@ -241,8 +241,8 @@ impl Look<'_> {
     }
 
     /// Compares the time of a recovery with the allowed time. A recovery first scans the log, and
-    /// then copies records. The scan may take twice as long as in the workload `scan`. The copy
-    /// must be as fast as the machine allows.
+    /// then copies records. The scan must be at least half as fast as the workload `scan`. Copying
+    /// the records must be as fast as a plain copy with an fsync.
     fn killed(&self) -> Option<Found> {
         let seconds = self.own("killed-4g", "seconds", Unit::Seconds)?;
         let scanned = self.own("killed-4g", "scanned_bytes", Unit::Bytes)?;
@@ -259,7 +259,7 @@ impl Look<'_> {
         Some(Look::found(copied, Unit::Bytes, (16 * MIB) as f64, "wanted"))
     }
 
-    /// Compares the length of the files and their allocated space, and uses the larger number.
+    /// Uses the length of the files or their allocated space, whichever is larger.
     fn space(&self, workload: &str) -> Option<Found> {
         let length = self.own(workload, "length_per_payload", Unit::Times)?;
         let allocated = self.own(workload, "allocated_per_payload", Unit::Times)?;

@@ -45,8 +45,8 @@ impl Task<'_> {
         self.kind.open(self.directory, mode).context("opening")
     }
 
-    /// Opens the log without durable appends. If the peer does not support this, opens it with
-    /// durable appends.
+    /// Opens the log with `Mode::Unsynced`. If the peer does not support this mode, uses
+    /// `Mode::Durable`.
     pub fn open_either(&self) -> Result<Box<dyn Subject>> {
         match self.open(Mode::Unsynced) {
             Err(error) if error.is::<Unsupported>() => self.open(Mode::Durable),

@@ -32,14 +32,14 @@ pub trait Workload: Sync {
         Preparation::Nothing
     }
 
-    /// The number of rounds, if the user asks for `asked` rounds.
+    /// Returns the number of rounds to run. `asked` is the number that the user requested.
     fn rounds(&self, asked: usize) -> usize {
         asked
     }
 
-    /// Returns the name of a similar workload with a smaller log. The number says how many times
-    /// longer the preparation of this workload takes. The bench uses this to skip libraries that
-    /// would need too much time.
+    /// Returns the name of a similar but smaller workload, and a factor. The factor is the
+    /// preparation time of `self` divided by that of the smaller workload. The bench uses the
+    /// factor to skip libraries that would need too much time.
     fn grows_from(&self) -> Option<(String, f64)> {
         None
     }

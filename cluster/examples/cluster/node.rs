@@ -1,5 +1,5 @@
-//! One node, as in an application. The process contains the library, and two clients that append
-//! records.
+//! Shows how an application runs one node. The process contains the library, and two clients that
+//! append records.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -124,8 +124,8 @@ impl Processes {
         Ok(())
     }
 
-    /// Reads one line. Returns whether the line was wanted. Returns `None` if no line arrived
-    /// before the deadline.
+    /// Reads one line. Returns the result of `wanted` for this line. Returns `None` if no line
+    /// arrived before the deadline.
     fn take(
         &mut self,
         judge: &mut Judge,

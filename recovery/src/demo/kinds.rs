@@ -63,7 +63,7 @@ kinds! {
     FlippedByte "flipped-byte" "one bit of a record is wrong" ["E-FRAME-CRC"],
     DamagedTail "damaged-tail" "after a crash, one bit of an acknowledged record is wrong"
         ["E-FRAME-CRC", "N-UNCLEAN"],
-    Declared "declared" "one record is damaged, and the MANIFEST lists it as damaged"
+    Declared "declared" "one record is damaged, and the MANIFEST already lists this damage"
         ["E-FRAME-CRC"],
     ZeroedBlock "zeroed-block" "512 bytes of a store are zeros" ["E-FRAME-CRC"],
     Overwritten "overwritten" "another program wrote text into a store" ["E-FRAME-CRC"],

@@ -565,7 +565,7 @@ impl<'a> Lister<'a> {
         }
         if !listing.repairs.is_empty() {
             let count = output::count(listing.repairs.len() as u64, "repair");
-            let what = format!("this directory contains the original files, saved during {count}");
+            let what = format!("the log has had {count}. This directory contains the original files");
             let next = format!(
                 "nothing. Delete the repair/ directory when you no longer need the saved files. To undo the last repair, \
                  run: log-repair undo {}",

@@ -78,7 +78,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     if let Some(from) = plan.loss.open_from {
         output.field(BAD, "lost", &open_loss(planned, from))?;
     }
-    fields(output, GOOD, "recovered", plan.recovered.iter().map(words::comes_back), most)?;
+    fields(output, GOOD, "repair", plan.recovered.iter().map(words::comes_back), most)?;
     let offsets = &plan.offsets;
     let kept = (offsets.end - offsets.start).saturating_sub(plan.lost_in_all());
     let kept = format!("{}, offsets {}..{}", output::count(kept, "record"), offsets.start, offsets.end);

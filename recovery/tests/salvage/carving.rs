@@ -75,7 +75,7 @@ fn uuid_of(bench: &Bench) -> String {
     serde_json::from_str::<Value>(&stat.stdout).unwrap()["uuid"].as_str().unwrap().to_string()
 }
 
-/// The image contains a log, and the remains of a deleted log.
+/// The image is an ext4 filesystem that contains a log.
 #[test]
 fn an_image_of_a_filesystem() {
     let bench = Bench::closed(3000);

@@ -1,6 +1,6 @@
 //! Tests `log-repair salvage`. The command copies every intact record. If the old offset of a
-//! record is known, the record keeps this offset. The command reports all other records. The source
-//! does not change.
+//! record is known, the record keeps this offset. The command reports records that are missing or
+//! have an unknown offset. The source does not change.
 
 mod carving;
 #[allow(unused, reason = "shared with the other tests")]
@@ -30,7 +30,8 @@ struct Salvaged {
     directory: PathBuf,
 }
 
-/// Runs `salvage` with JSON output and with text output. Checks that the source did not change.
+/// Runs `salvage` with JSON output and with text output. Checks that nothing at the path `source`
+/// has changed.
 fn salvage(source: &Path, arguments: &[&str]) -> Salvaged {
     let home = tempfile::tempdir().unwrap();
     let before = picture_of(source);
@@ -69,7 +70,7 @@ impl Salvaged {
             assert!(!directory.exists());
             return BTreeMap::new();
         }
-        // The list says where each of these records was found.
+        // The `.jsonl` file says where each unplaced record was found.
         let list = fs::read_to_string(self.directory.with_file_name("log-unplaced.jsonl")).unwrap();
         let mut next = 0;
         for line in list.lines() {
@@ -178,8 +179,8 @@ fn manifest_data_is_salvaged_or_reported_as_unknown() {
     assert_eq!(salvaged.code, 4);
     assert!(salvaged.report["unknown"][0].as_str().unwrap().contains("named values"));
     let records = salvaged.records();
-    // The log begins in the middle of a segment. `salvage` also copies the truncated records of
-    // this segment, and reports them.
+    // The front of the log was truncated in the middle of a segment. Without the MANIFEST,
+    // `salvage` also copies the truncated records of this segment, and reports them.
     assert!(*records.keys().next().unwrap() <= 60 && *records.keys().last().unwrap() == 199);
     assert!(records.iter().all(|(offset, bytes)| *bytes == payload(*offset)));
 }
@@ -198,8 +199,8 @@ fn without_manifest_indexes_heads_or_bases() {
                 if without & 4 != 0 {
                     zero(&store, 0..512);
                 }
-                // If the test removes the MANIFEST, the test keeps the offset in the first store.
-                // The next test covers logs in which the MANIFEST and all offsets are missing.
+                // If the MANIFEST is removed, do not erase the base offset of the first store. The
+                // next test covers logs in which the MANIFEST and all offsets are missing.
                 if without & 8 != 0 && (without & 1 == 0 || store != bench.stores()[0]) {
                     zero(&store, 512..1024);
                 }
@@ -384,8 +385,8 @@ fn salvage_recovers_what_random_damage_left_intact() {
                 salvaged.report
             );
         }
-        // If the log was not closed, nothing shows that its last records are missing. So `salvage`
-        // cannot report these missing records.
+        // If the log was not closed, its end is unknown. So `salvage` cannot report records that
+        // are missing at the end.
         if intact.len() < 250 && is_closed {
             assert_eq!(salvaged.code, 4, "round {round}: {:#}", salvaged.report);
         }
@@ -436,8 +437,8 @@ fn copy(from: &Path, to: &Path) {
 // ---- golden directories ------------------------------------------------------------------------
 
 /// The salvaged log contains every record that the library can read from the golden log. The stores
-/// can contain more intact records. Each of these records is in the new log, in the log of unplaced
-/// records, or in the report.
+/// may also contain intact records that the library cannot read. Each of these records is in the
+/// new log, in the log of unplaced records, or in the report.
 #[test]
 fn every_kind_of_damage() {
     let nothing_there = BTreeSet::from(["unfinished-beginning"]);
@@ -497,7 +498,7 @@ fn served(source: &Path) -> BTreeMap<u64, Vec<u8>> {
     (offsets.start..offsets.end.min(offsets.start + 5000)).filter_map(read).collect()
 }
 
-/// The record of every frame in the directory, without its time.
+/// Returns the bytes of all intact records in `source`, without their timestamps.
 fn intact_payloads(source: &Path) -> Vec<Vec<u8>> {
     let mut uuids = BTreeSet::new();
     let mut stores = Vec::new();

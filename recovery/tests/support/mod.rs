@@ -180,7 +180,7 @@ pub fn codes(check: &serde_json::Value) -> Vec<String> {
     findings.iter().map(|finding| finding["code"].as_str().unwrap().to_string()).collect()
 }
 
-/// Returns the reported problem with this code. There must be exactly one such problem.
+/// Returns the finding that matches `code`. Exactly one finding must match.
 pub fn finding<'a>(check: &'a serde_json::Value, code: &str) -> &'a serde_json::Value {
     let findings = check["findings"].as_array().unwrap();
     let mut found = findings.iter().filter(|finding| finding["code"] == code);
@@ -189,8 +189,8 @@ pub fn finding<'a>(check: &'a serde_json::Value, code: &str) -> &'a serde_json::
     one
 }
 
-/// The content and the dates of everything in a directory. A command that only reads must not
-/// change anything in this directory.
+/// The content and the timestamps of everything in a directory. A read-only command must not change
+/// anything in this directory.
 pub fn picture(directory: &Path) -> BTreeMap<PathBuf, (Option<Vec<u8>>, SystemTime)> {
     let mut picture = BTreeMap::new();
     let mut left = vec![directory.to_path_buf()];

@@ -1,5 +1,5 @@
-//! Creates practice logs on the real disk. Can also record the content and the metadata of a
-//! directory.
+//! Creates practice logs on the real disk. Can also take a snapshot of a directory, with its
+//! content and metadata.
 
 #![allow(dead_code, reason = "each test needs a part of it")]
 
@@ -165,7 +165,7 @@ impl Practice {
     }
 
     /// The options that accept all losses of a plan. If the plan does not know the end of the log,
-    /// these options contain the real end.
+    /// the last accepted range ends at `self.records`.
     pub fn acceptance(&self, plan: &Value) -> Vec<String> {
         let mut words = Vec::new();
         for range in plan["to_accept"].as_array().unwrap() {

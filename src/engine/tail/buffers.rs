@@ -5,9 +5,9 @@
 use crate::error::{Error, Result};
 use crate::segment::store::{FIRST_FRAME, Store};
 
-/// `Tail` and `WriteStage` each keep up to this many empty buffers for reuse. Reusing buffers needs
-/// less memory than freeing and reallocating them. Allocators keep freed memory in per-thread
-/// caches, where other threads cannot reuse it.
+/// The maximum number of empty buffers in a pool. `Tail` and `WriteStage` each have one pool.
+/// Reusing buffers needs less memory than freeing and reallocating them. Allocators keep freed
+/// memory in per-thread caches, where other threads cannot reuse it.
 const MOST_RECYCLED: usize = 2;
 /// The maximum capacity of a reusable buffer.
 const MOST_RECYCLED_BYTES: usize = 2 << 20;

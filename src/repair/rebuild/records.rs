@@ -1,7 +1,8 @@
 //! Restores missing records. Only records that cannot be restored count as lost.
 //!
 //! The first attempt uses only the file of the damaged store. If records are still missing after
-//! that, the second attempt searches all files. The third attempt reassembles frames from fragments.
+//! that, the second attempt searches all files. The third attempt reassembles frames from
+//! fragments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

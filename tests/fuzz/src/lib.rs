@@ -1,8 +1,8 @@
 //! Contains the fuzz targets of Stonelog.
 //!
 //! The fuzzers in `fuzz_targets/` call the functions of this crate. The tests in `tests/hostile`
-//! call the same functions on the seeds, without a fuzzer. Each fuzz target takes bytes. If these
-//! bytes break a promise of Stonelog, the target panics.
+//! call the same functions on the seeds, without a fuzzer. Each fuzz target takes bytes. If
+//! Stonelog breaks one of its promises on this input, the target panics.
 
 pub mod bytes;
 pub mod logs;

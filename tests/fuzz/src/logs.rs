@@ -1,4 +1,4 @@
-//! Creates the logs that the fuzz inputs change. The library itself writes these logs.
+//! Creates the initial logs, which the fuzzer then modifies. The library itself writes these logs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ fn busy(seed: u64, loss: Loss) -> SimDisk {
     left(&disk, loss)
 }
 
-/// Creates a log that was never synced. So the power cut leaves many torn writes.
+/// Creates a log whose last 12 records are not synced. Then simulates a power cut.
 fn torn(seed: u64) -> SimDisk {
     let disk = SimDisk::new(seed);
     let log = options(&disk).durability(Durability::Manual).open(DIRECTORY).expect("open");

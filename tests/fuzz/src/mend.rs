@@ -4,10 +4,10 @@
 //! repair.
 //!
 //! If there is no unfinished repair, all promises must hold. The repaired log opens, and needs no
-//! second repair. Reading an offset returns a record or `Lost`. An undo restores every byte. If
-//! there is an unfinished repair, its journal is forged. Then fewer promises hold. A repair with a
-//! forged journal may move the log's own files in any way. But this repair must end, and it must
-//! not change any other file.
+//! second repair. Reading an offset returns a record or `Lost`. An undo restores every byte. To
+//! simulate an unfinished repair, the target forges a journal. Then fewer promises hold. A repair
+//! with a forged journal may move the log's own files in any way. But this repair must end, and it
+//! must not change any other file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,7 +22,7 @@ use super::bytes::Bytes;
 use super::logs::{self, DIRECTORY, options, path};
 use super::mutate;
 
-/// The maximum number of I/O calls for the repair of a directory with a few hundred KiB.
+/// The maximum number of I/O calls in one repair. The directory contains a few hundred KiB.
 const MOST_STEPS: u64 = 20_000;
 
 /// Runs the fuzz target for repairs on one input.
@@ -47,8 +47,8 @@ pub fn mend(data: &[u8]) {
     }
 }
 
-/// An unfinished repair. There is a journal with any name and content, and there are other files
-/// next to the journal.
+/// An unfinished repair. The fuzz input chooses the journal's name, its content, and the files next
+/// to it.
 struct Left {
     name: &'static str,
     journal: Vec<u8>,

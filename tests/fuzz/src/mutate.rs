@@ -1,7 +1,8 @@
-//! Damages the files of a log. After the damage, this module can correct the checksums.
+//! Damages the files of a log. This module can also recompute the checksums to match the damaged
+//! bytes.
 //!
-//! Usually, a checksum reveals random damage at once. Then the fuzzer never tests the code that
-//! runs after this check. So an input can ask for new, valid checksums in all files of one kind.
+//! Usually, a checksum reveals random damage at once. Then the fuzzer never reaches the code that
+//! needs a valid checksum. So an input can ask for new, valid checksums in all files of one kind.
 
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::frame::{self, HEADER_BYTES, Header, Kind, Lag, PayloadChecksum, Seed};
@@ -18,8 +19,8 @@ pub const MOST_FILE_BYTES: u64 = 256 << 10;
 const MOST_BLOWS: usize = 24;
 const SECTOR: usize = 512;
 
-/// Makes a damaged log from a fuzz input. The input chooses the original log, the damage, and the
-/// checksums to correct.
+/// Makes a damaged log from a fuzz input. The input chooses the original log, the damage, and which
+/// checksums are recomputed.
 pub fn world(input: &mut Bytes<'_>) -> SimDisk {
     let disk = logs::one(input.u8());
     let whole = input.u8();
@@ -43,8 +44,8 @@ fn blow(disk: &SimDisk, input: &mut Bytes<'_>) {
     let written = bytes.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 9).min(bytes.len());
     let kind = input.u8();
     let at = u64::from(input.u16()) % (written.max(1) as u64);
-    // The input may damage a file that it has already removed. Then the call returns an error,
-    // which does not matter.
+    // An earlier mutation may have removed the file. Then the call returns an error, which does not
+    // matter.
     let _ = match kind % 16 {
         0 | 1 => disk.overwrite(&name, at, input.piece()),
         2 | 3 => disk.overwrite(&name, at & !3, input.number().to_le_bytes()),
@@ -141,7 +142,7 @@ fn add_edits(disk: &SimDisk, input: &mut Bytes<'_>) -> std::io::Result<()> {
     disk.write_file(&name, bytes)
 }
 
-/// Makes an edit of the MANIFEST from the input.
+/// Builds a MANIFEST `Edit` from the fuzz input.
 pub fn edit(input: &mut Bytes<'_>) -> Edit {
     let choice = input.u8();
     let seal = |input: &mut Bytes<'_>| Seal {
@@ -155,8 +156,8 @@ pub fn edit(input: &mut Bytes<'_>) -> Edit {
         start..start.saturating_add(input.number())
     };
     match choice % 10 {
-        // These two kinds of edits were added last. These kinds use high numbers, so that old seeds
-        // still give the same edits.
+        // `Copied` and `Epoch` are the newest kinds of edits. They use high values of `choice`, so
+        // that old seeds still give the same edits.
         _ if choice >= 252 => Edit::Copied { end: input.number() },
         _ if choice >= 244 => Edit::Epoch(Epoch { id: input.number(), start: input.number() }),
         0 | 1 => {

@@ -17,8 +17,8 @@ pub struct Found {
     pub runs: Vec<(Range<u32>, Range<u64>, u32, u64)>,
     /// The highest durable end in any frame, relative to the base of the segment.
     pub watermark: Option<i64>,
-    /// The range from the first to the last non-zero byte after the last complete batch of the
-    /// first sequence. `None` if only zeros follow this batch.
+    /// The bytes after the last complete batch of the first sequence, without leading and trailing
+    /// zeros. `None` if only zeros follow this batch.
     pub tail: Option<Range<u64>>,
 }
 

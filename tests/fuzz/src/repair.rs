@@ -13,8 +13,8 @@ use stonelog::disk::sim::SimDisk;
 use super::shared::bytes::Bytes;
 use super::shared::{logs, mutate};
 
-/// All commands of `log-repair`. The commands that change files come last. Each of these commands
-/// gets a new copy of the directory.
+/// The `log-repair` commands to run. They all use the same directory, and must not change the files
+/// of the log.
 const VERBS: &[&[&str]] = &[
     &["check"],
     &["check", "--json"],

@@ -135,7 +135,7 @@ pub fn scan(data: &[u8]) {
 }
 
 /// Reads a MANIFEST that consists of random bytes or of random edits. The edits have valid
-/// checksums, but the MANIFEST may contain a wrong length.
+/// checksums, but the length field in the MANIFEST head may be wrong.
 pub fn manifest(data: &[u8]) {
     let mut input = Bytes(data);
     let shape = input.u8();
@@ -205,7 +205,7 @@ pub fn open(data: &[u8]) {
     look(&mutate::world(&mut Bytes(data)));
 }
 
-/// The maximum number of I/O calls for opening a directory with a few hundred KiB.
+/// The maximum number of I/O calls for opening a log of a few hundred KiB.
 const MOST_OPENING_STEPS: u64 = 5_000;
 
 /// In every mode, opens the log, reads and appends records, closes the log, and opens it again.

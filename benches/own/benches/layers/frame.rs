@@ -1,4 +1,5 @@
-//! Measures the frame codec. It hashes and encodes payloads, and decodes and verifies frames.
+//! Measures the frame codec. The bench hashes and encodes payloads. It also decodes and verifies
+//! frames.
 
 use std::cell::LazyCell;
 use std::hint::black_box;

@@ -1,4 +1,4 @@
-//! Measures the regular work on a log of 64 MiB: a scrub without a rate limit, and retention.
+//! Measures two maintenance tasks on a log of 64 MiB: retention, and a scrub without a rate limit.
 
 use criterion::{Criterion, SamplingMode, Throughput};
 use stonelog::{Log, Retention};

@@ -107,7 +107,7 @@ fn appends(home: &Path) {
 }
 
 /// Measures a function that appends `count` records to a log. All records of this log have the same
-/// size, so the log uses a special index.
+/// size, so the index needs no entry for each record.
 fn on_log_of(home: &Path, path: &str, payload: &[u8], count: u64, measured: impl Fn(&Log)) {
     const SEGMENT_BYTES: u64 = 4 << 20;
     let log = options().segment_bytes(SEGMENT_BYTES).open(home.join(path)).unwrap();

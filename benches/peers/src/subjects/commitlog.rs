@@ -25,7 +25,7 @@ pub struct Commitlog;
 /// The number of bytes before the payload of each message.
 const HEADER_BYTES: usize = commitlog::message::HEADER_SIZE;
 
-/// The largest buffer: the default size of a segment.
+/// The maximum size of a buffer. It equals the default size of a segment.
 const BUFFER_BYTES_MAX: usize = 1_000_000_000;
 
 /// The number of bytes that a scan reads at once.

@@ -5,7 +5,7 @@
 //!
 //! `WRITE_MAP` makes small unsynced transactions several times faster, and large transactions
 //! slower. With `WRITE_MAP`, a wrong pointer in the program can overwrite the database. So the
-//! table has one row with `WRITE_MAP` and one row without it. The map has 16 GiB.
+//! result table has one row with `WRITE_MAP` and one row without it. The map has 16 GiB.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};

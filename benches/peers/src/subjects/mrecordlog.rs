@@ -4,9 +4,9 @@
 //! `append_records`, `range`, and `truncate`. `SyncPolicy` is `OnAppend` or `OnDelay`. All records
 //! stay in memory, so reads do not use the disk.
 //!
-//! According to the source code, a sync writes the buffer of the process to the file, but never
-//! syncs the file. All functions are async. So a runtime with one thread runs them, and a lock
-//! protects the runtime.
+//! According to the source code, a "sync" only writes the in-memory buffer to the file, without an
+//! fsync. All functions are async. So a runtime with one thread runs them, and a lock protects the
+//! runtime.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError, RwLock};

@@ -1,14 +1,15 @@
 //! okaywal 0.3.1 (26 November 2023), a write-ahead log for several writers.
 //!
-//! The documentation recommends `begin_entry`, `write_chunk`, and `commit`, which returns when the
-//! data is synced. Threads can share a sync. A batch is one entry with many chunks. There is no
-//! unsynced commit. A record can be read by its position. All records together can be read only
+//! The documentation recommends `begin_entry`, `write_chunk`, and `commit`. A commit waits for a
+//! sync, and threads can share this sync. A batch is one entry with many chunks. There is no
+//! unsynced commit. A record can be read by its position. okaywal can iterate over all records only
 //! during recovery. So `scan` closes the log and opens it again.
 //!
 //! okaywal is made for a database that copies the records from the log. The database does this in
 //! `LogManager::checkpoint_to`, and then okaywal deletes the segment. This bench has no such
-//! database. So in this bench, `checkpoint_to` waits until the records of the segment are deleted.
-//! Segments have 64 MiB, because the documentation recommends large segments for large entries.
+//! database. So in this bench, `checkpoint_to` blocks until `truncate_front` has removed all
+//! records of the segment. Segments have 64 MiB, because the documentation recommends large
+//! segments for large entries.
 
 use std::cell::RefCell;
 use std::cmp::Ordering;
@@ -207,8 +208,8 @@ impl Open {
         let id = entry.id();
         let places: io::Result<Vec<_>> =
             payloads.iter().map(|payload| Ok((id, entry.write_chunk(payload)?.position))).collect();
-        // Add the records before the commit, because the next writer starts right after the commit.
-        // So the records have the same order as the entries.
+        // Update `records` before the commit, because the next writer starts right after the
+        // commit. So the records have the same order as the entries.
         let end = {
             let mut records = lock(&self.shared.records);
             records.places.extend(places?);
@@ -256,7 +257,7 @@ impl Subject for Open {
         *lock(&self.shared.replay) = Some(Replay { lots, lot: Vec::new() });
         let mut count = 0;
         // The manager of the log must be `'static`, but `visit` is not. So a second thread opens
-        // the log, and this thread calls `visit`.
+        // the log, and the current thread calls `visit`.
         let reopened = std::thread::scope(|scope| {
             let recovery = scope.spawn(|| {
                 let log = recover(&self.directory, &self.shared);

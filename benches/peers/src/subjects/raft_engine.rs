@@ -56,7 +56,7 @@ impl Kind for RaftEngine {
     fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
         static OPENED: AtomicU64 = AtomicU64::new(0);
 
-        // The engine creates only the last directory of the path.
+        // The engine does not create missing parent directories.
         std::fs::create_dir_all(directory)?;
         let dir = directory.to_str().context("a path of UTF-8")?.to_owned();
         let engine = Engine::open(Config { dir, ..Config::default() })?;
@@ -82,7 +82,7 @@ struct Open {
     /// The last index of each group, starting with group 1. Only the thread that owns a group
     /// changes its index.
     lasts: RwLock<Vec<Arc<AtomicU64>>>,
-    /// The number of groups that threads own.
+    /// How many Raft groups are assigned to threads.
     given_out: AtomicU64,
 }
 
@@ -125,7 +125,7 @@ impl Open {
         })
     }
 
-    /// Gives the calling thread the next group without an owner. Returns the group and its last
+    /// Assigns the next free Raft group to the calling thread. Returns the group and its last
     /// index.
     fn own_a_group(&self) -> (u64, Arc<AtomicU64>) {
         let mut lasts = self.lasts.write().unwrap_or_else(PoisonError::into_inner);

@@ -64,7 +64,8 @@ impl Open {
             }
         }
         // Store the next number before the commit, because the next writer starts right after the
-        // commit. After a failed commit, the database refuses all later commits.
+        // commit. If the commit fails, the wrong number does not matter, because the database
+        // refuses all later commits.
         self.next.store(number, Ordering::Relaxed);
         Ok(transaction.commit()?)
     }

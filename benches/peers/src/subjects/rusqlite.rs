@@ -1,4 +1,4 @@
-//! rusqlite 0.43.0 with SQLite 3.54.1: a table with the record's number as its key.
+//! rusqlite 0.43.0 with SQLite 3.54.1. The log is a table whose key is the record number.
 //!
 //! The database uses WAL mode, which is the fastest mode for most programs. With `synchronous =
 //! FULL` each commit syncs. With `OFF`, commits do not sync, and a power cut may damage the

@@ -1,4 +1,4 @@
-//! Tests that every adapter must pass in both modes.
+//! Every adapter must pass these tests in both modes.
 
 use std::path::Path;
 
@@ -102,15 +102,15 @@ fn check(kind: &dyn Kind, mode: Mode, directory: &Path, salt: u64) -> Result<()>
     log.close()?;
 
     let log = kind.open(directory, mode)?;
-    // okaywal deletes only whole segments. This log has only one segment. So after the log is
-    // opened again, it contains the deleted records again.
+    // okaywal deletes only whole segments. This log has only one segment. So the deleted records
+    // reappear when the log is reopened.
     let first = if kind.name() == "okaywal" { 0 } else { first };
     check_scan(&*log, salt, first)?;
     check_reads(&*log, salt, first)?;
     log.close()
 }
 
-/// Checks that the log contains each append of several threads exactly once.
+/// Appends from several threads, and checks that the log contains each record exactly once.
 fn check_threads(kind: &dyn Kind, directory: &Path) -> Result<()> {
     const THREADS: u64 = 8;
     const RECORDS_PER_THREAD: u64 = 25;

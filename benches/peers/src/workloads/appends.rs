@@ -46,8 +46,8 @@ impl Workload for Appends {
         let total = if task.quick { 16 * MIB } else { 48 * MIB };
         let count = total / (self.size * self.batch) as u64 * self.batch as u64;
         let patience = Duration::from_secs(if task.quick { 1 } else { 3 });
-        // Read the clock only once for several records, because reading the clock takes some
-        // nanoseconds.
+        // Reading the clock takes some nanoseconds. So append several records between two clock
+        // reads.
         let between = (64 * KIB / self.size as u64).max(1);
         let subject = task.open(Mode::Unsynced)?;
         let mut payloads = Payloads::new(self.size);

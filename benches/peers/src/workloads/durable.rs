@@ -1,5 +1,5 @@
-//! Measures durable appends. Each call returns when its records are on disk, if the peer has such a
-//! mode.
+//! Measures durable appends. If the peer has a durable mode, each call returns only after its
+//! records are on disk.
 //!
 //! The threads share one log and append until the time is over. The audit shows whether a peer
 //! really syncs.
@@ -107,8 +107,8 @@ impl Durable {
         }
     }
 
-    /// Appends until the time is over. Returns the thread's next number and the duration of each
-    /// call.
+    /// Appends until the time is over. Returns the number of the thread's next record, and the
+    /// duration of each call.
     fn one_thread(
         &self,
         subject: &dyn Subject,

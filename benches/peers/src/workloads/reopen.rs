@@ -1,9 +1,9 @@
-//! Measures how long it takes to open a log again, after a clean close and after SIGKILL. The time
-//! ends when the log accepts records.
+//! Measures how long it takes to open a log again, after a clean close and after SIGKILL. The clock
+//! stops when the log is ready to accept records.
 //!
 //! One process fills the log with records of 1 KiB and closes it, or kills itself. Another process
-//! opens the log. The files stay in the page cache. Each process reports its highest anonymous
-//! memory. It also reports its highest resident memory (VmHWM), which includes mapped files.
+//! opens the log. The files stay in the page cache. Each process reports its peak usage of
+//! anonymous memory. It also reports its peak resident memory (VmHWM), which includes mapped files.
 
 use std::time::Instant;
 

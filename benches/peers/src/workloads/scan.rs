@@ -1,8 +1,8 @@
 //! Reads all records in order, in a new process. Also measures the disk space of the log.
 //!
-//! The best of three passes counts. The report also contains the time of the first pass, which
-//! includes page faults. For all peers, the files are in the page cache. Each record's number is
-//! checked.
+//! The result is the fastest of three passes. The report also contains the time of the first pass,
+//! which includes page faults. For all peers, the files are in the page cache. Each record's number
+//! is checked.
 
 use std::time::Instant;
 

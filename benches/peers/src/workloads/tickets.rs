@@ -1,6 +1,6 @@
 //! One thread appends records, and does not wait until each record is durable. For each record, it
-//! gets a ticket, and it can wait for this ticket later. The number of records that are not durable
-//! yet is limited.
+//! gets a ticket, and it can wait for this ticket later. `window` limits how many records can wait
+//! for a sync.
 //!
 //! Peers without tickets have no result in the table. When the clock stops, all records are
 //! durable.
@@ -39,8 +39,8 @@ impl Workload for Tickets {
     }
 
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {
-        // Append as many bytes as the workloads without a sync do. For small windows, append fewer
-        // bytes.
+        // Use the same total size as the unsynced append workloads. If `window` allows only a few
+        // pending tickets, append fewer bytes.
         let most = if task.quick { 16 * MIB } else { 48 * MIB } / SIZE as u64;
         let count = most.min(self.window * if task.quick { 1_000 } else { 5_000 });
         let subject = task.open(Mode::Durable)?;

@@ -14,7 +14,7 @@ pub struct Truncate;
 
 const SIZE: usize = KIB as usize;
 
-/// A quick run uses the same size, because a smaller log may free no disk space.
+/// The size of the log, even with `--quick`. Truncating a smaller log may free no disk space.
 const BYTES: u64 = 256 * MIB;
 
 impl Workload for Truncate {
