@@ -1,7 +1,7 @@
 //! Lets the benchmarks in `benches/own/` use the inner modules.
 //!
-//! This module exists only if the feature `_bench` is on. The benchmarks do not use the test
-//! features, because the test features make the measured code slower.
+//! This module exists only if the feature `_bench` is on. The Cargo features for tests make
+//! Stonelog slower, so the benchmarks do not enable them.
 
 use crate::format::frame::{self, Header, Seed};
 use crate::segment::index::{self, INDEX_HEADER_BYTES, IndexHeader, IndexIdentity};
@@ -16,8 +16,8 @@ pub fn encode(buffer: &mut Vec<u8>, header: &Header, payload: &[u8], seed: Seed)
 pub struct MemoryIndex(index::MemoryIndex);
 
 impl MemoryIndex {
-    /// Creates an index for frames at these positions. Returns `None` if one of the positions does
-    /// not fit into an index.
+    /// Creates an index for frames at these positions. Returns `None` if the index cannot encode a
+    /// position.
     pub fn of(positions: &[u64]) -> Option<MemoryIndex> {
         let memory = index::MemoryIndex::new();
         for position in positions {

@@ -1,7 +1,7 @@
 //! Consumers: named positions that are saved in the log.
 //!
 //! The log saves each position as a named value. Concurrent commits share one sync. Invariant: if
-//! two workers load a consumer's position and then both commit a new one, the second commit fails.
+//! two workers try to move a consumer from the same position, the second commit fails.
 
 use crate::change::Change;
 use crate::engine::core::CoreRef;
@@ -83,8 +83,8 @@ impl Consumer {
         Ok(self.core.durable_end().saturating_sub(next))
     }
 
-    /// Commits the position `to`. `from` must be the current position, which [`Consumer::position`]
-    /// returns. When this call returns, the new position is durable.
+    /// Commits the position `to`. The argument `from` must be the current position (see
+    /// [`Consumer::position`]). When this call returns, the new position is durable.
     ///
     /// # Errors
     /// Returns [`Error::StaleCommit`] if another worker has changed the position. For other errors,

@@ -165,7 +165,8 @@ pub enum Error {
         position: Option<Position>,
     },
 
-    /// `truncate_front` would remove records that a consumer still needs. No record was removed.
+    /// `truncate_front` failed, because a consumer still needs some of the records. No record was
+    /// removed.
     #[error(
         "cannot remove all records below offset {offset}: consumer {consumer:?} still needs the records from \
          offset {position} on. Truncate only to offset {position}, or remove the consumer"
@@ -179,7 +180,7 @@ pub enum Error {
         position: u64,
     },
 
-    /// The call would have to wait for the disk, so it appended nothing.
+    /// Nothing was appended, because too much data is waiting for the disk.
     #[error(
         "too much data is waiting for the disk, so nothing was appended. Try again later, or use submit, which waits"
     )]

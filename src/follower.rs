@@ -155,7 +155,8 @@ impl Follower {
             Poll::Ready(next) => next,
             Poll::Pending => return Poll::Pending,
         };
-        // An error ends the stream, unless `poll` has advanced past the bad record.
+        // If `poll` has skipped a bad record, the stream continues. Any other error ends the
+        // stream.
         self.ended = next.is_err() && self.offset() == before;
         match next {
             Err(Error::Closed) => Poll::Ready(None),
@@ -175,8 +176,8 @@ impl Follower {
         };
         self.place = Some(core.followers.wait(self.offset(), self.place.take(), waiter()));
         let watched = core.watch();
-        // Check whether the log is closed, and only then look for a record. In the opposite order,
-        // the follower could miss a record that became durable just before the log closed.
+        // Before looking for a record, check whether the log is closed. In the opposite order, the
+        // follower could miss a record that became durable just before the log closed.
         let over = watched.and_then(|()| core.check_over());
         let missed = if mutant::on(Mutant::FollowerLooksOnce) { Ok(None) } else { self.step() };
         match missed.transpose().or(over.err().map(Err)) {

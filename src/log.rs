@@ -108,8 +108,7 @@ impl Log {
         Options::new().open(directory)
     }
 
-    /// Opens the log in `directory` for reading only, with the default [`Options`]. See
-    /// [`Options::open_read_only`].
+    /// Opens the log in `directory` in read-only mode, with the default [`Options`].
     ///
     /// # Errors
     /// See [`Options::open_read_only`].
@@ -229,9 +228,9 @@ impl Log {
     /// saved positions whose offset is above `end`.
     ///
     /// # Errors
-    /// Returns [`Error::PositionMismatch`] with the reason if the position is invalid. Returns
-    /// [`Error::OutOfRange`] if the position is beyond the end of the log. You get the same error
-    /// if `truncate_front` removed the record at the position.
+    /// If the position is invalid, returns [`Error::PositionMismatch`], which contains the reason.
+    /// Returns [`Error::OutOfRange`] if the position is beyond the end of the log. You get the same
+    /// error if `truncate_front` removed the record at the position.
     pub fn resume(&self, position: Position) -> Result<Reader> {
         self.resume_known(position).or_else(|_| {
             // Refresh and retry, because another process may have written new records.
@@ -287,10 +286,10 @@ impl Log {
     /// files are deleted immediately instead.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if `offset` is beyond the end of the log. To jump to such an offset,
-    /// use [`Log::reset_to`]. [`Error::HeldBack`] if `Consumer::hold` protects the records. Other
-    /// errors are [`Error::Poisoned`], [`Error::NoSpace`], [`Error::Io`], [`Error::Closed`], and
-    /// [`Error::ReadOnly`].
+    /// [`Error::OutOfRange`] if `offset` is beyond the end of the log. To restart the log at an
+    /// offset beyond its end, use [`Log::reset_to`]. [`Error::HeldBack`] if `Consumer::hold`
+    /// protects the records. Other errors are [`Error::Poisoned`], [`Error::NoSpace`],
+    /// [`Error::Io`], [`Error::Closed`], and [`Error::ReadOnly`].
     pub fn truncate_front(&self, offset: u64) -> Result<()> {
         self.change(Change::truncate_front(offset))
     }
@@ -528,9 +527,9 @@ impl Log {
         &self.handle.recovery
     }
 
-    /// Makes all records and values durable, and closes the log. A closed log needs no recovery
-    /// when it is opened again. After `close`, appends fail, but reads still work. This method is
-    /// idempotent.
+    /// Makes all records and named values durable, and closes the log. A closed log needs no
+    /// recovery when it is opened again. After `close`, appends fail, but reads still work. This
+    /// method is idempotent.
     ///
     /// The log's files stay open until you drop the last clone of the `Log`. Until then, deleting
     /// these files does not free their disk space.

@@ -39,12 +39,12 @@ pub(crate) struct Metrics {
     scrubbed_bytes: Counter,
     errors: Counter,
     poisoned: Gauge,
-    /// The totals at the last report: (appended records, appended bytes).
+    /// How many appended records and bytes were already reported.
     reported: (AtomicU64, AtomicU64),
 }
 
 impl Metrics {
-    /// A read-only log reports no metrics, because they would overwrite the writer's metrics.
+    /// To avoid overwriting the writer's metrics, a read-only log reports nothing.
     pub(crate) fn of(directory: &Path, is_writer: bool) -> Metrics {
         let log = (ON && is_writer).then(|| directory.display().to_string());
         Metrics {
@@ -74,7 +74,7 @@ impl Metrics {
         self.poisoned.set(0.0);
     }
 
-    /// Reports a write. `accepted` contains the totals since the log was opened: (records, bytes).
+    /// Reports a write. `accepted` counts the records and bytes appended since the log was opened.
     /// The caller must hold the lock `write_stage`.
     pub(crate) fn written(&self, accepted: (u64, u64), end: u64, durable_end: u64) {
         let news = |reported: &AtomicU64, now: u64| now.saturating_sub(reported.swap(now, Ordering::Relaxed));

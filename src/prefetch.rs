@@ -22,7 +22,7 @@ const ENOUGH_BYTES: usize = 1 << 20;
 /// The size of a page in bytes. Reading one byte of a page loads the whole page.
 const PAGE: usize = 4096;
 
-/// Remembers which records were fetched for one follower.
+/// Tracks the prefetched records of one follower.
 #[derive(Debug, Default)]
 pub(crate) struct Fetcher {
     /// The records between the follower's position and this offset are in memory.
@@ -59,8 +59,8 @@ impl Fetcher {
     }
 }
 
-/// Starts prefetching at offset `next`. If a running prefetch started at or before `next`, returns
-/// that prefetch instead.
+/// Starts prefetching at offset `next`. If a prefetch with `start <= next` is already running,
+/// returns that prefetch instead.
 fn fetch_from(core: &Arc<Core>, next: u64, reader: &Reader) -> Fetch {
     let mut last = lock(&core.followers.fetch);
     if let Some(fetch) = last.as_ref()

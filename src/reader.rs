@@ -147,7 +147,7 @@ impl Reader {
         }
     }
 
-    /// Returns the next record if its offset is below `end`. The record does not borrow from the
+    /// Returns the next record if its offset is below `end`. The returned record can outlive the
     /// reader.
     pub(crate) fn next_record(&mut self, end: u64) -> Result<Option<Record>> {
         let Some((offset, range)) = self.advance(end)? else { return Ok(None) };

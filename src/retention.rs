@@ -88,9 +88,9 @@ impl Retention {
         self
     }
 
-    /// Sets a size limit that overrides [`Consumer::hold`](crate::Consumer::hold). Normally, a hold
-    /// protects records from `max_bytes`, `max_age` and `max_records`. Once the log is larger than
-    /// `bytes`, a hold no longer protects records from the other limits. Set this limit or
+    /// Sets a size limit that overrides [`Consumer::hold`](crate::Consumer::hold). Normally, the
+    /// limits `max_bytes`, `max_age` and `max_records` do not apply to held records. Once the log
+    /// is larger than `bytes`, these limits apply to held records too. Set this limit or
     /// [`max_held_age`](Retention::max_held_age), so that a stopped consumer cannot fill the disk.
     #[must_use]
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
@@ -98,9 +98,9 @@ impl Retention {
         self
     }
 
-    /// Sets an age limit that overrides a consumer's hold. Normally, a hold protects records from
-    /// `max_bytes`, `max_age` and `max_records`. Once a record is older than `age`, a hold no
-    /// longer protects it.
+    /// Sets an age limit that overrides a consumer's hold. Normally, the limits `max_bytes`,
+    /// `max_age` and `max_records` do not apply to held records. Once a held record is older than
+    /// `age`, these limits apply to it too.
     #[must_use]
     pub fn max_held_age(mut self, age: Duration) -> Retention {
         self.held.age = Some(age);
@@ -132,7 +132,7 @@ pub struct Held {
     /// The total size of the segments that contain the held records, in bytes. Other consumers may
     /// hold records in the same segments.
     pub bytes: u64,
-    /// The number of held records that exceed the limits of [`Retention`]. Without a hold, the log
-    /// would delete them.
+    /// How many of the held records have expired according to [`Retention`]. The log keeps them
+    /// only because they are held.
     pub expired: u64,
 }

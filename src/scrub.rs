@@ -162,8 +162,7 @@ fn look(core: &Core, segment: &Segment, wanted: Range<u64>, rate: u64) -> Result
     Ok(found)
 }
 
-/// Returns the parts of `damage` that still matter. Skips records that were truncated or marked as
-/// lost.
+/// Returns `damage` without the records that were truncated or marked as lost.
 fn still_wanted(damage: &Damage, front: u64, lost: &OffsetRanges) -> Vec<Damage> {
     let Some(offsets) = &damage.offsets else { return vec![damage.clone()] };
     let mut wanted = OffsetRanges::default();
@@ -176,7 +175,7 @@ fn still_wanted(damage: &Damage, front: u64, lost: &OffsetRanges) -> Vec<Damage>
 /// A store that is read at a limited speed.
 struct Paced<'a> {
     store: &'a Store,
-    /// The maximum number of bytes per second. 0 means no limit.
+    /// The maximum number of bytes per second. The value 0 means no limit.
     rate: u64,
 }
 

@@ -23,8 +23,8 @@ use crate::ticket::{Ticket, poll_group};
 /// See [`Log::submit`](crate::Log::submit).
 ///
 /// To get the [`Ticket`], use `.await` on any runtime, or call the blocking [`Submit::wait`]. If
-/// the log has room, it accepts the records during the `submit` call. Otherwise, the log accepts
-/// them only during your `.await` or `wait` call.
+/// the log has room, it accepts the records during the `submit` call. Otherwise, the request makes
+/// no progress until you use `.await` or `wait`.
 #[derive(Debug)]
 #[must_use = "if the log has no room, it accepts the records only during `.await` or `wait`"]
 pub struct Submit {

@@ -1,8 +1,9 @@
 //! A ticket tells the caller when a disk operation has finished.
 //!
-//! To wait for a ticket, a caller can block, use `.await`, or set a callback. In every durability
-//! mode, waiting for a ticket triggers the pending operation, for example a commit. Polling a
-//! ticket never waits for the disk. Dropping a ticket does not cancel the operation.
+//! To wait for a ticket, a caller can block, use `.await`, or set a callback. If a caller waits for
+//! a ticket, the log starts the pending operation, for example a commit. This happens in every
+//! durability mode. Polling a ticket never waits for the disk. Dropping a ticket does not cancel
+//! the operation.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -26,7 +27,7 @@ pub struct Ticket<T = Range<u64>> {
     pub(crate) core: CoreRef,
     pub(crate) group: Arc<Group>,
     pub(crate) work: Work,
-    /// The value that the caller gets after waiting.
+    /// The value that the ticket returns on success.
     pub(crate) value: T,
     /// Whether an earlier poll has registered a waker.
     pub(crate) polled: bool,

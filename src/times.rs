@@ -47,7 +47,8 @@ impl Log {
         self.core()?.offset_at(nanos_of(time))
     }
 
-    /// Iterates over the records whose timestamps are in the range `times`. See [`Log::offset_at`].
+    /// Iterates over the records whose timestamps are in the range `times`. [`Log::offset_at`]
+    /// explains the timestamps.
     ///
     /// # Errors
     /// See [`Log::offset_at`].

@@ -1,9 +1,8 @@
 //! Backs up the data directory of a node. The node may be running.
 //!
 //! Invariants: In the backup, the log contains every entry that the checkpoint covers. The snapshot
-//! covers everything before the log's first entry. The node's identity is copied last. So an
-//! interrupted first backup has no identity, and nobody can mistake it for a complete data
-//! directory.
+//! covers everything before the log's first entry. The node's identity is copied last. So if the
+//! first backup is interrupted, the missing identity file shows that it is incomplete.
 
 use std::io;
 use std::path::Path;
@@ -51,8 +50,8 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
     };
     let path = Path::new("logs").join(log);
     for _ in 0..MOST_ATTEMPTS {
-        // Do not reorder the steps below. Their order ensures that an interrupted backup looks like
-        // the data directory of a crashed node.
+        // Do not reorder the steps below. An interrupted backup must look like the data directory
+        // of a crashed node.
         let checkpoint = file(directory, "checkpoint").load()?;
         let snapshot = file(directory, "snapshot").load()?;
         if let Some(bytes) = &snapshot {
@@ -60,8 +59,8 @@ fn copy(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, log: &str) -> io::Res
         }
         let entries = Options::new().disk(disk.clone()).open_read_only(directory.join(&path))?;
         entries.backup_to(to.join(&path))?;
-        // A node always saves a new snapshot before it removes entries. If the snapshot has
-        // changed, the copy may lack entries, so try again.
+        // A node always saves a new snapshot before it removes entries. So a changed snapshot means
+        // that the backup may lack entries. In that case, try again.
         if file(directory, "snapshot").load()? != snapshot {
             continue;
         }

@@ -177,8 +177,8 @@ impl Config {
             election_timeout_max: election.saturating_mul(3) / 2,
             heartbeat_interval: election / 5,
             install_snapshot_timeout: 30_000,
-            // Disable openraft's automatic snapshots. Only a front truncation may remove old
-            // entries.
+            // Disable openraft's automatic snapshots. Only a `TruncateFront` operation may remove
+            // old entries.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: 0,
             // A restarted leader must begin a new term. It cannot continue its old term, because it

@@ -19,7 +19,7 @@ use crate::replica::group::Group;
 use crate::replica::machine::Progress;
 use crate::runtime::watch;
 
-/// The follower reads about this many bytes of entries at once.
+/// The follower reads entries in chunks of roughly this many bytes.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// Reads the committed records of a log in order. See [`ReplicatedLog::follow`]. Call

@@ -1,5 +1,5 @@
-//! Stonelog on several machines. Raft replicates the log. On each machine, your program runs a node
-//! as a library.
+//! Stonelog on several machines. Raft replicates the log. On each machine, a node runs inside your
+//! program's process.
 //!
 //! ```no_run
 //! # async fn example() -> stonelog_cluster::Result<()> {

@@ -101,8 +101,8 @@ struct Shared {
     window: Arc<Semaphore>,
     session: Mutex<Session>,
     registering: tokio::sync::Mutex<()>,
-    /// The newest offset range that this handle has seen. If the local node still has an older
-    /// range, reads wait until the node catches up.
+    /// The newest offset range that this handle has seen. If the local node lags behind this range,
+    /// a read waits until the node catches up.
     seen: Mutex<Range<u64>>,
 }
 
@@ -341,8 +341,8 @@ impl ReplicatedLog {
         let seen = lock(&self.shared.seen).clone();
         let reached = |now: &Progress| now.first_offset >= seen.start && now.next_offset >= seen.end;
         let (group, now) = self.shared.node.reach(self.name(), self.deadline(), reached).await?;
-        // Remember these offsets. No later read may see a state older than `now`, even if the log
-        // restarts.
+        // Remember these offsets. Even after the log restarts, reads must see this state or a newer
+        // one.
         self.saw(now.offsets());
         Ok((group, now))
     }
@@ -393,8 +393,8 @@ impl ReplicatedLog {
     }
 
     /// Returns a token for this handle's current view of the log. Pass the token to
-    /// [`ReplicatedLog::catch_up`] on another node. After `catch_up` returns, a read on that node
-    /// sees this view or a newer one.
+    /// [`ReplicatedLog::catch_up`] on another node. After `catch_up` returns, that node is at least
+    /// as up to date as the token.
     ///
     /// # Errors
     /// The same errors as [`ReplicatedLog::offsets`].
@@ -489,8 +489,8 @@ enum Refused {
     Error(Error),
 }
 
-/// A guard that keeps a write's sequence number in `Session::open`. The guard is dropped when the
-/// answer arrives, or when the caller stops waiting.
+/// A guard for an unanswered write. Dropping it removes the write's sequence number from the set
+/// `Session::open`. The guard is dropped when the answer arrives, or when the caller stops waiting.
 struct Open<'a> {
     shared: &'a Shared,
     producer: u64,

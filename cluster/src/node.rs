@@ -68,7 +68,8 @@ impl Node {
         let founding = match host.clone().enter().await {
             Ok(founding) => founding,
             Err(error) => {
-                // Wait until the port is free, because the caller may start the node again at once.
+                // Release the port before returning, because the caller may restart the node
+                // immediately.
                 host.shut_down().await;
                 return Err(error);
             }
@@ -153,7 +154,7 @@ impl Drop for Node {
         if self.host.close() {
             return;
         }
-        // Close the logs in the background, so that the directory is free for the next start.
+        // Close the logs in the background, so that a new `Node` can open the directory.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             for group in self.host.groups() {
                 runtime.spawn(async move { group.close().await });

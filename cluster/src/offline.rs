@@ -5,7 +5,7 @@
 //! make this node the cluster's only member.
 //!
 //! The leader appends a new batch of operations only after the previous batch is committed and
-//! applied. So each batch in the log proves that all records before it are committed.
+//! applied. So if a batch is in the log, all earlier records are committed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -42,7 +42,7 @@ pub struct DumpedRecord {
     pub committed: bool,
 }
 
-/// Describes where a log ends in the data directory of one node.
+/// The end position of a log, according to one node's data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Position {
@@ -54,7 +54,7 @@ pub struct Position {
     /// The Raft index of the log's last entry. If several nodes share the highest term, run
     /// `start_alone` on the one with the highest index.
     pub entry: u64,
-    /// The files in this directory prove that all records below this offset are committed.
+    /// According to the node's files, all records below this offset are committed.
     pub committed_offset: u64,
     /// The offset after the log's last record.
     pub next_offset: u64,

@@ -20,7 +20,7 @@ pub(crate) enum Rule {
     SettledLeader,
     /// A write keeps its sequence number across retries.
     SameNumber,
-    /// A snapshot may cover an entry only after the entry's records were removed from the log.
+    /// While an entry's records are still in the log, a snapshot must not replace that entry.
     SnapshotBeforeKept,
 }
 

@@ -1,4 +1,4 @@
-//! The async runtime: tokio, plus seeded random numbers and task tracking for simulations.
+//! The async runtime, based on tokio, with extra support for simulations.
 //!
 //! A simulation runs many nodes in one thread and derives all random numbers from a seed. It tracks
 //! which node started each task, so a test can kill or pause a whole node. Seeding and task

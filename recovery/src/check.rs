@@ -2,8 +2,8 @@
 //!
 //! A check has two passes. The first pass reads every byte to find damage, and the second predicts
 //! whether the log will open. If the log changes during a check, an unfinished write can look like
-//! damage. In that case, the command repeats the whole check, and reports only damage that appears
-//! in two consecutive checks.
+//! damage. In that case, the command repeats both passes. It reports damage only if two consecutive
+//! checks find that damage.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -195,7 +195,7 @@ fn look_once(
 }
 
 /// Handles a directory that has no MANIFEST and no stores. Searches the directory recursively for
-/// data from a log. If the search finds such data, returns an error that suggests the next command.
+/// data from a log. If there is any, returns an error that tells the user which command to run.
 fn elsewhere(
     disk: &dyn Disk,
     findings: &Findings,
@@ -232,9 +232,9 @@ fn elsewhere(
     }
 }
 
-/// The log's state during one of the two passes of `check`. If the two passes see different states,
-/// the log has changed between them. If the log is closed, the second pass does not read the
-/// stores. So the variant `Closed` holds only the MANIFEST's generation and length.
+/// The log's state during one of the two passes of `check`. If the two states differ, the log
+/// changed during the check. If the log is closed, the second pass does not read the stores. So the
+/// variant `Closed` holds only the MANIFEST's generation and length.
 #[derive(PartialEq, Eq)]
 enum State {
     NoManifest(usize),

@@ -4,7 +4,7 @@
 //! an exit code or an error message. Only `repair` and `undo` change a log, and only with
 //! `--apply`. The commands that inspect a log use `ReadOnlyDisk`, which rejects every write.
 //!
-//! This crate has a library target only so that tests can run the commands in-process. Applications
+//! This crate's library target is only for tests, which run the commands in-process. Applications
 //! should use the crate `stonelog` instead.
 
 #![warn(
@@ -167,8 +167,8 @@ impl From<stonelog::Error> for Failure {
             stonelog::Error::RepairUnfinished { .. } | stonelog::Error::BackupUnfinished { .. } => {
                 Failure::Left(error.to_string())
             }
-            // Replace the library's message. It suggests calling `truncate_front`, but only a
-            // program can do that.
+            // Replace the library's message, which suggests `truncate_front`. An operator cannot
+            // call that method from the command line.
             stonelog::Error::NoSpace { path, needed } => Failure::Said(format!(
                 "no space left: {} needs {needed} more bytes. Free some space, or enlarge the disk. Then run the \
                  command again",
@@ -220,7 +220,8 @@ impl Search {
     }
 }
 
-/// Runs a command, and returns the exit code. The first argument is the name of the program.
+/// Runs a command, and returns the exit code. The first item in `arguments` is the name of the
+/// program.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, streams: Streams) -> u8 {
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,

@@ -28,7 +28,8 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Creates a progress bar. Its total is the size of `directory`, multiplied by `passes`.
+    /// Creates a progress bar. `passes` says how many times the command reads the whole
+    /// `directory`.
     pub(crate) fn of_directory(directory: &Path, passes: u64, wanted: bool) -> Progress {
         let length = || total(directory).saturating_mul(passes);
         Progress::new(if wanted { ProgressBar::new(length()) } else { ProgressBar::hidden() }, OF_BYTES)

@@ -1,8 +1,8 @@
 //! `stat`: a summary of a log.
 //!
-//! `stat` is fast even for a large log, because it reads only enough to open the log. It takes the
-//! sizes of sealed segments from the MANIFEST. For the payload size, it prints only an upper bound.
-//! To get the exact size, it would have to read every frame.
+//! `stat` is fast even for a large log, because it reads only the data needed to open the log. It
+//! takes the sizes of sealed segments from the MANIFEST. For the payload size, it prints only an
+//! upper bound. To get the exact size, it would have to read every frame.
 
 use std::io;
 use std::path::Path;
@@ -199,8 +199,8 @@ impl Written {
     }
 }
 
-/// Finds the most recent recovery or truncation. Looks for their traces: segments with copied
-/// records, and files in `quarantine/`.
+/// Finds the most recent recovery or truncation. As evidence, uses the files in `quarantine/` and
+/// the segments with copied records.
 fn last_recovery(disk: &ReadOnlyDisk, findings: &Findings, state: &State) -> Option<LastRecovery> {
     let copies = findings.segments.iter().filter_map(|segment| {
         // A store's head shows whether a recovery created the store. The function `inspect` does

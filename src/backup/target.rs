@@ -1,7 +1,7 @@
 //! The directory to which a backup is written.
 //!
-//! The first backup into a directory has three steps. It creates an "unfinished" marker file, adds
-//! all segments, and writes the MANIFEST.
+//! The first backup into a directory has three steps. Stonelog creates the marker file
+//! `BACKUP.unfinished`, adds all segments, and writes the MANIFEST.
 //!
 //! To update an existing backup, Stonelog first reserves the ids of the new segments in the
 //! backup's MANIFEST. A file with a reserved id is not part of the backup yet. So adding the new
@@ -119,7 +119,7 @@ impl Target {
         self.mark_unfinished()
     }
 
-    /// Creates the file that marks this backup as unfinished, and makes it durable.
+    /// Creates the marker file `BACKUP.unfinished`, and makes the file durable.
     fn mark_unfinished(&self) -> Result<()> {
         let (disk, directory) = (self.place.disk.as_ref(), &self.place.directory);
         let path = self.place.path(names::UNFINISHED_BACKUP);

@@ -2,8 +2,8 @@
 //! otherwise.
 //!
 //! Invariants: a store gets its final name in the backup only after its bytes are durable. The
-//! backup verifies each copied file before renaming it. The backup replaces an old file only if the
-//! new file begins with the same bytes.
+//! backup verifies each copied file before renaming it. The backup replaces an old file only if its
+//! content is a prefix of the new file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -70,7 +70,7 @@ impl Part<'_> {
         self.place.path(&names::store_temporary(self.id))
     }
 
-    /// Checks a complete copy of the store, writes the index, and gives the store its final name.
+    /// Checks the copied store, writes its index, and renames the copy to its final name.
     pub(crate) fn accept(&self) -> Result<Had, Trouble> {
         let temporary = self.temporary();
         let index = self.build_index(temporary.clone()).inspect_err(|_| {
@@ -214,8 +214,8 @@ impl Transfer<'_> {
         Ok(length >= self.part.sealed.length)
     }
 
-    /// Adds the index for a store that is already in the backup. Hard-links the log's index if
-    /// possible, and builds a new index otherwise.
+    /// Adds the index for a store that is already in the backup. If possible, creates a hard link
+    /// to the log's index. Otherwise, builds a new index.
     fn index(&self) -> Result<Had, Trouble> {
         let part = &self.part;
         if part.has_index(part.place) {

@@ -31,8 +31,8 @@ pub(crate) struct Origin(u32);
 impl Origin {
     /// This process.
     pub(crate) fn here() -> Origin {
-        // Stonelog needs the fork handler to detect a forked child. Ignore an error from `install`,
-        // because Stonelog reports the same error when it opens the log directory.
+        // Without the fork handler, Stonelog cannot detect a forked child. Ignore an error from
+        // `install`, because Stonelog reports the same error when it opens the log directory.
         #[cfg(unix)]
         let _ = unix::install();
         Origin(GENERATION.load(Ordering::Relaxed))
@@ -124,13 +124,14 @@ mod unix {
     static ENDED: AtomicU32 = AtomicU32::new(0);
 
     /// The registry has one bit for each file descriptor. The bit is set if the file is registered.
-    /// By default, file descriptors on Linux are below `MOST_FILES`.
+    /// With the default Linux limits, every descriptor number is less than `MOST_FILES`.
     static REGISTRY: [AtomicU64; MOST_FILES / 64] = [const { AtomicU64::new(0) }; MOST_FILES / 64];
     const MOST_FILES: usize = 1 << 20;
     /// In `REGISTRY`, all elements at or after this index are unused.
     static UNUSED_FROM: AtomicUsize = AtomicUsize::new(0);
 
-    /// A guard that keeps a file descriptor's bit set in `REGISTRY`.
+    /// A guard for one file descriptor. Dropping the guard clears the descriptor's bit in
+    /// `REGISTRY`.
     #[derive(Debug)]
     struct Entry {
         word: &'static AtomicU64,

@@ -4,9 +4,9 @@
 //! thousands of files. [`Closing`] wraps a disk, and tracks the disk's open files in a [`Pool`]. If
 //! too many files are open, the pool closes the files that were not used recently.
 //!
-//! Invariants: a file with unsynced changes stays open. If the file were reopened, a sync might not
-//! report errors from writes through the old handle. A file also stays open between `hold` and
-//! `release`. When the pool reopens a file, it checks that the path still refers to the same file.
+//! Invariants: a file with unsynced changes stays open. The reason is that a sync on a reopened
+//! file can miss earlier write errors. A file also stays open between `hold` and `release`. When
+//! the pool reopens a file, it checks that the path still refers to the same file.
 
 use std::collections::VecDeque;
 use std::io;
@@ -53,8 +53,8 @@ impl Pool {
         }
     }
 
-    /// Closes files until only `limit` are open. Returns whether it closed any file. A recently
-    /// used file gets a second chance: it moves to the back of the queue.
+    /// Closes files until the number of open files is at most `limit`. Returns whether it closed
+    /// any file. A recently used file gets a second chance: it moves to the back of the queue.
     fn close_down_to(&self, limit: usize) -> bool {
         let mut closed = Vec::new();
         let mut looked_at = Vec::new();

@@ -3,9 +3,9 @@
 //! Invariants: bytes below the published end never change. The file never becomes shorter than the
 //! published end. The published end never decreases. A map outlives its slices.
 //!
-//! This module never creates a slice over the whole file, because the log still writes beyond the
-//! published end. In Rust, it is undefined behaviour to change bytes while a `&[u8]` points to
-//! them, even if nobody reads them.
+//! The bytes after the published end can still change. So this module never creates a slice of the
+//! whole file. In Rust, it is undefined behaviour to change bytes while a `&[u8]` points to them,
+//! even if nobody reads them.
 //!
 //! A process must lock the log before it maps any file. Otherwise, another process could break the
 //! invariants, for example by truncating a mapped file. Reading the removed pages would raise

@@ -98,8 +98,8 @@ fn give_back(wanted: usize) {
         // again.
         Err(TryLockError::WouldBlock) => return,
     };
-    // Call `close_unread` twice for each log. The first call closes the idle files, and marks the
-    // remaining files as idle. So the second call closes nearly all remaining files.
+    // Call `close_unread` twice for each log. Each call closes the files that were not read since
+    // the previous call. So the second call closes nearly all remaining files.
     for owner in owners.iter().chain(&owners) {
         if count() <= wanted {
             return;

@@ -136,7 +136,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     }
 
     /// Creates one directory. Fails with `AlreadyExists` if the name is taken, and with `NotFound`
-    /// if the parent is missing. To make the name durable, sync the parent.
+    /// if the parent is missing. To make the new directory durable, sync its parent.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Lists the names in a directory, sorted by name.
@@ -147,7 +147,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
 
     /// Checks whether the completed syncs really made their data durable.
     ///
-    /// On ext4, a failing sync can cause a concurrent sync to wrongly report success (see
+    /// On ext4, if one sync fails, a concurrent sync can lose data but report success (see
     /// docs/GUARANTEES.md, A1). To detect this case, [`sync_file`] and [`sync_dir`] call this
     /// method after every sync. If this method returns an error, the sync counts as failed. A disk
     /// that does not support the check returns `Ok`.
@@ -228,8 +228,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Reads up to `buffer.len()` bytes at `position`. Returns 0 at the end of the file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
 
-    /// Like [`read_at`](Self::read_at), but may bypass the page cache. Use it for bytes that are
-    /// read only once, such as the zeros in preallocated space.
+    /// Like [`read_at`](Self::read_at), but may bypass the page cache. Use it for bytes that you
+    /// will not read again, such as the zeros in preallocated space.
     fn read_past_cache_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.read_at(buffer, position)
     }
@@ -272,8 +272,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         Ok(false)
     }
 
-    /// Returns the identity of the file. If the result is `None`, the log cannot close the file and
-    /// reopen it later.
+    /// Returns the identity of the file. The log needs the identity to reopen the file safely. If
+    /// the result is `None`, the log keeps the file open.
     fn identity(&self) -> io::Result<Option<FileIdentity>> {
         Ok(None)
     }
@@ -364,7 +364,7 @@ pub(crate) fn read_exact_past_cache_at(
 /// less than `buffer.len()` only at the end of the file.
 ///
 /// # Errors
-/// Returns the disk's errors. `EINTR` causes a retry instead.
+/// Retries after `EINTR`, and returns all other disk errors.
 pub fn read_up_to(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     let mut done = 0;
     while let Some(rest) = buffer.get_mut(done..).filter(|rest| !rest.is_empty()) {
@@ -399,7 +399,7 @@ pub fn write_all_at(file: &dyn DiskFile, bytes: &[u8], position: u64) -> io::Res
 /// Opens a log directory. If `Disk::enter` returns `None`, the result contains the original `disk`.
 ///
 /// # Errors
-/// Returns the disk's errors. `EINTR` causes a retry instead.
+/// Retries after `EINTR`, and returns all other disk errors.
 pub fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Entered> {
     let entered = retry_interrupted(|| disk.enter(directory))?;
     Ok(entered.unwrap_or_else(|| Entered { disk: disk.clone(), directory: directory.to_path_buf() }))
@@ -410,7 +410,7 @@ pub fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Entered> {
 /// writing anything.
 ///
 /// # Errors
-/// Returns the disk's errors. `EINTR` causes a retry instead.
+/// Retries after `EINTR`, and returns all other disk errors.
 pub fn sync_file(disk: &dyn Disk, file: &dyn DiskFile) -> io::Result<()> {
     retry_interrupted(|| file.sync())?;
     confirm(disk)
@@ -439,7 +439,7 @@ pub(crate) fn check_named(disk: &dyn Disk, file: &dyn DiskFile, path: &Path) -> 
 /// [`sync_file`].
 ///
 /// # Errors
-/// Returns the disk's errors. `EINTR` causes a retry instead.
+/// Retries after `EINTR`, and returns all other disk errors.
 pub fn sync_dir(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     retry_interrupted(|| disk.sync_dir(path))?;
     confirm(disk)

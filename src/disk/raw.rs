@@ -1,5 +1,5 @@
-//! The only `unsafe` code of the crate. This module reads memory maps, and protects files when the
-//! process is forked.
+//! The only `unsafe` code of the crate. This module reads memory maps, and closes inherited files
+//! in a forked child.
 //!
 //! Each function states why it is sound. All other modules in `disk/` contain only safe code.
 #![expect(unsafe_code, reason = "the only module with unsafe code")]
@@ -11,8 +11,8 @@ use memmap2::MmapRaw;
 
 /// Returns the bytes of `map` in `range`, or `None` if the range is out of bounds.
 ///
-/// While the returned slice exists, its bytes must not be overwritten or truncated from the file.
-/// The compiler cannot check this rule. The callers of [`Map::publish`](super::Map::publish) must
+/// While the returned slice exists, nobody may overwrite or truncate that part of the file. The
+/// compiler cannot check this rule. The callers of [`Map::publish`](super::Map::publish) must
 /// follow the rule.
 #[inline]
 pub(super) fn map_bytes(map: &MmapRaw, range: Range<usize>) -> Option<&[u8]> {
@@ -80,10 +80,10 @@ pub(super) fn on_fork(
     }
 }
 
-/// Redirects the file descriptor `number` to the directory `/`. This closes the file, but keeps the
-/// descriptor allocated. The descriptor can no longer read, write, or lock. If this function only
-/// called `close`, an unrelated file could get the same descriptor number. Dropping the original
-/// `File` would close that unrelated file.
+/// Redirects the file descriptor `number` to the directory `/`. The original file is closed, but
+/// its descriptor number stays in use. Reads, writes and locks on this descriptor then fail. After
+/// a plain `close`, an unrelated file could get the same descriptor number. Dropping the original
+/// `File` could then close that unrelated file.
 ///
 /// Call this function only in a forked child, and do not use the descriptor afterwards. The
 /// function is async-signal-safe.

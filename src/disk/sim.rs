@@ -119,7 +119,7 @@ struct State {
 }
 
 impl SimDisk {
-    /// Creates an empty disk. `seed` decides everything that the disk chooses at random.
+    /// Creates an empty disk. `seed` determines all of the disk's random choices.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self::with_capabilities(seed, Capabilities::default())
@@ -252,8 +252,8 @@ impl SimDisk {
 
     /// A hash of the disk's visible content: names, lengths, and bytes. The hash does not show how
     /// much space is used, or which changes are still pending. Right after a power loss, nothing is
-    /// pending, so two disks with the same hash are equivalent. Exception: with
-    /// [`UnwrittenBytes::Stale`], the next power loss can leave different stale bytes on each disk.
+    /// pending, so two disks with the same hash are equivalent. But with [`UnwrittenBytes::Stale`],
+    /// the two disks can differ after the next power loss.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.state().medium.digest(false)
@@ -274,7 +274,7 @@ impl SimDisk {
 
     // ---- faults ------------------------------------------------------------------------------
 
-    /// Adds a fault. The fault belongs to the disk, so it survives crashes.
+    /// Adds a fault. A simulated crash does not remove the fault.
     pub fn inject(&self, fault: Fault) {
         self.state().faults.inject(fault);
     }
@@ -458,7 +458,8 @@ impl State {
         match fate {
             Fate::Proceed | Fate::False => self.medium.write(file, bytes, position),
             Fate::Short => {
-                // Write at least one byte. A real disk would return an error instead of `Ok(0)`.
+                // Write at least one byte. If a real disk cannot write anything, it returns an
+                // error, not `Ok(0)`.
                 let count = 1 + self.chance.below_length(bytes.len().saturating_sub(1));
                 self.medium.write(file, bytes.get(..count).unwrap_or(bytes), position)
             }

@@ -31,8 +31,8 @@ pub(crate) enum Accepted<G> {
 pub(crate) enum Obstacle {
     /// The log is being truncated or closed.
     Paused,
-    /// The buffers have no room for the batch, and must be flushed to the file. The value is the
-    /// batch size in bytes.
+    /// The log must flush its buffers to make room for the batch. The field is the batch size in
+    /// bytes.
     Unwritten(u64),
     NoSpaceReserved(Space),
     /// The log needs spare segments. The `usize` says how many.
@@ -67,8 +67,8 @@ impl Core {
     /// records.
     ///
     /// The callback `take` receives the `Group` that will report the commit's result. Clone the
-    /// group only if you need to wait for the commit. Cloning the `Arc` is not free: it takes as
-    /// long as locking the `tail` mutex.
+    /// group only if you need to wait for the commit. Cloning the group is as slow as locking the
+    /// `tail` mutex.
     pub(crate) fn accept<G>(
         &self,
         batch: &[Hashed<'_>],

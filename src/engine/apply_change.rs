@@ -1,8 +1,8 @@
 //! Applies a `Change`, which updates named values and can truncate the log.
 //!
 //! Concurrent callers share one write to the manifest, and one sync. One caller, the leader, writes
-//! the changes of all callers. Invariant: if a record was appended before a value was set, the
-//! record becomes durable first.
+//! the changes of all callers. Invariant: a named value becomes durable only after all earlier
+//! records are durable.
 //!
 //! Lock order: `values.stage`, `manifest`, all other locks.
 
@@ -41,7 +41,8 @@ impl Core {
         self.check_poison()
     }
 
-    /// Truncates the log. Writes the truncation and all queued values to the manifest in one batch.
+    /// Truncates the log. Writes one batch to the manifest, with the truncation and all queued
+    /// changes to named values.
     fn truncate(&self, truncation: Truncation, change: &Change) -> Result<()> {
         let writing = self.write_values();
         let allowed = self.changing().and_then(|manifest| {

@@ -75,17 +75,17 @@ pub(crate) fn run(core: &Arc<Core>, job: impl FnOnce() -> Result<()> + Send + 's
     let users = core.tasks.users.clone();
     jobs(core).run_beside(move || {
         let _using = users.enter();
-        // Dropping `_using` signals that this thread no longer uses `Core`. So `running`, which
-        // holds a reference to `Core`, must be dropped first. Declare `running` after `_using`,
-        // because Rust drops local variables in reverse order.
+        // Dropping `_using` signals that this thread no longer uses `Core`. But `running` holds a
+        // reference to `Core`, so `running` must be dropped first. Declare `running` after
+        // `_using`, because Rust drops local variables in reverse order.
         let running = running;
         running.settle(&job());
     });
     group
 }
 
-/// Returns the `Task` that sends jobs to the thread pool. A read-only log has no pool until its
-/// first job.
+/// Returns the `Task` that sends jobs to the thread pool. A read-only log gets the pool lazily,
+/// when it starts its first job.
 fn jobs(core: &Core) -> &Task {
     core.tasks.jobs.get_or_init(|| {
         let has_threads = core.manifest.is_some() || core.background == Background::Inline;

@@ -2,15 +2,15 @@
 //!
 //! One waiting thread becomes the leader. The leader writes the records, syncs the stores, and
 //! updates `durable_end`. It holds the `sync_stage` lock during all three steps, so commits never
-//! overlap. If two syncs of the same records overlapped, one could fail while the other reports
-//! success.
+//! overlap. Concurrent syncs of the same records are unsafe: one can report success although the
+//! other fails.
 //!
 //! Invariants: a record counts as durable only after every changed store was synced successfully. A
 //! sync covers only the records that were written before the sync started. After a failed sync, the
 //! log acknowledges no more records.
 //!
-//! Using a background thread as the leader would cost two context switches per record. If no caller
-//! is waiting, a background thread writes the records. See
+//! The leader is a caller's thread, not a background thread. This saves two context switches per
+//! record. If no caller is waiting, a background thread writes the records. See
 //! docs/decisions/0015-a-scribe-writes-ahead.md.
 //!
 //! A thread that takes several locks must take them in this order: `manifest`, `sync_stage`,
@@ -42,7 +42,8 @@ pub(crate) const SYNC_EVERY_BYTES: u64 = 16 << 20;
 pub(crate) const MOST_UNSYNCED_BYTES: u64 = 4 * SYNC_EVERY_BYTES;
 
 impl Core {
-    /// Returns an error if the log is poisoned. Poisons the log if an earlier write panicked.
+    /// If an earlier write panicked, this function poisons the log. It returns an error for any
+    /// poisoned log.
     fn check_whole(&self, stage: &mut WriteStage, wakes: &mut Wakes) -> Result<()> {
         if std::mem::take(&mut stage.writing) {
             let error = self.panicked();
@@ -243,9 +244,8 @@ impl Core {
     }
 
     /// Tries to roll back a failed write. The rollback overwrites the records with zeros, and lets
-    /// new records reuse their offsets. A rollback is possible only while the `append` calls for
-    /// the failed records are still waiting. If a rollback is impossible, this function poisons the
-    /// log.
+    /// new records reuse their offsets. A rollback is possible only before the affected `append`
+    /// calls return. If a rollback is impossible, this function poisons the log.
     fn write_failed(
         &self,
         stage: &mut WriteStage,
@@ -282,7 +282,8 @@ impl Core {
         // records.
         self.truncations.note(tail.next_offset());
         drop(tail);
-        // Discard the queued values too, because they may depend on the removed records.
+        // Discard the queued changes to named values too, because they may depend on the removed
+        // records.
         groups.extend(self.values.give_up(&error));
         wakes.settle(groups, &Err(error.clone()));
         error
@@ -384,8 +385,8 @@ impl Core {
         !lock(&self.write_stage).dirty.is_empty()
     }
 
-    /// Requests a background commit after `submit`. `submit` does not wait, so there may be no
-    /// thread to lead the commit.
+    /// Requests a background commit after `submit`. Normally, a waiting thread runs the commit, but
+    /// the caller of `submit` does not wait.
     pub(crate) fn demand_commit_of_submitted(&self) {
         if self.options.durability == Durability::Always {
             self.tasks.commit.demand();
@@ -434,7 +435,7 @@ impl Core {
             stage.dirty.clear();
             stage.unsynced_bytes = 0;
             stage.mark_place = None;
-            // The last record may have changed, so clear its cached timestamp.
+            // The log may now end with a different record, so clear the cached timestamp.
             stage.last_nanos = None;
             wakes.settle(stage.written_groups.drain(..), &Ok(()));
         }
@@ -444,7 +445,8 @@ impl Core {
         drop(wakes);
         let outcome = outcome.map_err(|failure| self.failed(failure));
         if outcome.is_err() {
-            // Normally, `change` syncs the written records. It failed, so sync the records here.
+            // Normally, the callback `change` syncs the records. After an error, they may still be
+            // unsynced, so sync them here.
             let _ = self.commit_now();
         }
         // Wake a waiting thread, if any, to lead the next commit.
@@ -473,10 +475,9 @@ struct Leader<'a> {
     core: &'a Core,
     /// The `sync_stage` lock. It is `None` if the thread writes without syncing.
     sync: Option<MutexGuard<'a, ()>>,
-    /// Becomes `true` when the commit or write ends, with or without an error. If it is still
-    /// `false` on drop, the commit or write panicked. `thread::panicking()` cannot replace this
-    /// flag. During an unrelated panic, a destructor may run a commit, and that commit would
-    /// wrongly count as panicked.
+    /// Becomes `true` when the commit or write ends, with or without an error. If `drop` sees
+    /// `false`, a panic interrupted the operation. Do not use `thread::panicking()` instead. It is
+    /// also `true` when a destructor commits successfully during an unrelated panic.
     done: bool,
 }
 
@@ -518,7 +519,8 @@ fn finish_frames(chunk: &mut Chunk, nanos: u64, durable_end: Option<u64>) -> Opt
             last.checksum = checksum;
         }
     }
-    // Update this header last, because its checksum covers the timestamp.
+    // The checksum covers the timestamp. So update the last frame's header only after the
+    // timestamps are set.
     if let (Some(last), Some(durable_end)) = (&chunk.last, durable_end) {
         let offset = chunk.segment.base + u64::from(last.header.ordinal);
         let header = frame::Header { lag: frame::Lag::between(offset, durable_end), ..last.header };

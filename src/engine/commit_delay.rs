@@ -29,8 +29,8 @@ use crate::sync::time::Instant;
 const LONGEST: Duration = Duration::from_millis(1);
 /// A backoff lasts for at most this many commits. See `Plan::penalty`.
 const MOST_SKIPPED: u32 = 64;
-/// A commit waits for at most this many threads. Waiting for more threads to wake up would take
-/// about as long as the sync itself. So the sync starts without them.
+/// A commit waits for at most this many threads. Waking more threads takes about as long as a sync.
+/// So the sync starts without the remaining threads.
 const ENOUGH: u64 = 32;
 
 /// Decides when the next commit starts.
@@ -41,9 +41,9 @@ struct Plan {
     /// The next commit starts when `Arrivals::count` reaches this value. If the value is 0, the
     /// commit starts without a delay.
     expected: u64,
-    /// The length of the backoff, in commits. A delay is wasted if too few threads join the commit.
-    /// After a wasted delay, `penalty` is doubled, and the next `penalty` commits start without a
-    /// delay. After a useful delay, `penalty` is halved.
+    /// The number of commits that a backoff lasts. A delay is wasted if too few threads join the
+    /// commit. After a wasted delay, `penalty` is doubled, and the next `penalty` commits start
+    /// without a delay. After a useful delay, `penalty` is halved.
     penalty: u32,
     /// The number of commits that remain in the current backoff.
     skipped: u32,
@@ -77,7 +77,8 @@ pub(crate) struct Arrivals {
     count: AtomicU64,
     /// See [`Plan::expected`].
     expected: AtomicU64,
-    /// The time at which threads stop waiting for other threads, in nanoseconds since `epoch`.
+    /// The next commit waits for more threads until this time. The value is in nanoseconds since
+    /// `epoch`.
     deadline: AtomicU64,
     epoch: Instant,
     /// Only the committing thread uses this lock.
@@ -128,7 +129,8 @@ impl Arrivals {
         (left > 0).then(|| Duration::from_nanos(left))
     }
 
-    /// Returns the current time and arrival count. The leader calls `take` when a commit starts.
+    /// Returns the current time and the value of `self.count`. The leader calls `take` when a
+    /// commit starts.
     pub(crate) fn take(&self) -> Taken {
         Taken { arrived: self.count.load(Ordering::SeqCst), nanos: self.now() }
     }
@@ -189,8 +191,8 @@ mod tests {
         }
     }
 
-    /// Simulates a commit that waits for four threads, and returns the next plan. `came` counts the
-    /// threads that arrived.
+    /// Simulates a commit that waits for four threads. Returns the plan for the next commit. `came`
+    /// counts the threads that arrived.
     fn four_expected(mut plan: Plan, came: u64) -> Plan {
         (plan.taken, plan.expected) = (100, 104);
         plan.next(100 + came, 104)

@@ -332,9 +332,9 @@ impl Core {
     /// Waits until no thread is changing the log's files. The log must already be closed. After
     /// this function returns, another process may open the log.
     ///
-    /// This function waits by taking and releasing the log's locks. It does not wait for the
-    /// background tasks, because that could deadlock. A task can call the application's `Waker`,
-    /// which might block until this function returns.
+    /// To wait for other threads, this function briefly takes the log's locks. It does not wait for
+    /// the background tasks, because that could deadlock. A task can call the application's
+    /// `Waker`, which might block until this function returns.
     pub(crate) fn end_work(&self) {
         drop(self.lock_manifest());
         drop(lock(&self.sync_stage));

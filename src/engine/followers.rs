@@ -96,7 +96,8 @@ impl Followers {
         if self.lowest.load(Ordering::Relaxed) >= end { Vec::new() } else { self.take_below(end) }
     }
 
-    /// Removes and returns all followers. The log wakes them when it is truncated or closed.
+    /// Removes and returns all followers. Used to wake the followers when the log is truncated or
+    /// closed.
     pub(crate) fn all(&self) -> Vec<Waiter> {
         self.take_below(NOBODY)
     }

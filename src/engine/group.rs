@@ -2,8 +2,8 @@
 //!
 //! Invariant: the result is set only once. Every registered waiter gets the result.
 //!
-//! Waking a thread takes a few microseconds, so the leader wakes at most 32 threads. Those threads
-//! wake the rest (see [`Waiting`]). The leader wakes all async tasks itself.
+//! Each wake-up delays the leader by a few microseconds, so it wakes at most 32 threads. Those
+//! threads wake the rest (see [`Waiting`]). The leader wakes all async tasks itself.
 //!
 //! A waiting thread must check its group's result, not `durable_end`. For example, suppose that
 //! writing record 7 fails, and another record reuses offset 7. `durable_end` becomes 8, although
@@ -50,7 +50,7 @@ struct GroupState {
     waiters: Vec<Waiter>,
 }
 
-/// The maximum number of threads that one thread wakes.
+/// Each thread wakes at most this many other threads.
 const WAKES_EACH: usize = if EXPLORED { 2 } else { 32 };
 
 /// The result of one commit.
@@ -104,7 +104,7 @@ impl Group {
         }
     }
 
-    /// Returns a group for work that has already succeeded.
+    /// Returns a group whose result is already `Ok`.
     pub(crate) fn settled() -> Arc<Group> {
         let group = Arc::<Group>::default();
         drop(group.settle(Ok(())));
@@ -153,9 +153,9 @@ impl Group {
         state.outcome.clone()
     }
 
-    /// Parks the calling thread. Call `register` first. Only one thread per group parks with a
-    /// timeout, because timers are expensive. When the timeout (`time`) expires, that thread wakes
-    /// up and can run the commit.
+    /// Parks the calling thread. Call `register` first. Timers are expensive, so only one thread in
+    /// each group uses a timeout. When the timeout (`time`) expires, that thread wakes up and can
+    /// run the commit.
     pub(crate) fn nap(&self, time: Duration) {
         if self.has_timer.swap(true, Ordering::SeqCst) {
             return thread::park();

@@ -1,8 +1,8 @@
 //! Prepares and seals segments, and closes the log.
 //!
-//! Invariants: a new file and its name must be durable before the manifest lists the file. Before
-//! deleting a file, the log removes it from the manifest and syncs the manifest. If a manifest
-//! operation fails halfway, the log is poisoned.
+//! Invariants: a new file and its directory entry must be durable before the manifest lists the
+//! file. Before deleting a file, the log removes it from the manifest and syncs the manifest. If a
+//! manifest operation fails halfway, the log is poisoned.
 
 use std::sync::Arc;
 
@@ -63,8 +63,8 @@ impl Core {
     }
 
     /// Recreates the *ballast* if it is missing. The ballast is disk space that is reserved for
-    /// writing a new manifest. It lets the log reopen on a full disk. To free space for the
-    /// ballast, this function deletes the files of dropped segments.
+    /// writing a new manifest. With that space, `Log::open` works even on a full disk. To free
+    /// space for the ballast, this function deletes the files of dropped segments.
     pub(crate) fn keep_ballast(&self, manifest: &mut ManifestFile) {
         if !manifest.has_ballast() && self.removal.remove_all(&self.place) {
             manifest.restock();
@@ -73,7 +73,8 @@ impl Core {
 
     /// Seals full segments, creates spare segments, and reserves disk space. The log does this work
     /// in advance, so that `append` does not have to wait. Writes all manifest edits in one batch.
-    /// If the caller is a blocked `append`, `needed` says how many spare segments it requires.
+    /// A blocked `append` also calls this function. The argument `needed` is then the required
+    /// number of spare segments.
     ///
     /// # Errors
     /// Returns [`Error::NoSpace`] if the disk has no room for the required spare segments.
@@ -131,7 +132,7 @@ impl Core {
             let tail = lock(&self.tail);
             let (wanted, reserve) = tail.wants_spares(needed);
             // Usually, a segment begins where the previous segment ends. After a reset, there is no
-            // previous segment, so the edit must contain the first offset.
+            // previous segment, so the `Create` edit must contain the segment's first offset.
             let base = (tail.active.is_none() && tail.spares.is_empty()).then_some(tail.next_offset());
             (wanted, reserve, base)
         };

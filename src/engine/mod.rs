@@ -2,7 +2,7 @@
 //!
 //! An append uses three modules. [`append`] accepts the records, and waits until they are durable.
 //! [`tail`] gives the records their offsets, and encodes the records. [`commit`] writes and syncs
-//! the records, and publishes the durable end.
+//! the records, and then updates `durable_end`.
 //!
 //! [`lifecycle`] creates and seals segments. A thread that takes several locks must take them in
 //! this order: `manifest`, `sync_stage`, `write_stage`, `tail`.

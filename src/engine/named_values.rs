@@ -1,4 +1,4 @@
-//! Caches the durable named values, and queues changes to them.
+//! A cache of the durable named values, and a queue of pending changes.
 //!
 //! `Log::meta` reads durable values from memory. Invariants: a value can be read only after it is
 //! durable. The log writes changes in order, one batch at a time. If a batch fails, all queued
@@ -44,12 +44,12 @@ struct Queue {
     lazy: bool,
     /// The error that caused the log to discard lazy changes. The next `sync` returns this error.
     lost: Option<Error>,
-    /// The total size of all names and values, with the queued changes applied.
+    /// The total size of all names and values. This size already reflects the queued changes.
     total: usize,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Ignore poisoned locks, because no code panics while it holds one of these locks.
+    // These locks never become poisoned, because the code that holds them does not panic.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -138,7 +138,7 @@ impl Values {
         lock(&self.queue).lost.take()
     }
 
-    /// Returns the `Group` of callers that wait for the next batch of changes.
+    /// Returns the `Group` that will report the result of the queued changes.
     pub(crate) fn group(&self) -> Arc<Group> {
         lock(&self.queue).group.clone()
     }

@@ -1,9 +1,9 @@
 //! Opens a log. After a crash, this module also recovers the log.
 //!
 //! This module opens the log's directory once, and accesses all files through the directory's
-//! handle. The module `recovery` decides how to recover a log. Invariants: recovery writes a new
-//! MANIFEST, which must be durable before the log accepts or returns records. In read-only mode,
-//! opening a log takes no lock and writes nothing.
+//! handle. The module `recovery` decides how to recover a log. Invariants: after a recovery,
+//! appends and reads start only when the new MANIFEST is durable. In read-only mode, opening a log
+//! takes no lock and writes nothing.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -104,7 +104,7 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path) -> Result<Open
 
 fn try_read_only(options: &Options, directory: &Path) -> Result<Opened> {
     let findings = settled_findings(options.disk.as_ref(), directory);
-    // A repair may have started and moved files while this process was reading them. So check for a
+    // While this process was reading the files, a new repair may have moved them. So check for a
     // repair after reading, not before.
     if !mutant::on(Mutant::RepairOpenUnrefused) {
         refuse_unfinished(options.disk.as_ref(), directory)?;

@@ -7,8 +7,8 @@
 //!
 //! After each commit, the writer adds a frame as proof that the commit is durable. This frame is
 //! either a mark or a new record. So this module detects commits by looking for new frames. If the
-//! writer crashes, the last records may have no frame that proves they are durable. Crash recovery
-//! copies these records into a new store, and replaces the MANIFEST.
+//! writer crashes, that proof may be missing for the last records. Crash recovery copies these
+//! records into a new store, and replaces the MANIFEST.
 
 use std::sync::Arc;
 
@@ -89,9 +89,9 @@ impl Files {
             };
             let base = match segment.base {
                 Some(base) => Some(base),
-                // A segment normally begins where the previous segment ends. If it begins at
-                // another offset, the log was truncated. In that case, ignore the segment until its
-                // first offset appears in the MANIFEST.
+                // A segment normally begins where the previous segment ends. A different start
+                // offset means that the log was truncated. In that case, ignore the segment until
+                // its first offset appears in the MANIFEST.
                 None => other_process::base_of(&store)?
                     .filter(|base| *base == read_end(&self.growing, &self.state)),
             };

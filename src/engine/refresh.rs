@@ -2,8 +2,8 @@
 //!
 //! The module [`other_process`](crate::engine::other_process) reads the files. Invariants: a record
 //! is visible only after the files prove that it is durable. After a truncation, new records can
-//! reuse the offsets of removed records. If a reader was created before the truncation, it returns
-//! an error instead of these new records.
+//! reuse the offsets of removed records. A reader from before the truncation never returns these
+//! new records. It returns an error instead.
 
 use std::sync::Arc;
 
@@ -90,8 +90,8 @@ impl Core {
             self.values.replace(&files.state.meta);
         }
         if let Some(cut) = cut {
-            // Report the truncation again, because a reader may have loaded an old segment after
-            // the first report.
+            // A reader may have loaded an old segment since the `note` call above. So notify the
+            // readers again.
             self.truncations.note(cut);
             wakes.add(self.followers.all());
         }

@@ -1,9 +1,9 @@
 //! A queue of files to delete or close.
 //!
-//! A background task deletes the files, because deleting a 64 MiB file takes about ten
-//! milliseconds. Invariants: a file enters the queue only when the durable MANIFEST no longer lists
-//! it. After a crash, the next `Log::open` deletes any leftover files. The log deletes all queued
-//! files before it reports a full disk.
+//! Deleting is slow (about 10 ms for a 64 MiB file), so a background task does it. Invariants: a
+//! file enters the queue only when the durable MANIFEST no longer lists it. After a crash, the next
+//! `Log::open` deletes any leftover files. On a full disk, the log deletes all queued files before
+//! it returns an error.
 
 use std::sync::Arc;
 
@@ -37,8 +37,8 @@ impl Removal {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).unlinked.extend(files);
     }
 
-    /// Deletes and closes all queued files. Returns `true` if this thread or another thread may
-    /// have freed disk space during the call.
+    /// Deletes and closes all queued files. Returns `true` if any file was queued, or if the call
+    /// waited for another thread's deletion. In both cases, more disk space may now be free.
     pub(crate) fn remove_all(&self, place: &Place) -> bool {
         let (waited, _removing) = match self.removing.try_lock() {
             Ok(removing) => (false, removing),
@@ -51,8 +51,8 @@ impl Removal {
             std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
         place.remove_files(&ids);
         let any = waited || !ids.is_empty() || !unlinked.is_empty();
-        // Close the files before this function returns, because the caller expects that their space
-        // is free.
+        // Close the files now to free their disk space. The caller expects that space to be
+        // available.
         drop(unlinked);
         any
     }

@@ -60,7 +60,7 @@ impl Core {
         Ok(by_records.max(by_age).max(by_bytes).min(end))
     }
 
-    /// Returns the first offset to keep, so that the log fits into `most` bytes. Only whole
+    /// Returns the first offset to keep. `most` is the log's size limit in bytes. Only whole
     /// segments can be removed.
     fn first_within(&self, most: u64) -> u64 {
         let view = self.view.load();
@@ -102,7 +102,7 @@ impl Core {
         removed && self.removal.remove_all(&self.place)
     }
 
-    /// Reports how many records each consumer has not committed yet.
+    /// Reports the lag of each consumer: the number of records after its committed position.
     pub(crate) fn report_consumers(&self) {
         if !metrics::ON {
             return;
@@ -116,8 +116,7 @@ impl Core {
         }
     }
 
-    /// Returns the held records of each consumer. `Consumer::hold` protects these records from
-    /// deletion.
+    /// For each consumer, reports which records `Consumer::hold` protects from deletion.
     pub(crate) fn held(&self) -> Vec<Held> {
         let view = self.view.load();
         let (end, expired) = (self.durable_end(), self.expired_end.load(Ordering::Relaxed));

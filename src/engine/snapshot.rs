@@ -54,8 +54,8 @@ impl Core {
         let mut manifest = self.changing()?;
         self.seal_rolled(&mut manifest)?;
         let state = manifest.state().clone();
-        // Read `durable_end` after copying `state`. Otherwise, a named value in `state` could
-        // depend on a record at or after `end`.
+        // Read `durable_end` after copying `state`. The snapshot must include every record that was
+        // appended before the named values in `state`.
         let end = self.durable_end();
         let view = self.view.load_full();
         let mut tails = Vec::new();
@@ -84,8 +84,8 @@ impl Core {
 
     /// Takes a snapshot, even if another process is writing to the log. The snapshot includes all
     /// complete batches, even if they are not known to be durable. The reason is that the writer
-    /// may already have acknowledged them. Also, a named value may depend on the records in these
-    /// batches. Like crash recovery, this function ignores an incomplete batch at the end.
+    /// may already have acknowledged them. Also, a named value in the snapshot may refer to their
+    /// records. Like crash recovery, this function ignores an incomplete batch at the end.
     fn snapshot_beside_writer(&self, live: &Live) -> Result<Snapshot> {
         self.refresh()?;
         let files = live.files.lock().unwrap_or_else(PoisonError::into_inner);
@@ -101,8 +101,8 @@ impl Core {
     }
 
     /// Syncs the MANIFEST, because the writer may not have synced its latest edits yet. A power
-    /// failure could undo an unsynced `Seal` edit. Crash recovery would then shorten a store that
-    /// the backup treats as sealed.
+    /// failure could undo an unsynced `Seal` edit. Crash recovery could then shorten that store.
+    /// But the backup assumes that a sealed store never changes.
     fn settle_manifest(&self) -> Result<()> {
         let (disk, directory) = (self.place.disk.as_ref(), &self.place.directory);
         let path = directory.join(manifest::FILE_NAME);
@@ -146,8 +146,8 @@ fn tails_of(files: &Files, durable_end: u64) -> (Vec<Tail>, u64) {
 }
 
 impl Snapshot {
-    /// Creates a snapshot in which all segments are sealed. The records below `durable_end` cannot
-    /// change any more.
+    /// Creates a snapshot in which all segments are sealed. `durable_end` is the offset after the
+    /// log's last durable record.
     fn new(mut state: State, tails: Vec<Tail>, end: u64, durable_end: u64) -> Snapshot {
         let mut growing = BTreeSet::new();
         for Tail { id, base, end, length, millis: (first_millis, last_millis) } in tails {

@@ -47,8 +47,8 @@ const MOST_SPARES: usize = 3;
 /// The initial number of spare segments. The log needs at least one spare segment to accept
 /// records.
 const FIRST_SPARES: usize = 1;
-/// Once a log has filled a quarter of a segment, it preallocates up to this many bytes per spare
-/// segment.
+/// The maximum number of bytes to preallocate per spare segment. The log uses this value after it
+/// has filled a quarter of a segment.
 const SPARE_RESERVE: u64 = 16 << 20;
 
 /// The number of bytes to keep free for a mark at the end of each store. A mark is an empty frame,
@@ -58,8 +58,8 @@ fn room_for_mark() -> u64 {
     if mutant::on(Mutant::MarkWithoutRoom) { 0 } else { frame::HEADER_BYTES }
 }
 
-/// Returns how much space must be reserved after `position`. A smaller store reserves less, so that
-/// a small log does not waste much space.
+/// Returns how much space must be reserved after `position`. The amount grows with the store's
+/// size, so a small log wastes little space.
 pub(crate) fn space_ahead(position: u64) -> u64 {
     position.clamp(16 << 10, 8 << 20)
 }
@@ -107,7 +107,7 @@ pub(crate) struct Taken {
     pub(crate) holds: Vec<Hold>,
     /// The offset after the last record.
     pub(crate) end: u64,
-    /// How much the log has accepted since it was opened: (record count, payload bytes).
+    /// The numbers of records and payload bytes appended since the log was opened.
     pub(crate) accepted: (u64, u64),
 }
 
@@ -117,11 +117,11 @@ pub(crate) enum Room {
     Ready,
     /// The batch fits, but more space should be reserved soon.
     ReserveAhead,
-    /// The log must seal full segments and create spare segments. The value is the number of spare
-    /// segments that it needs.
+    /// The log must seal full segments and create spare segments. The field says how many spare
+    /// segments the log needs.
     NeedsSpares(usize),
-    /// The batch does not fit until the buffers are written to the file. The value is the batch
-    /// size in bytes.
+    /// The log must flush its buffers to make room for the batch. The value is the batch size in
+    /// bytes.
     NeedsRelief(u64),
     /// The batch needs more preallocated space in a store.
     NeedsSpace(Space),
@@ -132,9 +132,9 @@ pub(crate) struct Space {
     pub(crate) store: Arc<Store>,
     pub(crate) end: u64,
     pub(crate) most: u64,
-    /// If `true`, the log tries a commit when a full disk prevents reserving the space. After a
-    /// crash, recovery uses the reserved space for a copy of the newest records. A commit reduces
-    /// the number of records to copy, so less space is needed.
+    /// Whether to try a commit if the disk is too full to reserve the space. After a crash,
+    /// recovery uses the reserved space for a copy of the newest records. A commit reduces the
+    /// number of records to copy, so less space is needed.
     pub(crate) or_commit: bool,
 }
 
@@ -212,7 +212,7 @@ impl Tail {
         self.next_offset
     }
 
-    /// How much the log has accepted since it was opened: (record count, payload bytes).
+    /// The numbers of records and payload bytes appended since the log was opened.
     pub(crate) fn accepted(&self) -> (u64, u64) {
         (self.accepted_records, self.accepted_bytes)
     }
@@ -240,9 +240,9 @@ impl Tail {
     }
 
     /// Returns how many spare segments to create, and how many bytes to preallocate in each. Before
-    /// the first append, a log gets only as many spare segments as the caller requests in `needed`.
-    /// This saves space if a process opens many idle logs. After a log has filled a quarter of a
-    /// segment, the number of spare segments rises to `MOST_SPARES`.
+    /// the first append, the argument `needed` limits the number of spare segments. This saves
+    /// space if a process opens many idle logs. After a log has filled a quarter of a segment, the
+    /// number of spare segments rises to `MOST_SPARES`.
     pub(crate) fn wants_spares(&self, needed: usize) -> (usize, u64) {
         let (spares, reserve) =
             if self.grows { (MOST_SPARES, SPARE_RESERVE) } else { (FIRST_SPARES, FIRST_RESERVE) };
@@ -255,9 +255,9 @@ impl Tail {
         )
     }
 
-    /// Whether the log has at least `needed` spare segments. Even with enough spares, returns
-    /// `false` if too many full segments are still unsealed, or if no space is reserved for the
-    /// next MANIFEST.
+    /// Checks three conditions. The log must have at least `needed` spare segments. The number of
+    /// full, unsealed segments must be below `MOST_ROLLED`. Space must be reserved for the next
+    /// MANIFEST.
     pub(crate) fn has_spares(&self, needed: usize) -> bool {
         self.spares.len() >= needed && self.rolled.len() < MOST_ROLLED && self.has_ballast
     }
@@ -318,8 +318,8 @@ impl Tail {
             }
         }
         self.grows |= self.active.is_some();
-        // Check that `next_offset` can still grow by `u32::MAX`. A segment has fewer than
-        // `u32::MAX` records, so no offset in the new segment can overflow.
+        // Check that the offsets in the new segment cannot overflow. A segment has fewer than
+        // `u32::MAX` records.
         if self.next_offset > LARGEST_END - u64::from(u32::MAX) {
             return Err(Error::InvalidOption {
                 option: "offset",
@@ -476,10 +476,9 @@ impl Tail {
         Ok(first..self.next_offset)
     }
 
-    /// Removes and returns all encoded records. Moves the empty buffers from `emptied` to the tail,
-    /// which reuses them. For a commit, pass `close_group = true`, so that records appended after
-    /// this call join a new group. Call this function only once per write, because `append` must
-    /// wait while the tail is locked.
+    /// Removes and returns all encoded records. The caller passes its empty buffers in `emptied`,
+    /// so that the tail can reuse them. For a commit, pass `close_group = true`. Later records then
+    /// join a new `Group`. Each call blocks appends, so call this function only once per write.
     pub(crate) fn take(&mut self, close_group: bool, emptied: &mut Buffers) -> Taken {
         emptied.0.drain(..).for_each(|buffer| self.recycled.keep(buffer));
         self.pending_bytes = 0;
@@ -544,9 +543,8 @@ impl Tail {
         group
     }
 
-    /// Treats the active segment as full, so that the next record starts a new segment. The active
-    /// segment must contain records, and its end offset must be `end`. Otherwise, this function
-    /// does nothing and returns `false`.
+    /// Treats the active segment as full, so that the next record starts a new segment. If the
+    /// active segment is empty or does not end at offset `end`, does nothing and returns `false`.
     pub(crate) fn retire(&mut self, end: u64) -> bool {
         if self.next_offset != end || !self.chunks.is_empty() {
             return false;

@@ -108,8 +108,8 @@ impl Task {
         self.state.load(Ordering::Acquire) & DEMANDED != 0
     }
 
-    /// Cancels the request, because the caller does the work itself. Returns whether the task was
-    /// requested.
+    /// Cancels the request to run this task. The caller then does the task's work itself. Returns
+    /// whether the task was requested.
     pub(crate) fn take(&self) -> bool {
         self.state.fetch_and(!(DEMANDED | ACTIVE), Ordering::AcqRel) & DEMANDED != 0
     }
@@ -236,8 +236,8 @@ impl State {
         self.last_number
     }
 
-    /// Returns the supervisor's thread if the supervisor plans to sleep beyond `deadline`. The
-    /// caller must wake that thread.
+    /// If the supervisor will not wake up by `deadline`, returns its thread. The caller must wake
+    /// that thread.
     fn supervisor_by(&self, deadline: Instant) -> Option<Thread> {
         // In shuttle tests, always wake the supervisor, because timeouts never fire there.
         let is_late = EXPLORED || self.next_look.is_none_or(|look| look > deadline);
@@ -251,8 +251,8 @@ impl State {
 
     /// Marks workers as stuck if their current task has run for at least `PATIENCE`. Stuck workers
     /// do not count towards `MOST_WORKERS`, so the supervisor can start replacements. A worker
-    /// stays marked until its task ends. This function acts only while tasks are waiting for a
-    /// worker.
+    /// stays marked until its task ends. If no task is waiting for a worker, this function does
+    /// nothing.
     fn replace_stuck(&mut self, now: Instant) {
         while self.unserved() > 0
             && self.workers >= MOST_WORKERS

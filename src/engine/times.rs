@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
 use crate::sync::atomic::Ordering;
 
-/// The log warns once if the clock jumps backwards by more than this many nanoseconds.
+/// If the clock jumps backwards by more than this value, the log emits one warning.
 const SMALL_STEP_NANOS: u64 = 1_000_000_000;
 
 impl Core {
@@ -25,7 +25,6 @@ impl Core {
     pub(crate) fn time_of_write(&self, stage: &mut WriteStage) -> u64 {
         let now = self.options.disk.now_nanos();
         // Use the cached timestamp if there is one. Otherwise, read the timestamp from the files.
-        // For example, a newly opened log has no cached timestamp.
         let last = stage.last_nanos.unwrap_or_else(|| self.last_time());
         if now.saturating_add(SMALL_STEP_NANOS) < last && !std::mem::replace(&mut stage.is_behind, true) {
             let seconds = (last - now) / 1_000_000_000;
@@ -98,8 +97,8 @@ impl Core {
         })
     }
 
-    /// Calls `look` with the current `View`. After an error, checks whether the view has changed.
-    /// If it has, retries with the new view.
+    /// Calls `look` with the current `View`. If `look` fails and the view has changed, retries with
+    /// the new view.
     fn while_viewing<T>(&self, look: impl Fn(&View) -> Result<T>) -> Result<T> {
         loop {
             let view = self.view.load_full();

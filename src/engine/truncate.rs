@@ -68,8 +68,7 @@ impl Core {
     }
 
     /// Returns `(first uncommitted offset, name)` for each consumer that has enabled
-    /// `Consumer::hold`. Before a consumer's first commit, the returned offset is the log's first
-    /// offset.
+    /// `Consumer::hold`. If a consumer has never committed a position, uses the log's first offset.
     pub(crate) fn holds(&self) -> Vec<(u64, String)> {
         let view = self.view.load();
         let holding = self.values.consumers().into_iter().filter(|consumer| consumer.holds);
@@ -87,9 +86,8 @@ impl Core {
         if offset <= self.view.load().front {
             return self.edit(manifest, edits);
         }
-        // Commit the records below `offset` before removing them. Otherwise, a crash could lose
-        // these records but keep the truncation. The log's first offset would then be greater than
-        // its end offset.
+        // Commit the records below `offset` before removing them. Otherwise, a crash can move the
+        // log's end back below `offset`, which is the log's new start.
         if offset > self.durable_end() {
             self.commit_now()?;
             if offset > self.durable_end() {
@@ -170,9 +168,9 @@ impl Core {
         self.tasks.keep.demand();
     }
 
-    /// Hides the records at or after `end` from readers. First decreases `written_end`,
-    /// `next_offset`, and `durable_end`, and then calls `truncations.note`. With this order, a
-    /// reader that notices the truncation also sees the decreased offsets.
+    /// Hides the records at or after `end` from readers. This function decreases the end offsets
+    /// before it calls `truncations.note`. With this order, a reader that notices the truncation
+    /// also sees the decreased offsets.
     fn readers_leave(&self, end: u64) {
         for lowered in [&self.written_end, &self.next_offset] {
             lowered.fetch_min(end, Ordering::AcqRel);
@@ -212,9 +210,9 @@ impl Core {
         let joined = segments.split_off(segments.len() - small);
         let is_joined = |store: &Store| joined.iter().any(|kept| kept.segment.id == store.id());
         self.sync_kept(stage, |store| !is_cut(store.id()) && !is_joined(store))?;
-        // If the edits do not fit into the manifest, the manifest must be rewritten. A rewrite
-        // needs extra syncs, and a merge of segments needs extra syncs too. To avoid doing both in
-        // one call, postpone the merge until the next truncation.
+        // If the edits do not fit into the manifest, the manifest must be rewritten. In that case,
+        // do not merge small segments until the next truncation. Doing both in one call needs too
+        // many syncs.
         let has_room = manifest.has_room_for(&edits, dropped.len() + segments.len() + small);
         let joins = small >= MANY_SMALL && has_room;
         let copy = if joins { self.join(manifest, &view, &joined, epoch) } else { None };
@@ -247,8 +245,8 @@ impl Core {
 
         let _room = manifest.make_room(&edits)?;
         self.readers_leave(end);
-        // Any error here poisons the log. The reason is that readers have already seen a truncation
-        // that may not be on disk.
+        // Readers have already seen the truncation, but it is not on disk yet. So any error here
+        // must poison the log.
         if !mutant::on(Mutant::BackWithoutEdit) {
             let appended = self.append_edits(manifest, edits);
             appended.map_err(|failure| Failure::Unknown(failure.into_error()))?;
@@ -313,8 +311,8 @@ impl Core {
         Ok(kept)
     }
 
-    /// Returns the end offset and length that `segment` will have once the log is truncated to
-    /// `end`.
+    /// Computes the new end offset and length of `segment`. `end` is the log's end after the
+    /// truncation.
     fn shape(&self, segment: &Arc<Segment>, end: u64) -> Result<Rolled> {
         let whole = match segment.sealed {
             Some(SealedEnd { next_offset, length }) => Some((next_offset, length)),

@@ -36,9 +36,9 @@ pub(crate) struct WriteStage {
 }
 
 impl WriteStage {
-    /// Writes zeros after the last record. Future records overwrite the zeros, and an overwrite is
-    /// faster to sync than the first write to a block. See [`Store::zero_ahead`]. Does nothing for
-    /// large commits and small stores, where the zeros do not help.
+    /// Writes zeros after the last record. Future records overwrite the zeros. Syncing an
+    /// overwritten block is faster than syncing a new block. See [`Store::zero_ahead`]. If the
+    /// commit is large or the store is small, zeros do not help, so none are written.
     pub(crate) fn zero_ahead(&self) {
         const LARGEST_GROUP: u64 = 128 << 10;
         const SMALLEST_STORE: u64 = 32 << 10;

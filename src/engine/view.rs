@@ -129,7 +129,7 @@ impl View {
 }
 
 /// A list of the truncations that removed records from the end of the log. A reader uses the list
-/// to check whether the log was truncated to an offset below the reader's position.
+/// to detect a truncation below its current offset.
 #[derive(Debug, Default)]
 pub(crate) struct Truncations {
     epoch: AtomicU64,

@@ -23,7 +23,7 @@ const SHORTEST: Duration = Duration::from_micros(100);
 /// The longest polling interval. At this interval, followers see a new record after 2 ms on
 /// average.
 const LONGEST: Duration = Duration::from_millis(4);
-/// The polling thread exits after this many consecutive polls without a waiting follower.
+/// If this many consecutive polls find no waiting follower, the polling thread exits.
 const LOOKS_ALONE: u32 = 250;
 /// After this many consecutive polls have failed, the followers get the error. An occasional
 /// failure is normal, because the writer may change a file during a poll.
@@ -72,8 +72,8 @@ impl Core {
         }
     }
 
-    /// Returns whether to keep polling. Polling stops if no follower was waiting during the last
-    /// `LOOKS_ALONE` polls. It stops immediately if the log is closed or poisoned.
+    /// Returns whether to keep polling. Polling stops after `LOOKS_ALONE` consecutive polls without
+    /// a waiting follower. It stops immediately if the log is closed or poisoned.
     fn goes_on(&self, live: &Live, alone: &mut u32) -> bool {
         *alone = if self.followers.is_empty() { *alone + 1 } else { 0 };
         if *alone < LOOKS_ALONE && self.check_over().is_ok() {

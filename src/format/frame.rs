@@ -27,8 +27,8 @@ pub const MAX_PAYLOAD_BYTES: u32 = (1 << 28) - 1;
 /// The size of a timestamp in bytes. A timestamp is stored at the end of a payload.
 pub const TIME_BYTES: u32 = 8;
 /// Every 256th record of a store (ordinals 0, 256, 512, and so on) has a timestamp. The log uses
-/// these timestamps to find records by time. Exception: a record near the maximum size has no room
-/// for a timestamp.
+/// these timestamps to find records by time. Exception: if a record has almost the maximum size,
+/// its frame has no room for a timestamp.
 pub const TIMED_EVERY: u32 = 256;
 
 const LENGTH_BITS: u32 = 28;
@@ -92,7 +92,7 @@ impl Lag {
         }
     }
 
-    /// The lag in records, or `None` if it is unknown.
+    /// The lag as a number of records, or `None` if it is unknown.
     pub const fn records(self) -> Option<u32> {
         if self.0 == LAG_NONE { None } else { Some(self.0) }
     }
@@ -127,9 +127,8 @@ impl Seed {
         self.0
     }
 
-    /// Computes the seed from a frame's checksum. The function returns a seed even for random
-    /// bytes, so the seed alone does not prove that the frame is valid. But if two neighbouring
-    /// frames give the same seed, both frames are valid.
+    /// Computes the seed from a frame's checksum. Even random bytes give a seed, so one seed proves
+    /// nothing. But if two neighbouring frames give the same seed, both frames are valid.
     pub fn of_frame(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum) -> Seed {
         let mut hasher = crc32fast::Hasher::new_with_initial(payload.0);
         hasher.update(bytes.last_chunk::<12>().unwrap_or(&[0; 12]));
@@ -144,8 +143,8 @@ impl Seed {
     /// Returns the id of the segment that has this seed. The segment must belong to the log `uuid`,
     /// and its id must be below 2^32.
     ///
-    /// For a seed from another log, the result can be a meaningless number below 2^32. A
-    /// meaningless result is almost always large, so a small result like 7 is probably a real id.
+    /// For a seed from another log, the result can be any 32-bit number. Almost all 32-bit numbers
+    /// are large. So a small result like 7 is probably a real id.
     pub fn segment_id(self, uuid: &[u8; 16]) -> Option<u64> {
         self.number(uuid, b"")
     }
@@ -169,7 +168,7 @@ impl Seed {
     }
 }
 
-/// Runs a CRC-32 backwards over input bits that are all zero. `bits` is the number of bits to undo.
+/// Undoes the last `bits` steps of a CRC-32. Assumes that the input bit of each step was 0.
 fn unshifted(mut register: u32, bits: u32) -> u32 {
     const POLYNOMIAL: u32 = 0xEDB8_8320;
     for _ in 0..bits {
@@ -179,7 +178,7 @@ fn unshifted(mut register: u32, bits: u32) -> u32 {
     register
 }
 
-/// Recovers the last 4 input bytes of a CRC from two checksums. `before` is the checksum without
+/// Computes the last 4 bytes of some data from two CRC checksums. `before` is the checksum without
 /// these bytes, and `after` is the checksum with them.
 fn last_word(before: u32, after: u32) -> u32 {
     !before ^ unshifted(!after, 32)

@@ -1,7 +1,7 @@
 //! The names of files in a log directory.
 //!
-//! Invariant: each file name has exactly one valid spelling. Stonelog changes a file only if it
-//! recognises the name.
+//! Invariant: each file has exactly one valid name. For example, a segment id always has 16
+//! lowercase hex digits. Stonelog changes a file only if it recognises the name.
 
 use std::path::Path;
 
@@ -34,7 +34,7 @@ pub fn index(id: u64) -> String {
     format!("{id:016x}.index")
 }
 
-/// The name of a segment's index while it is being written.
+/// The temporary file name of an unfinished index.
 pub(crate) fn index_temporary(id: u64) -> String {
     format!("{id:016x}{INDEX_TEMPORARY_SUFFIX}")
 }
@@ -93,8 +93,8 @@ pub fn shell(path: &Path) -> String {
     }
 }
 
-/// `log-repair` may wrap an output line at any of these strings. A path must stay on one line, so
-/// `shell` escapes these strings in paths.
+/// `log-repair` may insert a line break wherever its output contains one of these strings. If a
+/// path contains one of them, the function `shell` escapes it. So a path always stays on one line.
 const CUTS: [&str; 2] = ["run: ", " --"];
 
 /// Whether the character is invisible in a terminal, or changes the text direction.

@@ -28,7 +28,7 @@ use window::{Ahead, Window};
 /// The scanner reads this many bytes at once.
 pub const WINDOW_BYTES: usize = 1 << 20;
 /// A run is a sequence of frames without a gap. The scanner reports at most this many runs per
-/// file. If a file has more runs, the records in the extra runs cannot be read.
+/// file. Records beyond this limit cannot be read.
 pub const MOST_RUNS: usize = 1 << 16;
 /// The scanner keeps at most this many prefix checksums in memory (16 MiB).
 pub const MOST_PREFIXES: u64 = 1 << 22;
@@ -86,8 +86,8 @@ pub struct Extent {
     pub start: u64,
     /// The position where the scan ends. It is at most the length of the file.
     pub end: u64,
-    /// The offset of the first record in the file, if known. The scanner rejects a frame if `lag >
-    /// base + ordinal`.
+    /// The offset of the first record in the file, if known. The scanner rejects a frame whose
+    /// `lag` is larger than its offset (`base + ordinal`).
     pub base: Option<u64>,
     /// The scan stops before the record with this ordinal, because that record belongs to a later
     /// file. `None` if there is no such limit.
@@ -112,7 +112,7 @@ pub struct Run {
     pub ordinals: Range<u32>,
     /// The range from the start of the first frame to the end of the last frame.
     pub positions: Range<u64>,
-    /// The ordinal at which the last complete batch ends (exclusive).
+    /// The first ordinal after the last complete batch.
     pub whole_ordinal: u32,
     /// The position after the last complete batch.
     pub whole_position: u64,
@@ -175,7 +175,7 @@ pub enum Defect {
     Nothing,
     /// The bytes are not a frame header.
     NoHeader,
-    /// According to its length field, the frame would end beyond the end of the file.
+    /// The frame's length field points past the end of the file.
     LengthBeyondEnd,
     /// The checksum does not match the bytes.
     Checksum,
@@ -431,8 +431,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         // valid header can end with zeros.
         while position < self.zeros_from && position.checked_add(HEADER_BYTES)? <= self.extent.end {
             let bytes = self.window.bytes_from(position)?;
-            // Skip zeros. A frame cannot start there: its first 8 bytes include the `kind` field,
-            // which is never 0.
+            // Skip zeros. The first 8 bytes of a frame are never all zeros, because they include
+            // the non-zero `kind` field.
             let zeros = leading_zero_words(bytes);
             if zeros > 0 {
                 let all = zeros * 8 == bytes.len();
@@ -486,8 +486,8 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         }
     }
 
-    /// Verifies a frame's checksum with prefix checksums. The cost does not depend on the frame's
-    /// length.
+    /// Verifies a frame by using the precomputed checksums in `self.prefixes`. The cost does not
+    /// depend on the frame's length.
     fn verify_by_prefixes(&mut self, position: u64, header: &Header) -> Result<(), Defect> {
         let start = position.saturating_add(HEADER_BYTES);
         let end = start.saturating_add(u64::from(header.length));
@@ -506,7 +506,7 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         }
     }
 
-    /// Returns the range from the first to the last non-zero byte. The search starts at `from`.
+    /// Returns the smallest range that contains all non-zero bytes. The search starts at `from`.
     fn nonzero(&mut self, from: u64) -> Option<Range<u64>> {
         let mut found: Option<Range<u64>> = None;
         let mut position = from;

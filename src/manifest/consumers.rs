@@ -1,8 +1,8 @@
 //! Reads the consumers of a log. Each consumer has one or two named values in the MANIFEST.
 //!
 //! The key `consumer/NAME` stores the consumer's position. If the key `hold/NAME` exists, the log
-//! keeps all records from that position onwards. With separate keys, one worker can update the
-//! position while another changes the hold.
+//! keeps all records from that position onwards. The two keys are separate, so different workers
+//! can update them at the same time.
 
 use std::collections::BTreeMap;
 

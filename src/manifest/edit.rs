@@ -19,10 +19,10 @@ pub const MAX_META_BYTES: usize = 4 << 20;
 /// The maximum value length in an [`Edit::Meta`], in bytes.
 pub const MAX_META_VALUE_BYTES: usize = 64 << 10;
 
-/// Describes the durable records that a segment already has when its `Create` edit is written. A
-/// new segment is normally empty, but there are two exceptions. First, a copy of another segment
-/// already contains the copied records. Second, when a closed log is reopened, the existing active
-/// segment gets a new `Create` edit.
+/// The records that were durable before their segment's `Create` edit. A new segment is normally
+/// empty, but there are two exceptions. First, a copy of another segment already contains the
+/// copied records. Second, when a closed log is reopened, the existing active segment gets a new
+/// `Create` edit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Born {
     /// The offset after the last durable record.
@@ -78,7 +78,7 @@ pub enum Edit {
         /// The offset of the segment's first record. `None` if the segment begins where the
         /// previous segment ends.
         base: Option<u64>,
-        /// The segment's records that were durable before this edit, if there are any.
+        /// Describes the durable records that the segment already contains. `None` if it has none.
         born: Option<Born>,
     },
     /// Seals a segment, so that it accepts no more records. If the segment is already sealed, this
@@ -214,7 +214,7 @@ impl Edit {
             }
             Edit::Meta { key, value } => {
                 bytes.extend([META, if value.is_some() { HAS_VALUE } else { 0 }]);
-                // The length fits into a `u8`, because the caller has already checked it.
+                // The caller has already checked that the key's length fits into a `u8`.
                 bytes.push(u8::try_from(key.len()).unwrap_or(u8::MAX));
                 bytes.extend(key.bytes().take(MAX_META_KEY_BYTES));
                 bytes.extend(value.iter().flatten());
@@ -234,7 +234,7 @@ impl Edit {
     /// Decodes an edit.
     ///
     /// # Errors
-    /// [`EditDefect`] if the bytes are not an edit of this format version.
+    /// Returns [`EditDefect`] if the bytes are not a valid edit in the current format.
     pub fn decode(bytes: &[u8]) -> Result<Edit, EditDefect> {
         let mut fields = Fields(bytes);
         let [tag, flags] = fields.array::<2>()?;

@@ -25,8 +25,8 @@ use crate::mutant::{self, Mutant};
 
 /// The file name of the manifest.
 pub const FILE_NAME: &str = "MANIFEST";
-/// The name of a new MANIFEST while it is being written. At all other times, `MANIFEST.next` is
-/// just a placeholder that reserves disk space.
+/// The temporary file name of a new MANIFEST. Between MANIFEST rewrites, the file `MANIFEST.next`
+/// only reserves disk space.
 pub const NEXT_NAME: &str = "MANIFEST.next";
 /// The format version that this build writes and reads.
 pub(crate) const FORMAT_VERSION: u32 = 1;
@@ -37,8 +37,8 @@ pub(crate) const MAX_FILE_BYTES: u64 = 64 << 20;
 /// A new manifest has at least this many free bytes for later edits.
 const ROOM_BYTES: u64 = 32 << 10;
 /// When a MANIFEST is full, Stonelog writes a new one with extra space for future edits. The extra
-/// space makes rewrites less frequent. Stonelog pads the new file with zeros, but not beyond
-/// position `BUSY_BYTES`.
+/// space makes rewrites less frequent. Stonelog pads the new file with zeros, up to a file size of
+/// at most `BUSY_BYTES`.
 const BUSY_BYTES: u64 = 256 << 10;
 
 /// The bytes after the last complete batch of edits.
@@ -243,7 +243,7 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     if i64::from(whole) < proven {
         let proof = outcome.watermark.map(|mark| {
             format!(
-                "the entry at byte {} says that {} entries were durable, but reading stops after {whole} of them",
+                "the entry at byte {} says that {} entries were durable, but {whole} of them could be read",
                 mark.position, mark.relative
             )
         });
@@ -311,8 +311,8 @@ pub(crate) struct Encoded {
     batch: Vec<u8>,
     /// The position after the last edit.
     position: u64,
-    /// The planned length of the file: at least twice the encoded size, to leave space for new
-    /// edits. The upper limit is `MAX_FILE_BYTES`.
+    /// The planned length of the file, including free space for new edits. It is at least twice the
+    /// size of the content. The upper limit is `MAX_FILE_BYTES`.
     pub(crate) reserved: u64,
     edits: u32,
 }
@@ -341,8 +341,8 @@ impl Encoded {
 /// Encodes a new MANIFEST for this state.
 ///
 /// # Errors
-/// Returns an error if Stonelog would reject the new MANIFEST when reading it. For example, a
-/// `state` built from damaged files can be inconsistent.
+/// Returns an error if the result is not a valid MANIFEST. For example, a `state` built from
+/// damaged files can be inconsistent.
 pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result<Encoded> {
     let edits = state.edits();
     check_readable(directory, &edits).map_err(Failure::into_error)?;
@@ -361,7 +361,8 @@ pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result
     Ok(Encoded { batch, position, reserved, edits: u32::try_from(edits.len()).unwrap_or(u32::MAX) })
 }
 
-/// An error from changing the manifest. The variant tells whether the file may have changed.
+/// The error that a failed manifest update returns. The variant tells whether the file may have
+/// changed.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The manifest did not change.
@@ -418,8 +419,8 @@ impl ManifestFile {
     }
 
     /// Like [`ManifestFile::create`], but appends zeros until the file's length reaches `padded`.
-    /// The first write to a preallocated block is slow. Future edits only overwrite the zeros, so
-    /// they avoid that delay.
+    /// The first write to a preallocated block is slow. Writing the zeros now makes later edits
+    /// faster.
     fn create_padded(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -640,7 +641,8 @@ impl ManifestFile {
     }
 }
 
-/// Rejects an edit if an id or an offset is too large. `Edit::decode` would fail on that edit.
+/// Rejects an edit if an id or an offset is too large. `Edit::decode` cannot read such large
+/// values.
 fn check_readable(directory: &Path, edits: &[Edit]) -> Result<(), Failure> {
     let unreadable = edits.iter().find_map(|edit| Edit::decode(&edit.encode()).err());
     unreadable.map_or(Ok(()), |defect| {

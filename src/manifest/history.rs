@@ -24,7 +24,8 @@ pub struct History {
     later: Vec<Epoch>,
 }
 
-/// The maximum number of epochs in the history. The first epoch is not counted.
+/// The maximum number of epochs in the history. The log's first epoch does not count toward this
+/// limit.
 const MOST_EPOCHS: usize = 256;
 
 impl History {
@@ -58,14 +59,15 @@ impl History {
     }
 
     /// Returns `true` if the history contains the epoch `id`. If the history has reached its size
-    /// limit, old epochs may have been dropped. The result is then `true` for every id.
+    /// limit, old epochs may have been dropped. Any `id` may then be a dropped epoch, so the result
+    /// is always `true`.
     pub fn may_know(&self, id: u64) -> bool {
         self.holds_to(id).is_some() || self.later.len() >= MOST_EPOCHS
     }
 
-    /// Returns the offset below which the records of epoch `id` are still valid. The result is the
-    /// lowest start offset of all later epochs. Returns `u64::MAX` for the current epoch, and
-    /// `None` for an unknown epoch.
+    /// Returns the offset where the valid records of epoch `id` end. The result is the lowest start
+    /// offset of all later epochs. Returns `u64::MAX` for the current epoch, and `None` for an
+    /// unknown epoch.
     pub fn holds_to(&self, id: u64) -> Option<u64> {
         let after = match self.later.iter().rposition(|epoch| epoch.id == id) {
             Some(place) => self.later.get(place + 1..)?,

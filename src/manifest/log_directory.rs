@@ -32,9 +32,9 @@ pub(crate) fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Entered> {
 
 /// Creates the log directory and its missing parents, and makes their names durable.
 ///
-/// Syncs every ancestor directory up to the root. Even an ancestor that already exists needs a
-/// sync, because its creator might not have synced it. If `directory` already contains a log, this
-/// function syncs nothing.
+/// Syncs every ancestor directory up to the root. Existing directories are synced too, because
+/// another program may have created them without a sync. If `directory` already contains a log,
+/// this function syncs nothing.
 pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()> {
     if exists(disk, &directory.join(manifest::FILE_NAME))? {
         return Ok(());

@@ -65,7 +65,7 @@ impl OffsetRanges {
         range.is_empty() || self.0.range(..=range.start).next_back().is_some_and(|(_, end)| *end >= range.end)
     }
 
-    /// The number of offsets in `range` that the set contains.
+    /// Counts the offsets that are both in `range` and in this set.
     pub fn count_in(&self, range: &Range<u64>) -> u64 {
         let ranges = self.0.range(..range.end).rev().take_while(|(_, end)| **end > range.start);
         ranges
@@ -125,8 +125,8 @@ pub struct State {
     pub meta: BTreeMap<String, Vec<u8>>,
     /// The log's epochs.
     pub history: History,
-    /// `Some(end)` marks this log as a copy. The records below `end` were durable in the original.
-    /// Opening the copy for writing resets this field to `None`.
+    /// `Some(end)` marks this log as a copy. The records below `end` were durable in the original
+    /// log. Opening the copy for writing resets this field to `None`.
     pub copied: Option<u64>,
     /// The `Close` edit at the end of the manifest. `None` if the last edit is not a `Close`.
     pub closed: Option<Close>,
@@ -182,8 +182,8 @@ impl State {
     /// Applies one more edit.
     ///
     /// # Errors
-    /// Returns the reason if the edit contradicts the state. After an error, do not use the state
-    /// any more.
+    /// If the edit contradicts the state, returns an error message. After an error, do not use the
+    /// state any more.
     pub fn apply(&mut self, edit: Edit) -> Result<(), &'static str> {
         if self.closed.is_some() {
             return Err("this entry comes after the 'log closed' entry");
@@ -193,9 +193,9 @@ impl State {
             Edit::Create { id, base, born } => self.create(id, base, born)?,
             Edit::Seal { id, seal } => self.seal(id, seal)?,
             Edit::Drop { id, quarantine } => {
-                // A `Drop` edit can refer to a segment that is no longer in `segments`. This
-                // happens because each new manifest repeats the edit until the store is in
-                // `quarantine/`.
+                // A `Drop` edit can refer to a segment that is no longer in `segments`. While a
+                // dropped store waits to be moved to `quarantine/`, every new manifest repeats its
+                // `Drop` edit.
                 match self.segments.remove(&id) {
                     Some(gone) => self.forget_ranges(&gone),
                     None if quarantine && id <= self.last_id => {}
@@ -234,9 +234,8 @@ impl State {
         Ok(())
     }
 
-    /// Starts an epoch, and discards the records from `epoch.start` onwards. Keeps the unsealed
-    /// segments, because they have no records to discard. They are either empty or contain only
-    /// copied records below `epoch.start`.
+    /// Starts an epoch, and discards the records from `epoch.start` onwards. The unsealed segments
+    /// stay in the log. Any records in these segments are copies, with offsets below `epoch.start`.
     pub(crate) fn begin_epoch(&mut self, epoch: Epoch) {
         self.history.push(epoch);
         self.copied = None;
@@ -348,8 +347,8 @@ impl State {
             edits.push(Edit::Create { id: *id, base: segment.base, born: segment.born });
             edits.extend(segment.seal.map(|seal| Edit::Seal { id: *id, seal }));
         }
-        // Write the `Lost` edits before the `Damaged` edits. In the opposite order, a `Lost` edit
-        // would erase any overlapping range from `damaged`.
+        // Write the `Lost` edits before the `Damaged` edits. The order matters, because a `Lost`
+        // edit removes its offsets from the set `damaged`.
         edits.extend(self.lost.iter().map(|offsets| Edit::Lost { offsets }));
         edits.extend(self.damaged.iter().map(|offsets| Edit::Damaged { offsets }));
         edits.extend(

@@ -1,5 +1,5 @@
-//! A catalog is the object that describes one backup. It contains a list of the backup's stores,
-//! and the log's MANIFEST.
+//! A catalog is the object that describes one backup. It contains the log's MANIFEST and a list of
+//! the backup's stores.
 //!
 //! All functions in this module are pure. Invariant: a catalog lists exactly one store for each
 //! sealed segment in its MANIFEST. The list and the MANIFEST agree on the length of each store.

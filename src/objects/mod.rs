@@ -83,7 +83,7 @@ impl ObjectBackups {
     }
 
     /// Adds a backup of the log. The program can append records during the backup. The backup is a
-    /// snapshot of the log's records and named values. The call uploads only new data and checks
+    /// snapshot of the log's records and named values. The call uploads only new data. It verifies
     /// each record before the upload.
     ///
     /// A failed call does not change the existing backups. To resume a failed backup, call this
@@ -108,8 +108,8 @@ impl ObjectBackups {
     }
 
     /// Restores a backup into a new directory. If `end` is `None`, the call restores the newest
-    /// backup. If `end` is `Some(100)`, it restores only the records below offset 100. These
-    /// records come from the newest backup that contains them.
+    /// backup. If `end` is `Some(100)`, it restores only the records below offset 100. The call
+    /// then uses the newest backup that contains those records.
     ///
     /// This method checks every object and every record. After an error, call the method again to
     /// continue.

@@ -53,8 +53,8 @@ pub(super) async fn save(
     }
 }
 
-/// Returns a reason to refuse the new backup, or `None`. The backup is refused if `earlier` comes
-/// from another log, or from a diverged copy of this log.
+/// If the new backup must be refused, returns the reason. `earlier` is an existing backup. It must
+/// not come from another log, or from a diverged copy of this log.
 fn unfit(earlier: &Catalog, log: &Snapshot) -> Option<&'static str> {
     if earlier.state.uuid != log.state.uuid {
         Some("there are backups of another log. Choose a new prefix")
@@ -192,8 +192,8 @@ impl Upload<'_> {
         match backups.store.put_opts(&path, payload, mode.into()).await {
             Ok(_) => Ok(()),
             // The object storage client retries an upload if the response is lost. The existing
-            // object may come from the client's first attempt. So treat identical content as
-            // success.
+            // object may come from the client's first attempt. So if that object equals `bytes`,
+            // the upload has succeeded.
             Err(object_store::Error::AlreadyExists { .. })
                 if backups.small_object(&path).await.is_ok_and(|there| there == bytes) =>
             {
@@ -207,7 +207,7 @@ impl Upload<'_> {
     }
 }
 
-/// Reads up to `most` bytes of a store. Stops at the end of the store.
+/// Reads from a store. `most` is the maximum number of bytes. Stops at the end of the store.
 fn read(part: &Part<'_>, file: &dyn DiskFile, position: u64, most: u64) -> Result<Vec<u8>> {
     let length = most.min(part.sealed.length.saturating_sub(position));
     let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];

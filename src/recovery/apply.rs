@@ -27,8 +27,8 @@ pub(crate) const QUARANTINE_FILES: usize = 64;
 /// The maximum total size of the stores in `quarantine/`. Above this limit, recovery removes the
 /// oldest stores, but never the newest one.
 pub(crate) const QUARANTINE_BYTES: u64 = 1 << 30;
-/// Recovery keeps at most this many deleted files open (see `Applied::unlinked`). The value is
-/// enough for a typical recovery, and is below the usual file descriptor limit.
+/// Recovery keeps at most this many deleted files open (see `Applied::unlinked`). A typical
+/// recovery does not need more. The number is below the usual file descriptor limit.
 const MOST_UNLINKED: usize = 16;
 
 /// A new store with copied records. The store is complete and synced.
@@ -86,8 +86,8 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     for name in &plan.remove {
         let path = directory.join(name);
         // Deleting an open file is fast, because the OS frees its space only when the file is
-        // closed. The next recovery may need that space for its manifest. So keep the file open
-        // only if space for that manifest is already reserved in `MANIFEST.next`.
+        // closed. But the next recovery needs space for its manifest. So keep the file open only if
+        // `MANIFEST.next` already reserves enough space.
         if manifest.has_ballast() && unlinked.len() < MOST_UNLINKED && names::id_of_store(name).is_some() {
             // Ignore an error from `open`, because the file must be deleted anyway.
             unlinked.extend(disk.open(&path, OpenMode::Read).ok());
@@ -165,8 +165,8 @@ pub(crate) fn copy_records(
         id: copy.id,
         created_millis: disk.now_millis(),
     };
-    // Sync the store's head before writing any frame. Then a store that has frames also has a valid
-    // head, even after a crash.
+    // Sync the store's head before writing any frame. With this order, a crash cannot leave frames
+    // without a valid head.
     let fresh = Store::create(disk, target, head, copy.bytes())?;
     fill_copy(disk, directory, target, state, copy, fresh).inspect_err(|_| {
         // Remove the incomplete copy. The next attempt writes a new copy.

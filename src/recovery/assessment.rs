@@ -58,7 +58,8 @@ pub enum Proof {
 }
 
 impl Proof {
-    /// Describes the proof that the records below offset `end` were durable.
+    /// Describes the proof in words. `end` is the offset after the last record that is proven
+    /// durable.
     pub fn describe(&self, end: u64) -> String {
         match self {
             Proof::Start => format!("the log starts at offset {end}"),
@@ -122,9 +123,9 @@ pub struct Placed {
     /// The first offset of the next segment, if it is known. All records of this segment have lower
     /// offsets.
     pub limit: Option<u64>,
-    /// The file position of the record at offset `limit`, if this store contains that record. The
-    /// store's data from this position onwards is ignored, because the next segment begins at
-    /// offset `limit`.
+    /// If this store also contains the record at offset `limit`, this field is that record's
+    /// position. The store's data from this position onwards is ignored, because the next segment
+    /// begins at offset `limit`.
     pub limit_position: Option<u64>,
     /// The intact frames, grouped into runs. A run is a sequence of frames without a gap.
     pub runs: Vec<Run>,

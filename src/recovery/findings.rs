@@ -149,12 +149,12 @@ pub struct UnnamedStore {
     /// The offset of the store's first record, if the store's base sector is intact. The base
     /// sector is read only if `id` is higher than the manifest's last id.
     pub base: Option<u64>,
-    /// Whether the store contains a valid frame of this log. The inspection looks for frames only
-    /// if `id` is higher than the manifest's last id.
+    /// Whether the store contains a valid frame that belongs to this log. The inspection looks for
+    /// frames only if `id` is higher than the manifest's last id.
     pub has_frames: bool,
     /// Whether the log has used this store. `true` if a frame marks one of the store's records as
-    /// durable. The log writes that frame only after it has added the store to the manifest. The
-    /// inspection looks for that frame only if `id` is above the manifest's `last_id`.
+    /// durable. That frame proves that the log had already added the store to the manifest. This
+    /// field is computed only if `id` is above the manifest's `last_id`.
     pub in_service: bool,
 }
 

@@ -52,8 +52,8 @@ pub fn inspect(disk: &dyn Disk, directory: &Path, depth: Depth) -> Result<Findin
 /// Inspects the log in `directory`, but uses the argument `manifest` instead of the MANIFEST file.
 ///
 /// # Errors
-/// Fails if any store was written by a newer version of Stonelog. Also fails if it cannot open the
-/// store that contains the last record below `proven_end`.
+/// Fails if any store was written by a newer version of Stonelog. Also fails if the store of record
+/// `proven_end - 1` cannot be opened.
 pub(crate) fn inspect_as(
     disk: &dyn Disk,
     directory: &Path,
@@ -317,7 +317,8 @@ impl Inspector<'_> {
     /// store is missing, or is shorter than the manifest says.
     fn trusts_the_close(&self, segments: &[SegmentFindings]) -> Result<bool> {
         let Some(close) = self.state.closed else { return Ok(false) };
-        // New frames would be written at `close.length`, so it must be a valid frame position.
+        // `close.length` must be a valid frame position, because the log will write its next frame
+        // there.
         if close.length != 0 && (close.length < FIRST_FRAME || !close.length.is_multiple_of(8)) {
             return Ok(false);
         }

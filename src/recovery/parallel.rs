@@ -84,7 +84,7 @@ mod tests {
             let mut begun = begun.lock().unwrap();
             *begun += 1;
             changed.notify_all();
-            // The timeout can be long, because a passing test never waits for it.
+            // A long timeout is harmless, because it expires only if the test fails.
             let patience = std::time::Duration::from_secs(60);
             let (begun, _) = changed.wait_timeout_while(begun, patience, |begun| *begun < 2).unwrap();
             *begun == 2

@@ -1,5 +1,4 @@
-//! Decides how to open a log. The decision depends on the results of the inspection. All functions
-//! are pure.
+//! Decides how to open a log. The input is the `Findings` from `inspect`. All functions are pure.
 //!
 //! The plan says which segments to seal, copy, drop, or move to `quarantine/`. Records below
 //! `proven_end` are known to be durable, and are never removed. Intact records from `proven_end`
@@ -84,15 +83,15 @@ impl Copy {
 pub struct Plan {
     /// The records to copy before the new manifest is written.
     pub copy: Option<Copy>,
-    /// The contents of the new manifest. The store that `copy` creates is not included yet, because
-    /// its length is still unknown.
+    /// The contents of the new manifest. The store for the copied records is added later, when its
+    /// length is known.
     pub state: State,
     /// The generation of the new manifest.
     pub generation: u64,
     /// Empty segments. If the disk is full, recovery removes them in its first step.
     pub unused: Vec<u64>,
-    /// Unfinished copies from an interrupted recovery. If the disk is full, the recovery shortens
-    /// these files to free space.
+    /// The ids of unfinished stores, left by an interrupted recovery. If the disk is full, the
+    /// recovery shortens these files to free space.
     pub leftover_copies: Vec<u64>,
     /// The stores to shorten after the new manifest is durable. Shortening removes only unused
     /// space.
@@ -190,8 +189,8 @@ fn begin(findings: &Findings) -> Result<Planned> {
 ///
 /// Stonelog normally adds a store to the manifest before writing frames to the store. So if a
 /// normal store contains a frame, the manifest must have listed the store. But when Stonelog copies
-/// a store, it writes the frames first and updates the manifest afterwards. So a copied store needs
-/// stronger proof: a frame must say that a record in this store is durable.
+/// a store, it writes the frames first and updates the manifest afterwards. So in a copied store, a
+/// frame counts as proof only if it marks one of the store's records as durable.
 fn proves_a_lost_edit(store: &UnnamedStore, state: &State) -> bool {
     let may_be_copy = store.head.is_none_or(|head| head.origin == Origin::Copy && head.uuid == state.uuid);
     let was_named = store.in_service || (store.has_frames && !may_be_copy);
@@ -311,8 +310,8 @@ impl Planner<'_> {
         } else {
             self.recover(&mut plan);
         }
-        // New records will reuse `next_offset` and all higher offsets, so remove those offsets from
-        // `damaged` and `lost`.
+        // New records will use the offsets `next_offset..`. So remove that range from `damaged` and
+        // `lost`.
         let next_offset = plan.recovery.next_offset;
         plan.state.damaged.remove(next_offset..u64::MAX);
         plan.state.lost.remove(next_offset..u64::MAX);
@@ -362,8 +361,8 @@ impl Planner<'_> {
         self.seal_proven(plan, last, whole.map(|place| place.id));
 
         let from = whole.map_or(proven, |place| place.base);
-        // The copy stops at `end`, where the first gap begins. It stops there even if
-        // `truncate_front` has already removed the records in the gap.
+        // The copy stops at `end`, where the first gap begins. Even a gap below the log's first
+        // offset stops the copy.
         let pieces = if end > self.old.front { self.pieces(from, end) } else { Vec::new() };
         let covered = pieces.last().map_or(from, |piece| piece.end);
         // Skip the copy if `truncate_front` has already removed all records in `from..covered`.
@@ -414,8 +413,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Seals every segment that has records below `proven_end`. `whole` is the id of a segment to
-    /// skip, because a copy will replace that segment.
+    /// Seals every segment that has records below `proven_end`. If `whole` is `Some(id)`, a copy
+    /// will replace segment `id`, so this function skips it.
     fn seal_proven(&self, plan: &mut Plan, last: Option<usize>, whole: Option<u64>) {
         let proven = self.assessment.proven_end;
         let last_id = last.and_then(|index| self.assessment.placed.get(index)).map(|place| place.id);
@@ -447,7 +446,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the store's length in bytes, for a `Seal` at offset `end`.
+    /// Returns the store length to save in the `Seal` edit. `end` is the segment's end offset.
     fn sealed_length(&self, segment: &SegmentFindings, place: Option<&Placed>, end: u64) -> u64 {
         let file = segment.store.length().unwrap_or(0);
         let Some(place) = place else { return FIRST_FRAME.min(file) };
@@ -518,7 +517,7 @@ impl Planner<'_> {
             let tail = segment.scan.as_ref().and_then(|scan| scan.tail.clone());
             let uncopied = place.is_some_and(|place| place.base >= end && !place.runs.is_empty())
                 || self.assessment.unplaced.contains(&segment.id)
-                // Without a scan, assume that the store contains records.
+                // If the store was not scanned, assume that it contains records.
                 || segment.scan.is_none();
             if segment.store.length().is_none() {
                 continue;

@@ -46,8 +46,8 @@ pub struct Recovery {
     /// The byte ranges that recovery dropped from the log. There was no proof that their data was
     /// acknowledged.
     pub cut: Vec<CutTail>,
-    /// The files that recovery deleted. Each file was either left by an interrupted operation, or
-    /// replaced by a copy.
+    /// The files that recovery deleted. They are leftovers of interrupted operations, or files that
+    /// were replaced by a copy.
     pub removed: Vec<String>,
     /// Files that were moved to `quarantine/`.
     pub quarantined: Vec<String>,

@@ -1,8 +1,8 @@
 //! Finds unused space at the end of store files. After a crash, Stonelog never appends to the old
 //! stores, so their preallocated space is wasted.
 //!
-//! This module does no I/O. Invariant: recovery removes non-zero bytes from a store only after
-//! copying them.
+//! This module does no I/O. Invariant: recovery removes only zeros, or data that it has already
+//! copied.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,10 +33,9 @@ pub(super) fn unused<'a>(
 ) -> Vec<Shortened> {
     let shortened = |segment: &SegmentFindings| {
         let sealed = state.segments.get(&segment.id).and_then(|after| after.seal).map(|seal| seal.length);
-        // Never remove bytes that the recovery report (`Recovery::cut`) points to. If a quarantined
-        // store has a tail (non-zero bytes after the last complete batch), the report covers only
-        // the tail. If the store has no tail, the reported range extends to the end of the file. In
-        // that case, the store cannot be shortened.
+        // Keep all bytes that `Recovery::cut` reports. A *tail* is non-zero data after the last
+        // complete batch. If a quarantined store has a tail, `cut` reports only the tail.
+        // Otherwise, `cut` includes the last byte of the file, so the file cannot be shortened.
         let has_tail = segment.scan.as_ref().is_some_and(|scan| scan.tail.is_some());
         if sealed.is_none() && !(has_tail && state.quarantined.contains(&segment.id)) {
             return None;

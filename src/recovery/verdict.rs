@@ -6,8 +6,8 @@
 //! [`assess`] finds both offsets, and all damage. [`judge`] compares the offsets, using a decision
 //! table.
 //!
-//! Two rules make the decision safe. First, if several proofs give different offsets, the proven
-//! end is the highest one. Second, a frame can serve as a proof only if its offset is known.
+//! Two rules apply to the proofs. First, if several proofs give different offsets, the proven end
+//! is the highest one. Second, a frame can serve as a proof only if its offset is known.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ pub use super::damage::{Gap, gaps};
 /// The result of looking for a segment's store file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreFile {
-    /// The file contains the store of this segment.
+    /// The file exists, and belongs to this segment.
     Ours,
     /// There is no file, or the file cannot be opened.
     Missing,
@@ -39,8 +39,8 @@ pub enum StoreFile {
 pub enum Reach {
     /// `valid_end < proven_end`: acknowledged records are missing.
     Short,
-    /// `valid_end == proven_end`: all records known to be durable are intact, and no complete batch
-    /// follows.
+    /// `valid_end == proven_end`: all records below `proven_end` are intact, and no complete batch
+    /// follows them.
     Exact,
     /// `valid_end > proven_end`: the last intact records are not known to be durable.
     Beyond,
@@ -191,9 +191,9 @@ impl<'a> Walk<'a> {
     /// previous segment.
     ///
     /// That offset is correct only if the previous segment has lost no records. So this function
-    /// returns `None` unless two checks pass. First, a watermark in this segment must prove that
-    /// all earlier segments were durable. Second, the previous store must have no gaps, and must
-    /// end with a complete batch followed only by zeros.
+    /// returns the offset only if three checks pass. First, a watermark in this segment must prove
+    /// that all earlier segments were durable. Second, the previous store must have no gaps. Third,
+    /// that store must contain only zeros after its last complete batch.
     fn base_after_previous(&self, scan: &Outcome) -> Option<u64> {
         let was_complete = scan.watermark.is_some_and(|mark| mark.relative >= 0);
         (was_complete && self.gapless && self.ended).then_some(self.valid_end)
@@ -206,8 +206,7 @@ impl<'a> Walk<'a> {
             // The gap before this segment is not damage: `truncate_front` removed those records.
             (self.valid_end, self.gapless) = (base, true);
         }
-        // If records are missing before this segment, the gap ends at `base`. So recovery can count
-        // the missing records.
+        // A gap before this segment has a known size, because it ends at `base`.
         self.loss_is_bounded |= base > self.valid_end;
         if let Some(previous) = self.placed.last_mut() {
             previous.limit = Some(base);
@@ -255,8 +254,8 @@ fn prove(
             best = (end, proof);
         }
     };
-    // The proven end must also cover the records in `state.damaged` and `state.lost`. If they were
-    // the log's last records, there may be no other proof that they existed.
+    // A range in `state.damaged` or `state.lost` proves that its records existed. For the log's
+    // last records, that range may be the only proof.
     for range in [&state.damaged, &state.lost].into_iter().filter_map(|ranges| ranges.iter().last()) {
         raise(range.end, Proof::Declared);
     }
@@ -379,7 +378,7 @@ fn rest_of(segment: &SegmentFindings) -> Rest {
 /// Checks the sealed segments.
 ///
 /// Reports a store that is missing, or is shorter than the MANIFEST says. Individual records are
-/// checked only with `Depth::Everything`. Opening a log skips that check, because it does not scan
+/// checked only with `Depth::Everything`. `Log::open` does not use that depth, so it does not scan
 /// sealed segments.
 fn check_sealed(state: &State, segments: &[SegmentFindings]) -> Vec<DamageFound> {
     let mut damage = Vec::new();

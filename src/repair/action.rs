@@ -89,8 +89,8 @@ impl fmt::Display for LossRefused {
             false => write!(f, ", but you accepted the loss of records {}", words(&self.named, ""))?,
         }
         write!(f, ". Nothing was changed. To repair the log and accept the loss, use: {add}")?;
-        // Print the placeholder B instead of guessing the end offset. An operator would copy our
-        // guess without checking it.
+        // Print the placeholder B instead of guessing the end offset. Operators may copy a printed
+        // number without checking it.
         self.open_from.map_or(Ok(()), |_| write!(f, ". Replace B with the last record's offset plus 1"))
     }
 }

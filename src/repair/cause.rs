@@ -1,5 +1,4 @@
-//! Finds the causes of damage. The content of the files often shows the cause. All functions are
-//! pure.
+//! Examines the content of the files to find the causes of damage. All functions are pure.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -62,7 +61,7 @@ pub enum Cause {
     },
     /// A store file was renamed, or moved to another directory.
     Misnamed {
-        /// The segment that the store contains.
+        /// The id of the store's segment.
         id: u64,
         /// The path of the file, relative to the log's directory.
         path: String,
@@ -109,7 +108,7 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// Whether `next` starts where `self` ends, and both were found in the same file.
+    /// Whether the ranges `self` and `next` are consecutive and come from the same file.
     pub(super) fn continues_in(&self, next: &Recovered) -> bool {
         let file = |how: &How| match how {
             How::Found(file, _) | How::Joined(file, _) => Some(file.clone()),
@@ -191,8 +190,8 @@ fn other_log(state: &State, segment: &SegmentFindings) -> Option<Cause> {
     Some(Cause::OtherLog { id: segment.id, uuid: head.uuid })
 }
 
-/// Detects a store that was replaced by an old copy of itself. The copy's last frame is a `Mark`,
-/// which shows that the log once ended there. But the MANIFEST expects more records after that
+/// Detects a store that was replaced by an old copy of itself. Such a copy ends with a `Mark`
+/// frame, which shows an earlier end of the log. But the MANIFEST expects more records after that
 /// frame.
 fn older_copy(state: &State, segment: &SegmentFindings) -> Option<Cause> {
     let run = segment.scan.as_ref()?.chain()?;

@@ -2,7 +2,7 @@
 //!
 //! If the log was not closed, the repair uses the recovery planner to find the end of the log.
 //! Unlike a recovery, a repair also restores damaged stores, and marks missing records as lost. A
-//! repair always leaves the log closed, so the new MANIFEST says where the log ends.
+//! repaired log is always closed: its MANIFEST has a `Close` edit with the log's end offset.
 //!
 //! A record is lost if it has no intact frame. The cause of the damage does not matter. The planner
 //! checks the frames itself, because the damage report does not always list every lost record.
@@ -116,9 +116,9 @@ pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
     let plan = plan_for(survey, end, survey.open_end)?;
     let verdict = survey.findings.assessment.as_ref().map(|assessment| assessment.verdict);
     if verdict == Some(Verdict::Damage) && !plan.beyond.is_empty() && plan.loss.open_from.is_none() {
-        // The log is damaged, so the cause of the gap may be damage rather than an unfinished
-        // write. The intact records after the gap may have been acknowledged. Let the caller decide
-        // whether to keep them.
+        // In a damaged log, do not assume that the gap is only an unfinished write. The intact
+        // records after the gap may have been acknowledged. Let the caller decide whether to keep
+        // them.
         return plan_for(survey, end, true);
     }
     Ok(plan)
@@ -145,8 +145,8 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
         let limit = (!open).then(|| reach.saturating_add(room_for_records(survey)));
         check_stated_end(assessment, end, reach, limit)?;
     }
-    // Find the last intact record. The repair knows exactly which earlier records are lost. If the
-    // log's end is unknown, the repair cannot tell how many later records are lost.
+    // Find the last intact record. Up to that record, the repair can list every lost record. More
+    // records may be lost after it. To count them, the repair needs the log's end offset.
     let intact = assessment.placed.iter().flat_map(|place| {
         place.runs.iter().map(|run| place.base.saturating_add(u64::from(run.ordinals.end)))
     });
@@ -406,7 +406,7 @@ impl Planner<'_> {
             for run in self.runs(segment.id) {
                 let offset = |ordinal: u32| base.saturating_add(u64::from(ordinal));
                 // Report only records that follow a gap. If `run` starts exactly at `next_offset`,
-                // there is no gap: its records belong to an unfinished batch.
+                // there is no gap. In that case, `run` is just an unfinished batch.
                 if offset(run.ordinals.start) > next_offset {
                     beyond.insert(offset(run.ordinals.start)..offset(run.whole_ordinal));
                 }
@@ -417,7 +417,8 @@ impl Planner<'_> {
 
     /// Returns the stores that must be rewritten, because they may contain unsynced records. If the
     /// caller passes an `end` above `proven_end`, the repair keeps records that might never have
-    /// been synced. Each store that contains such records is first rewritten, and then sealed.
+    /// been synced. To make these records durable, the repair rewrites their store before it seals
+    /// the store.
     fn unsynced(&self, core: &Core, mends: &[Mend]) -> Vec<Mend> {
         let proven = self.survey.findings.assessment.as_ref().map_or(0, |assessment| assessment.proven_end);
         let beyond = core.state.segments.iter().filter_map(|(id, state)| {
@@ -488,8 +489,8 @@ impl Planner<'_> {
         let listing = &self.findings.listing;
         let mut out = BTreeSet::new();
         let keeps = |id: &u64| core.state.segments.contains_key(id);
-        // Move a renamed store only if it has the file name of another segment. A store with any
-        // other name can stay where it is.
+        // If a misnamed store uses the file name of another segment, move it. Leave all other
+        // misnamed stores in place.
         let real = |id: u64| match self.survey.arranged.misnamed.get(&id) {
             Some(path) => Some(path.clone()).filter(|path| names::id_of_store(path).is_some()),
             None => Some(names::store(id)).filter(|_| self.survey.files.contains(&id)),

@@ -1,5 +1,5 @@
 //! Validates the `end` argument of a repair. If the files do not show where the log ended, the
-//! caller must supply this offset. All functions are pure.
+//! caller must pass the end offset as `end`. All functions are pure.
 
 use super::survey::Survey;
 use crate::error::{Error, Result};

@@ -1,9 +1,9 @@
 //! A survey reads every byte of a log, and finds out what a repair must do. If the MANIFEST is
 //! damaged, the survey rebuilds the list of segments from the stores.
 //!
-//! The survey lists the stores that must be rewritten ([`Mend`]). If only the head of a store is
-//! damaged, the store counts as intact, because a rewrite can fix the head. The survey changes no
-//! files. [`plan`](super::plan()) turns the survey's results into repair steps.
+//! The survey lists the stores that must be rewritten ([`Mend`]). A rewrite can fix a damaged head.
+//! So a store with no other damage counts as intact. The survey changes no files.
+//! [`plan`](super::plan()) turns the survey's results into repair steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -58,8 +58,8 @@ pub struct Mend {
     /// If the store is misnamed or misplaced, this field holds its current path. The path is
     /// relative to the log's directory.
     pub misnamed: Option<String>,
-    /// Whether the store may contain unsynced records. If so, the repair rewrites the store,
-    /// because only durable records may be sealed.
+    /// Whether the store may contain unsynced records. If so, the repair rewrites the store to make
+    /// these records durable before sealing it.
     pub unsynced: bool,
     /// Byte ranges that the disk cannot read. The new store has zeros in these ranges.
     pub unreadable: Vec<Range<u64>>,
@@ -93,8 +93,8 @@ impl Mend {
     }
 }
 
-/// Describes why the log's own MANIFEST was not used. Without that MANIFEST, the survey gets the
-/// log's state from the stores, or from a MANIFEST found at another path.
+/// Describes why the log's own MANIFEST was not used. The log's state then comes from the stores,
+/// or from a MANIFEST at another path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rebuilt {
@@ -141,7 +141,7 @@ pub struct Survey {
     pub was_damaged: bool,
     /// The files that could not be searched for missing records.
     pub skipped: Vec<Skipped>,
-    /// Copies of the log whose records differ from the log's own records.
+    /// Copies that have diverged from this log.
     pub forks: Vec<Fork>,
     /// The other logs in the directory. Maps each log's uuid to one of its files.
     pub other_logs: BTreeMap<[u8; 16], FileAt>,
@@ -154,7 +154,7 @@ pub struct Survey {
     pub(super) scanned: Vec<SegmentFindings>,
     /// The segments in which the first scan found damage.
     pub(super) hit: BTreeSet<u64>,
-    /// The ids of stores that are at a wrong path, while another file occupies the correct path.
+    /// The ids of misplaced stores whose correct path is occupied by another file.
     pub(super) shadowed: Vec<u64>,
     /// Segments that contain records with unknown offsets.
     pub(super) unplaced: Vec<u64>,
@@ -220,9 +220,10 @@ impl Survey {
         self.mends.iter_mut().find(|mend| mend.id == id)
     }
 
-    /// Whether more segments existed beyond the log's last known record. Without a MANIFEST, there
-    /// are only two signs of later segments: an index without a store, and a segment with unknown
-    /// offsets. `unplaced` is the id of the last segment with unknown offsets.
+    /// Whether the log once had more segments after its last known record. Without a MANIFEST, only
+    /// two things can reveal a later segment. One is an index whose store is missing. The other is
+    /// a segment with unknown offsets. `unplaced` is the id of the last segment with unknown
+    /// offsets.
     fn ends_before(&self, unplaced: Option<&u64>) -> bool {
         let Findings { listing, segments, .. } = &self.findings;
         let last = segments.iter().rfind(|segment| segment.base.is_some()).map(|segment| &segment.id);
@@ -237,8 +238,8 @@ impl Survey {
             let scan = self.segment(*id).and_then(|segment| segment.scan.as_ref());
             scan.is_some_and(|scan| scan.runs.iter().any(|run| !run.ordinals.is_empty()))
         };
-        // Use `assessment.unplaced` only if the log is damaged. A power cut can leave a first
-        // offset unknown without damaging the log.
+        // Use `assessment.unplaced` only if the log is damaged. After a power cut, even an
+        // undamaged log can have a segment with unknown offsets.
         let damaged = self.findings.assessment.iter().filter(|it| it.verdict == Verdict::Damage);
         let listed = damaged.flat_map(|it| it.unplaced.iter().copied()).filter(has_records);
         for id in listed.chain(self.unplaced.iter().copied()) {
@@ -276,8 +277,8 @@ pub fn survey_with(disk: &dyn Disk, directory: &Path, basis: Basis, places: &Pla
     survey_seen(disk, directory, basis, places, &[])
 }
 
-/// Like [`survey_with()`], but reuses `seen`, the results of a fresh inspection. This function does
-/// not read intact stores again.
+/// Like [`survey_with()`], but reuses the inspection results in `seen`. These results must be up to
+/// date. This function does not read intact stores again.
 ///
 /// # Errors
 /// The same errors as [`survey()`].
@@ -309,8 +310,8 @@ pub fn survey_seen(
         && findings.listing.stores.is_empty()
         && restored.patched.is_empty()
     {
-        // No store was found. Repeat the survey with `uuid: None`. Otherwise, the repair would
-        // create an empty log.
+        // No store was found. The repair must not build an empty log from the uuid alone. So repeat
+        // the survey with `uuid: None`.
         return survey_as_named(&view, directory, &Known { uuid: None, ..known }, basis, &before);
     }
     (arranged.patched, known.is_outdated) = (restored.patched, restored.is_outdated);
@@ -325,8 +326,8 @@ pub fn survey_seen(
             continue;
         }
         let Survey { scanned, mut hit, was_damaged, .. } = survey;
-        // The first scan can report damage by mistake. If a store is missing, the previous store
-        // can look too short. Keep only the damage that the second scan confirms.
+        // The first scan can report damage by mistake. For example, if store 3 is missing, the scan
+        // can report that store 2 is too short. Keep only the damage that the second scan confirms.
         let left = whole.damaged_segments();
         hit.retain(|id| left.contains(id));
         hit.extend(arranged.patched.keys());
@@ -529,8 +530,8 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         let known = segment.base.or_else(|| Some(placed.iter().find(|place| place.0 == segment.id)?.1));
         survey.mends.extend(mend(state, segment, known));
     }
-    // Unreadable bytes at the end of an unsealed store may have contained records. The number of
-    // these records is known only if there is a Close edit or a later segment.
+    // Unreadable bytes at the end of an unsealed store may have contained records. Only a Close
+    // edit or a later segment can show how many records were there.
     let bounded = |id: u64| state.closed.is_some() || placed.iter().any(|place| place.0 > id);
     survey.open_end = survey.mends.iter().any(|mend| {
         let segment = findings.segments.iter().find(|segment| segment.id == mend.id);
@@ -540,8 +541,8 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         unsealed && mend.unreadable.iter().any(|range| range.end > end) && !bounded(mend.id)
     });
     let mut assessment = verdict::assess(state, &findings.segments, &findings.unnamed);
-    // Records with unknown offsets may be the newest records in the log. If there are any, the end
-    // of the log is unknown.
+    // Records with unknown offsets may be the newest records in the log. So if any record has an
+    // unknown offset, the end of the log is unknown too.
     let records = |id: &u64| {
         let segment = findings.segments.iter().find(|segment| segment.id == *id);
         let runs =

@@ -8,9 +8,9 @@ use crate::format::frame::HEADER_LENGTH;
 /// The filter tests this many positions at a time.
 const LANES: usize = 32;
 
-/// Returns how many bytes at the start of `bytes` the search can skip. A frame is a candidate only
-/// if the top byte of its ordinal is below `limit`. The top byte of its lag must also be below
-/// `limit`, unless the lag is unknown.
+/// Returns the number of leading bytes that the search can skip. A frame is a candidate only if the
+/// top byte of its ordinal is below `limit`. The top byte of its lag must also be below `limit`,
+/// unless the lag is unknown.
 pub(super) fn skippable(bytes: &[u8], limit: u8) -> usize {
     let mut skipped = 0;
     while let Some(chunk) = bytes.get(skipped..).and_then(<[u8]>::first_chunk::<{ LANES + HEADER_LENGTH }>) {

@@ -4,13 +4,13 @@
 //! A frame's checksum depends on an unknown seed. CRC-32 is reversible, so the search can compute
 //! the seed from each candidate frame. Two adjacent candidates count as real frames if they have
 //! consecutive ordinals and the same seed. Random bytes pass this test with a probability of 1 in
-//! 2^64. An isolated frame is accepted only near a frame or head with the same seed (see
-//! [`LONE_REACH`]).
+//! 2^64. A candidate without a neighbour counts only if a nearby frame or head sector has the same
+//! seed (see [`LONE_REACH`]).
 //!
 //! The search tests every eighth byte position, and returns one [`CarvedRun`] for each fragment of
 //! a store. The search cannot find a frame that is split between two fragments. It does not search
-//! inside the payload of an intact frame. Otherwise, if a user saved an old store file as a record,
-//! its frames would be false matches.
+//! inside the payload of an intact frame. A payload can contain false matches, for example if a
+//! user appended a store file as a record.
 //!
 //! The search uses bounded time and memory, even on malicious input. It hashes at most
 //! [`MOST_HASHED`] bytes per input byte, and stops after [`MOST_FOUND`] results.
@@ -25,8 +25,8 @@ use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{MOST_PREFIXES, PROBE_BYTES, Run, Source, WINDOW_BYTES, leading_zero_words};
 use crate::segment::store::{self, FIRST_FRAME, Head};
 
-/// The search stops after this many results. Frame sequences, heads, base sectors, and manifests
-/// are counted separately.
+/// The search stops after this many results of one kind. The kinds are frame sequences, heads, base
+/// sectors, and manifests.
 pub const MOST_FOUND: usize = 1 << 17;
 /// A frame is isolated if it has no intact neighbour. The search accepts an isolated frame only if
 /// a nearby frame or store head has the same seed. `LONE_REACH` is the maximum distance, in bytes.
@@ -41,8 +41,8 @@ const FRAME_REACH: u64 = (1 << 28) + 64;
 /// The maximum number of segments that the search tracks at a time. For each one, the search
 /// remembers which frame should come next.
 const MOST_ACTIVE: usize = 16;
-/// A store of 1 GiB can contain at most this many records. The search accepts an ordinal `n` above
-/// this limit only if the input file is large enough for `n` records.
+/// A store of 1 GiB can contain at most this many records. For a larger input file, `carve` raises
+/// the limit to match the file size.
 const LIKELY_ORDINALS: u64 = 1 << 26;
 const SECTOR: usize = 512;
 /// One random read takes about as long as hashing this many bytes.
@@ -104,7 +104,7 @@ pub struct Carved {
 }
 
 /// The records to search for, keyed by their segment's seed. Normally, the search accepts a frame
-/// only near other data of the same store. It accepts the frames of these records anywhere.
+/// only near other data of the same store. This restriction does not apply to the wanted records.
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
     ordinals: BTreeMap<u32, Vec<Range<u32>>>,
@@ -199,14 +199,15 @@ struct Carver<'a, S: Source + ?Sized> {
     end: u64,
     /// The distance between two positions that the search tries.
     step: u64,
-    /// How much of the hashing budget was spent on unlikely candidates, in bytes.
+    /// The number of bytes hashed for candidates that are probably not frames. `may_guess` limits
+    /// this number.
     guessed: u64,
     most_ordinals: u64,
     active: VecDeque<Active>,
     /// All bytes before this position were already searched.
     looked_to: u64,
-    /// The remaining budget for hashing false candidates in this block, in bytes. When the budget
-    /// reaches 0, the search switches to precomputed prefix checksums.
+    /// The remaining hashing budget for this block, in bytes. Only invalid frames consume the
+    /// budget. When the budget reaches 0, the search switches to precomputed prefix checksums.
     credit: u64,
     block_end: u64,
     prefixes: Option<Prefixes>,
@@ -299,9 +300,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
             && header.lag.records().is_none_or(|lag| u64::from(lag) < self.most_ordinals)
     }
 
-    /// Returns the seed of a candidate frame, or `None` if nothing confirms the seed. The seed is
-    /// confirmed if the next frame has the same seed, or if the seed is in `self.active` or
-    /// `self.wanted`.
+    /// Returns the seed of a candidate frame, or `None` if nothing confirms the seed. To confirm
+    /// the seed, this function looks for it in the next frame, `self.active`, and `self.wanted`.
     fn prove(
         &mut self,
         position: u64,
@@ -313,8 +313,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         let is_aligned = |start: u64| position.abs_diff(start).is_multiple_of(frame::ALIGNMENT);
         let expected =
             self.active.iter().any(|it| is_aligned(it.position) && it.may_have(header.ordinal, position));
-        // A header is suspicious if its length is huge, and its ordinal or lag is huge too. Huge
-        // values are typical of random bytes.
+        // A header is suspicious if two fields are huge: `length`, and either `ordinal` or `lag`.
+        // Huge values are typical of random bytes.
         let is_odd = header.length.min(header.ordinal.max(header.lag.records().unwrap_or(0))) >= 1 << 20;
         // Distrust lengths of 16 MiB or more in a byte-by-byte search. In a binary file, a
         // misaligned read of a small integer often gives a huge length.
@@ -384,7 +384,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         window.checksum(start, length)
     }
 
-    /// Subtracts `bytes` from `credit` after the search has hashed a false candidate.
+    /// Subtracts `bytes` from the hashing budget, `credit`. Call this function when a candidate is
+    /// not a real frame.
     fn charge(&mut self, position: u64, bytes: u64) {
         self.credit = self.credit.saturating_sub(bytes);
         if self.credit == 0 && self.prefixes.is_none() {
@@ -399,8 +400,8 @@ impl<S: Source + ?Sized> Carver<'_, S> {
     /// function only after `prove` has accepted the frame at `position`.
     fn follow(&mut self, position: u64, ordinal: u32, seed: Seed) -> u64 {
         let is_new = !self.active.iter().any(|active| active.seed == seed);
-        // If the segment is in `wanted`, skip `look_back`. The search knew that segment's seed from
-        // the start, so it has already found the isolated frames.
+        // If the segment is in `wanted`, skip `look_back`. `look_back` finds frames that were
+        // skipped while their seed was unknown. The seeds in `wanted` were always known.
         if is_new && ordinal > 0 && !self.wanted.ordinals.contains_key(&seed.value()) {
             self.look_back(position, ordinal, seed);
         }
@@ -524,9 +525,9 @@ impl<S: Source + ?Sized> Carver<'_, S> {
 }
 
 impl Active {
-    /// Whether the record `ordinal` of this segment can be at `position`. The records
-    /// `self.next..ordinal` must fit between `self.position` and `position`. Each one needs at
-    /// least 16 bytes.
+    /// Whether `position` is a plausible place for this segment's record number `ordinal`. The
+    /// records `self.next..ordinal` must fit between `self.position` and `position`. Each record
+    /// needs at least 16 bytes.
     fn may_have(&self, ordinal: u32, position: u64) -> bool {
         let room = position.checked_sub(self.position).map(|bytes| bytes / HEADER_BYTES);
         match (ordinal.checked_sub(self.next), room) {
@@ -536,6 +537,6 @@ impl Active {
     }
 }
 
-// The search needs a prefix checksum at least every 256 bytes, or it could exceed `MOST_HASHED`.
-// Checking one position takes four prefix lookups, and each lookup hashes fewer than 256 bytes.
+// Checking one position takes four prefix lookups. To stay within `MOST_HASHED`, each lookup must
+// hash fewer than 256 bytes. So the prefix checksums must be at most 256 bytes apart.
 const _: () = assert!((BLOCK_BYTES + 2 * FRAME_REACH).div_ceil(MOST_PREFIXES).next_power_of_two() <= 256);

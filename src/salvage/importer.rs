@@ -68,9 +68,9 @@ pub struct Importer {
     current: Option<Current>,
     /// The timestamp for the next records.
     nanos: Option<u64>,
-    /// This lock prevents other programs from creating a log in the same directory.
     /// The first disk error. Records may be missing after it, so the import must not finish.
     failure: Option<Error>,
+    /// Prevents other programs from creating a log in the same directory.
     _lock: Box<dyn DiskLock>,
 }
 
@@ -201,9 +201,9 @@ impl Importer {
     /// lost. `ends_batch` must be `false` if the next record belongs to the same batch.
     ///
     /// # Errors
-    /// [`Error::UnexpectedOffset`] if `offset` is not above the previous record's offset.
-    /// [`Error::TooLarge`] if the record is too large. Both errors reject only this record, and the
-    /// import can continue. After a disk error, the import cannot continue.
+    /// [`Error::UnexpectedOffset`] if the offsets are not strictly increasing. [`Error::TooLarge`]
+    /// if the record is too large. Both errors reject only this record, and the import can
+    /// continue. After a disk error, the import cannot continue.
     pub fn push(&mut self, offset: u64, ends_batch: bool, payload: &[u8]) -> Result<()> {
         if offset < self.next {
             return Err(Error::UnexpectedOffset { expected: offset, next: self.next });
@@ -270,8 +270,9 @@ impl Importer {
         if end > self.next {
             self.state.lost.insert(self.next..end);
             // Seal an empty segment at `end`, so that the MANIFEST remembers where the log ends.
-            // Without this segment, the log could reuse the lost offsets after a crash. The `Close`
-            // edit also contains the end offset, but opening the log discards that edit.
+            // Otherwise, after a crash, new records could get the offsets of lost records. Storing
+            // the end only in the `Close` edit is not enough, because `Log::open` discards that
+            // edit.
             self.current = Some(self.begin_segment(end)?);
             self.seal_current()?;
             self.next = end;

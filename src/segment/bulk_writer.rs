@@ -1,9 +1,9 @@
 //! Writes a complete new segment, for a recovery or an import. No other code reads the segment
 //! until it is complete.
 //!
-//! Two invariants hold. The base sector is written together with the first frames. The frame
-//! headers never mark this segment's records as durable. The records become durable only when the
-//! MANIFEST lists the segment.
+//! Invariants: the base sector is written together with the first frames. The segment's records
+//! become durable only when the MANIFEST lists the segment. So the `lag` field of each frame counts
+//! these records as unsynced.
 
 use crate::disk::Disk;
 use crate::error::{Error, Result};
@@ -94,8 +94,8 @@ impl SegmentWriter {
             .ok_or_else(|| Error::internal(self.store.path(), "a position does not fit into the index"))
     }
 
-    /// Skips the ordinals of `count` missing records, and writes 16 bytes of zeros per record.
-    /// Scans need this padding, because they assume at least 16 bytes per record.
+    /// Skips `count` missing records. Writes 16 bytes of zeros in place of each one. Scans need
+    /// this padding, because they assume at least 16 bytes per record.
     pub(crate) fn skip(&mut self, count: u32) -> Result<()> {
         for _ in 0..count {
             self.add_to_index(index::NO_FRAME)?;

@@ -79,7 +79,7 @@ pub(crate) enum IndexDefect {
     /// The header's checksum does not match.
     #[error("the checksum of the index header does not match")]
     HeaderCrc,
-    /// This program does not know the version of the index.
+    /// The index has an unsupported format version.
     #[error("the index has version {0}, which this program does not know")]
     Version(u32),
     /// The header's `form` field names an unknown encoding.
@@ -284,7 +284,7 @@ pub(crate) fn encode(
     file
 }
 
-/// Returns the lowest unit (position divided by 8) in each block of records.
+/// For each block of records, returns the lowest frame position, divided by 8.
 fn bases_of(units: impl Iterator<Item = u32>) -> Vec<u32> {
     let mut bases: Vec<u32> = Vec::new();
     for (ordinal, unit) in (0u32..).zip(units) {
@@ -299,7 +299,7 @@ fn bases_of(units: impl Iterator<Item = u32>) -> Vec<u32> {
 /// Where to find a record's unit (its position divided by 8).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Location {
-    /// The unit itself, computed from the header.
+    /// The value is the record's unit, computed from the index header.
     Unit(u64),
     /// The value is a byte position in the body. The record's unit is stored there as a `u32`.
     Entry(u64),
@@ -450,7 +450,8 @@ impl IndexHeader {
         check.finish()
     }
 
-    /// Returns the position of a record's frame. The body must be in memory or in a memory map.
+    /// Returns the position of a record's frame. `body` contains the bytes of the index file after
+    /// the header.
     ///
     /// Returns `None` for an out-of-range ordinal, a damaged record, or an invalid index entry.
     #[inline]
@@ -467,7 +468,7 @@ impl IndexHeader {
         self.position_of(unit)
     }
 
-    /// Like [`IndexHeader::lookup_in`], but for a body that is not in memory. `read(buffer,
+    /// Like [`IndexHeader::lookup_in`], but reads the entry from the index file. `read(buffer,
     /// position)` must fill `buffer` from the index file, starting at `position`. This function
     /// calls `read` at most twice.
     ///

@@ -1,9 +1,9 @@
 //! Opens, checks, rebuilds, and writes index files.
 //!
-//! Invariant: an index file is used only if it is complete and matches the segment's identity,
-//! record count, and length. New index files are written under a temporary name, and then renamed.
-//! If some bytes of the store are unreadable, a rebuilt index omits the records in those bytes.
-//! [`Scanned::unreadable`] reports the first unreadable position.
+//! Invariant: the log uses only complete index files. The file must also match the segment's
+//! identity, record count, and length. New index files are written under a temporary name, and then
+//! renamed. If some bytes of the store are unreadable, a rebuilt index omits the records in those
+//! bytes. [`Scanned::unreadable`] reports the first unreadable position.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -182,7 +182,7 @@ pub(crate) struct Scanned {
     pub(crate) unreadable: Option<u64>,
 }
 
-/// Scans a store for its first `count` records.
+/// Scans a store to find the positions of its first `count` records.
 pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> Scanned {
     let extent = Extent {
         seed: store.seed(),

@@ -1,6 +1,6 @@
 //! A segment: a store and an index.
 //!
-//! Invariants: the index may be wrong, so the reader always checks the ordinal in the frame. On a
+//! Invariants: a reader always checks the frame's ordinal, because the index may be wrong. On a
 //! mismatch, the reader scans the store once to rebuild the index. If the scan does not find the
 //! record, the record counts as damaged. A sealed segment opens its files on the first read.
 
@@ -113,8 +113,8 @@ impl fmt::Debug for Segment {
 }
 
 impl Segment {
-    /// Creates a segment whose index is in memory. Use this function for the active segment, or if
-    /// the index was built by scanning the store.
+    /// Creates a segment whose index is in memory. Use this function for the active segment. Also
+    /// use it after a scan of the store has built the index.
     pub(crate) fn with_memory_index(
         place: Arc<Place>,
         base: u64,
@@ -313,8 +313,8 @@ impl Segment {
                 "the index or the record is damaged, so the log builds a new index"
             );
             self.rebuild_index(rebuilt)?;
-            // The rebuilt index may lack the record. In that case, leave `failed` unchanged, so
-            // that the error message describes the first read.
+            // The rebuilt index may lack the record. In that case, report the error from the first
+            // read.
             if let Some(position) = self.position(ordinal)? {
                 match store.read(position, ordinal, verify, self.place.use_maps) {
                     Ok((payload, header)) => {
@@ -469,8 +469,8 @@ impl Segment {
             return Ok(index);
         }
         let length = self.sealed.map_or(0, |sealed| sealed.length);
-        // The end offset in the manifest may be wrong. So never assume more records than the file
-        // can hold.
+        // The end offset in the manifest may be wrong. So limit `count` to the number of records
+        // that fit in the file.
         let end = self.sealed.map_or(0, |sealed| sealed.next_offset);
         let count = record_count(self.base, end, length.min(store.published()));
         let scanned = scan_index(store, self.base, count, length);
@@ -492,7 +492,7 @@ impl Segment {
     }
 }
 
-/// Builds the I/O error for a scan that failed to read at `position`.
+/// Returns the I/O error for the unreadable bytes at `position`.
 fn unreadable_at(store: &Store, position: u64) -> Error {
     let again = Source::read(store, position, &mut [0]).err();
     let error = again.unwrap_or_else(|| std::io::Error::other("a scan could not read these bytes"));

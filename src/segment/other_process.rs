@@ -46,9 +46,9 @@ pub(crate) fn open_store(place: &Place, id: u64) -> Result<Arc<Store>> {
 }
 
 impl Growing {
-    /// Prepares to read the records of `store`. `known` is the `(offset, position)` at which the
-    /// durable records end, according to the MANIFEST. An unreadable record before `known` counts
-    /// as damaged.
+    /// Prepares to read the records of `store`. `known` is the end of the durable records, as
+    /// `(offset, position)`. This value comes from the MANIFEST. An unreadable record before
+    /// `known` counts as damaged.
     pub(crate) fn new(
         place: &Arc<Place>,
         store: Arc<Store>,
@@ -98,8 +98,8 @@ impl Growing {
         if self.read_on()? {
             return Ok(());
         }
-        // If a write failed in the other process, that process may have replaced the `unproven`
-        // records.
+        // After a failed write, the other process may overwrite the `unproven` records with new
+        // ones.
         let replaced = match (self.unproven.back(), &self.last) {
             (Some(record), Some(last)) => self.header_at(record.position)? != Some(*last),
             _ => false,
@@ -172,8 +172,8 @@ pub(crate) fn base_of(store: &Store) -> Result<Option<u64>> {
     Ok(store::parse_base(&sector, store.seed()).map(|base| base.offset))
 }
 
-/// Allows the scanner to read a store while another process is writing to it. The last bytes may
-/// not be durable.
+/// Allows the scanner to read a store while another process is writing to it. The newest bytes
+/// might not be durable yet.
 struct Written<'a>(&'a Store, u64);
 
 impl Source for Written<'_> {

@@ -231,9 +231,9 @@ impl Store {
         self.published.load(Ordering::Acquire)
     }
 
-    /// Preallocates the file up to at least `end`. The file usually doubles in size, but grows by
-    /// at most `LARGEST_RESERVE` bytes. If the file would still be shorter than `end`, it grows to
-    /// exactly `end`.
+    /// Preallocates at least the first `end` bytes of the file. A normal step doubles the file's
+    /// size, but adds at most `LARGEST_RESERVE` bytes. If a normal step is too small, the file
+    /// grows to exactly `end`.
     pub(crate) fn reserve(&self, end: u64, most: u64) -> Result<()> {
         let _growing = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = self.reserved();
@@ -312,8 +312,8 @@ impl Store {
             .map_err(|error| Error::io("committing to", &self.path, None, error))
     }
 
-    /// Overwrites a range of unpublished bytes with zeros, and syncs the file. The file keeps its
-    /// length and its preallocated space.
+    /// Overwrites a byte range with zeros, and syncs the file. The range must not be visible to
+    /// readers yet. The file keeps its length and its preallocated space.
     pub(crate) fn cut(&self, disk: &dyn Disk, position: u64, length: usize) -> Result<()> {
         for start in (0..length).step_by(ZEROS.len()) {
             let piece = ZEROS.get(..length - start).unwrap_or(&ZEROS);
@@ -365,8 +365,8 @@ impl Store {
         self.mapped_larger(end)
     }
 
-    /// Creates the first memory map. If mapping fails, the next attempt happens after
-    /// `READS_BETWEEN` reads.
+    /// Creates the first memory map. If mapping fails, tries again later. `READS_BETWEEN` is the
+    /// number of reads between attempts.
     #[cold]
     fn mapped_first(&self) -> Option<&Arc<Map>> {
         const READS_BETWEEN: u32 = 256;
@@ -383,8 +383,8 @@ impl Store {
         }
     }
 
-    /// Returns a memory map of at least `end` bytes. This second map is needed if a large batch has
-    /// made the store longer than its first map.
+    /// Returns a memory map of at least `end` bytes. A large batch can extend the store beyond its
+    /// original map. The store then needs a larger map.
     #[cold]
     fn mapped_larger(&self, end: u64) -> Option<Arc<Map>> {
         let mut larger = self.larger_map.lock().unwrap_or_else(PoisonError::into_inner);

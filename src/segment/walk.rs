@@ -136,8 +136,8 @@ impl Walk {
     }
 
     /// Like [`Walk::bytes`], but the result stays valid after the next `step`. Without a memory
-    /// map, this function copies the bytes out of the window. If the result shared the window
-    /// instead, one small record would keep the whole window in memory.
+    /// map, this function copies the bytes out of the window. The copy prevents one small record
+    /// from keeping the whole window in memory.
     #[inline]
     pub(crate) fn payload(&self, range: Range<u64>) -> Option<Payload> {
         Some(match &self.source {
@@ -182,7 +182,7 @@ impl Window {
     }
 
     /// Returns the length of the frame at `position`. Returns `None` if there is no frame, or if
-    /// the frame ends after `published`.
+    /// the frame extends beyond the position `published`.
     fn frame_bytes(&self, position: u64, ordinal: u32, published: u64) -> Option<usize> {
         let head = self.bytes(position..position.checked_add(HEADER_BYTES)?)?;
         let header = store::check_header(head.first_chunk()?, position, ordinal, published).ok()?;

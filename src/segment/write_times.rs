@@ -1,8 +1,8 @@
 //! Finds out when the records of a segment were written.
 //!
 //! Only some frames contain a timestamp. The first record of each write has a timestamp. A record
-//! also has a timestamp if its ordinal is a multiple of [`TIMED_EVERY`]. Invariant: a time-based
-//! search never skips a record just because the record's timestamp is unknown.
+//! also has a timestamp if its ordinal is a multiple of [`TIMED_EVERY`]. Invariant: an unknown
+//! timestamp never makes a search miss a record.
 
 use std::sync::atomic::Ordering;
 
@@ -23,15 +23,15 @@ enum InFrame {
 
 impl Segment {
     /// Sets the timestamp of the segment's last record. The first call also sets the timestamp of
-    /// its first record.
+    /// the segment's first record.
     pub(crate) fn touch(&self, nanos: u64) {
         let millis = nanos / NANOS_EACH_MILLI;
         let _ = self.first_millis.compare_exchange(0, millis, Ordering::Relaxed, Ordering::Relaxed);
         self.last_millis.store(millis, Ordering::Relaxed);
     }
 
-    /// Sets the timestamps of the first and the last record, in milliseconds. An unknown timestamp
-    /// is 0.
+    /// Sets the timestamps of the first and the last record, in milliseconds. The value 0 means
+    /// "unknown".
     pub(crate) fn with_times(self, first_millis: u64, last_millis: u64) -> Segment {
         self.first_millis.store(first_millis, Ordering::Relaxed);
         self.last_millis.store(last_millis, Ordering::Relaxed);
@@ -42,8 +42,8 @@ impl Segment {
     /// milliseconds since the Unix epoch, or 0 if unknown.
     pub(crate) fn time_range(&self, count: u32) -> (u64, u64) {
         let last = self.last_millis.load(Ordering::Relaxed);
-        // Read the timestamps from the frames. The values in memory do not cover records that an
-        // earlier process wrote.
+        // Read the timestamps from the frames. If an earlier process wrote the records, their
+        // timestamps are not in memory.
         let look =
             |ordinal| self.written_at(ordinal, true).ok().flatten().map(|nanos| nanos / NANOS_EACH_MILLI);
         let last = if last == 0 { count.checked_sub(1).and_then(look).unwrap_or(0) } else { last };
@@ -51,9 +51,9 @@ impl Segment {
         (first, last)
     }
 
-    /// Returns lower and upper bounds for the last record's timestamp, in nanoseconds. The result
-    /// is a range, because the segment keeps the time only in milliseconds. Returns `None` if the
-    /// segment is unsealed or the time is unknown.
+    /// Returns lower and upper bounds for the last record's timestamp, in nanoseconds. The exact
+    /// timestamp is not available, because the segment rounds it down to milliseconds. Returns
+    /// `None` if the segment is unsealed or the time is unknown.
     pub(crate) fn last_written(&self) -> Option<(u64, u64)> {
         let millis = self.last_millis.load(Ordering::Relaxed);
         let start = millis.saturating_mul(NANOS_EACH_MILLI);
@@ -117,9 +117,9 @@ impl Segment {
                 time => (low, is_known) = (middle + 1, time.is_some()),
             }
         }
-        // If record `low - 1` has an unknown timestamp, it might have been written at `nanos` or
-        // later. Return 0 in that case, so that the caller misses no record. A timestamp can be
-        // unknown only for a damaged record, or at the start of a segment.
+        // If the timestamp of record `low - 1` is unknown, that record may match the search too.
+        // Return 0 in that case, so that the caller misses no record. Unknown timestamps occur only
+        // in damaged records or at the start of a segment.
         Ok(if is_known { low } else { 0 })
     }
 }

@@ -41,7 +41,7 @@ impl Sidecar {
     }
 
     /// Replaces the file's content with the result of `contents`. When this function returns, the
-    /// new content is durable. The closure `contents` runs with `self.saving` locked, so a
+    /// new content is durable. This function locks `self.saving` before it calls `contents`. So a
     /// concurrent call cannot overwrite new data with stale data.
     pub(crate) fn save_newest<B: AsRef<[u8]>>(&self, contents: impl FnOnce() -> B) -> io::Result<()> {
         let _saving = self.saving.lock().unwrap_or_else(PoisonError::into_inner);

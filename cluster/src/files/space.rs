@@ -1,9 +1,9 @@
 //! Checks whether this node's disk has space for new records.
 //!
-//! Even removing records needs disk space, because the node must write a new Raft entry. Each node
-//! therefore keeps two reserves of equal size: free disk space, and a file named `reserve`. After a
-//! "disk full" error, the node deletes that file and restarts the failed log. Invariant: the node
-//! accepts records only while both reserves have their full size.
+//! Even a truncation needs disk space, because the node must write a new Raft entry. Each node
+//! therefore keeps two reserves of equal size. One is space that stays free, and the other is a
+//! file named `reserve`. After a "disk full" error, the node deletes that file and restarts the
+//! failed log. Invariant: the node accepts records only while both reserves have their full size.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -52,8 +52,8 @@ impl Space {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Deletes the file `reserve` after a "disk full" error. The cluster needs the freed space to
-    /// append `TruncateFront` entries.
+    /// Deletes the file `reserve` after a "disk full" error. This makes room for `TruncateFront`
+    /// entries, which delete old records.
     pub(crate) fn release(&self) {
         self.held.store(false, Ordering::Relaxed);
         self.set_full(true);
@@ -76,8 +76,8 @@ impl Space {
         };
         let mut held = self.held.load(Ordering::Relaxed);
         let mut free = free;
-        // Create the `reserve` file only if it fits into half of the free space. The logs may need
-        // the other half for `TruncateFront` entries.
+        // The new `reserve` file may use at most half of the free space. The logs may need the
+        // other half for `TruncateFront` entries.
         if !held && free >= self.bytes.saturating_mul(2) {
             held = self.take().is_ok();
             free = free.saturating_sub(self.bytes);
@@ -158,8 +158,8 @@ mod tests {
         space.look();
         assert!(space.is_full());
 
-        // Delete the file `reserve`, as the node does after a failed write. Check that `look` does
-        // not recreate the file, because the logs need the freed space.
+        // After a failed write, the node deletes the file `reserve`. Do the same here. Check that
+        // `look` does not recreate the file, because the logs need the freed space.
         space.release();
         assert_eq!(disk.used_bytes(), 0);
         space.look();

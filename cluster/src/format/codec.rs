@@ -52,8 +52,8 @@ impl Put for Vec<u8> {
     }
 }
 
-/// Converts a length to 32 bits. All encoded values are much shorter than 4 GiB. A length that does
-/// not fit becomes `u32::MAX`, which the reader rejects.
+/// Converts a length to 32 bits. All encoded values are much shorter than 4 GiB. On overflow,
+/// returns `u32::MAX`. `Reader` rejects that length.
 pub(crate) fn length(length: usize) -> u32 {
     debug_assert!(u32::try_from(length).is_ok());
     u32::try_from(length).unwrap_or(u32::MAX)

@@ -28,8 +28,8 @@ pub(crate) enum Operation {
     /// Initializes the catalogue of a new cluster. `size` is the number of members that must join
     /// before logs can be created.
     Found { size: u32 },
-    /// Adds a member, or changes the address of a member. `replaces` is the raft id of the replaced
-    /// member, if there is one.
+    /// Adds a member, or changes the address of a member. For a replacement node, the field
+    /// `replaces` contains the old member's raft id.
     Join { member: u64, raft: u64, address: String, level: u32, replaces: Option<u64> },
     /// Removes the member with this raft id. A replacement node always gets a new raft id, so a
     /// delayed `Leave` cannot remove the replacement by mistake.

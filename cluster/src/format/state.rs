@@ -46,7 +46,7 @@ pub(crate) enum Outcome {
 pub(crate) struct Producer {
     /// The Raft index of the producer's last write.
     used: u64,
-    /// The producer has received the answers to all writes below this sequence number.
+    /// A sequence number. The producer has received an answer for every write with a lower number.
     confirmed: u64,
     /// The recent writes, as a map: sequence number -> offset of the write's first record. If the
     /// producer retries a write, the leader answers with the stored offset.
@@ -63,7 +63,7 @@ pub(crate) struct Member {
     pub(crate) level: u32,
 }
 
-/// The members and logs of the cluster. This data is empty in every log except `_catalogue`.
+/// The members and logs of the cluster. Only the log `_catalogue` fills this struct.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Catalogue {
     /// The number of members that must join before logs can be created. The value is 0 until the
@@ -162,8 +162,8 @@ impl State {
             }
             Operation::Commit { consumer, expected, position } => {
                 let current = self.consumers.get(&consumer).copied();
-                // Succeed if the consumer is already at `position`. This commit may be a retry of a
-                // successful commit whose answer was lost.
+                // Succeed if the consumer is already at `position`. The client may be retrying,
+                // because the answer to its first attempt was lost.
                 if current == expected || current == Some(position) {
                     self.consumers.insert(consumer, position);
                     Outcome::Done

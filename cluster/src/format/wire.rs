@@ -37,7 +37,7 @@ pub(crate) struct Hello {
     /// A random id that changes at each start. It distinguishes two nodes that run from copies of
     /// the same data directory.
     pub(crate) run: u64,
-    /// The address that other nodes use to connect to the node.
+    /// The address that other nodes use to connect to the sender.
     pub(crate) address: String,
     /// The reason why the connection is rejected.
     pub(crate) refusal: Option<String>,
@@ -110,7 +110,7 @@ pub(crate) enum Request {
 pub(crate) struct Proposed {
     pub(crate) operation: Operation,
     pub(crate) records: Vec<Bytes>,
-    /// The records are appended only if the first record gets this offset.
+    /// The records are appended only if the log's next offset equals this value.
     pub(crate) expected: Option<u64>,
     /// What to do if the leader's queue is full: wait (`true`), or answer `Busy` (`false`).
     pub(crate) wait: bool,
@@ -146,10 +146,10 @@ pub(crate) enum Reply {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Answer {
     Outcome(Outcome),
-    /// This node is not the leader, and nothing was appended. The value is the leader's id, if it
-    /// is known.
+    /// This node is not the leader, and nothing was appended. The field is the leader's id, or
+    /// `None` if the leader is unknown.
     NotLeader(Option<u64>),
-    /// The expected offset was wrong, so nothing was appended. The value is the log's actual next
+    /// The expected offset was wrong, so nothing was appended. The field is the log's actual next
     /// offset.
     Unexpected(u64),
     /// The cluster no longer remembers this producer. So the leader cannot tell whether it has

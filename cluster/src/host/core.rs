@@ -143,8 +143,8 @@ impl Host {
         }
     }
 
-    /// Waits until the log's local `Progress` satisfies `wanted`. The log may restart while this
-    /// function waits.
+    /// Waits until the log's local `Progress` satisfies `wanted`. If the log restarts, this
+    /// function keeps waiting.
     pub(crate) async fn reach(
         &self,
         log: &str,

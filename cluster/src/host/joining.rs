@@ -22,11 +22,11 @@ use crate::net::link::Link;
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a starting node waits for answers from the other nodes.
 const GREETING: Duration = Duration::from_secs(1);
-/// The pause between two tracing messages about peers that do not answer.
+/// How often the node reports unresponsive peers through `tracing`.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// A placeholder value for the `replaces` field of a join request. A new node does not know the
-/// raft id of the member that it replaces. `Host::complete` changes the placeholder to that id.
+/// raft id of the member that it replaces. `Host::complete` fills in the real id later.
 const ANYBODY: u64 = 0;
 
 impl Host {
@@ -162,8 +162,8 @@ impl Host {
         }
     }
 
-    /// Waits until this node is a member. The node that creates the cluster waits for all initial
-    /// members.
+    /// Waits until this node is a member. If this node creates the cluster, it also waits for all
+    /// initial members to join.
     pub(crate) async fn settle(&self) -> Result<()> {
         let identity = self.shared.peers.identity();
         let far = || Instant::now() + Duration::from_secs(3600);

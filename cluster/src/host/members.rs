@@ -3,9 +3,9 @@
 //!
 //! A log's leader adds new members as learners (non-voting members). When the learners are up to
 //! date, the leader switches to the new set of voters in one step. If the leader fails during the
-//! switch, the next leader completes the switch. Invariant: peers accept connections from a removed
-//! member until it has left every log. The reason is that a log may need the member's vote to
-//! complete the removal.
+//! switch, the next leader completes the switch. Invariant: while a removed member still belongs to
+//! a log, the other nodes accept its connections. The reason is that a log may need the member's
+//! vote to complete the removal.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -64,8 +64,8 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
         return Ok(());
     }
     // Keep replicating the catalogue to a removed member until the member has left all other logs.
-    // The member may still be the leader of one of those logs. Without the catalogue, the member
-    // would not learn about its removal, and would remain the leader.
+    // The member may still be the leader of one of those logs. It stays the leader until it sees
+    // its own removal in the catalogue.
     let is_catalogue = &*group.name == CATALOGUE;
     let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
     let logs = node.catalogue().logs;

@@ -83,8 +83,8 @@ impl Host {
                 }
                 Attempt::Answer(Answer::UnknownProducer) => Some(Failure::Expired),
                 // The log is already past the expected offset, so nothing was appended. This result
-                // is final. If a previous attempt reaches the leader late, it fails the same offset
-                // check.
+                // is final. A delayed earlier attempt cannot succeed either, because it expects the
+                // same offset.
                 Attempt::Answer(Answer::Unexpected(next)) if proposed.expected < Some(next) => {
                     return Err(Failure::Unexpected(next));
                 }

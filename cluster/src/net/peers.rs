@@ -213,7 +213,7 @@ impl Peers {
         }
     }
 
-    /// Whether the node with the id `raft` was removed from the cluster. A removed node is not
+    /// Whether the node with this Raft id was removed from the cluster. A removed node is not
     /// allowed to connect.
     pub(crate) fn is_gone(&self, raft: u64) -> bool {
         lock(&self.gone).contains(&raft)
@@ -248,8 +248,8 @@ impl Peers {
     /// Saves the list of known peers in the background. Saving the list is not essential, so
     /// callers do not have to wait.
     fn save_soon(&self) {
-        // Do not save before this node is a member. The cluster may still reject the node, and the
-        // application may then restart it. A background task that is still writing the file could
+        // Do not save before this node is a member. If the cluster rejects the node, the
+        // application may restart the node. A background task that is still writing the file could
         // interfere with that restart. `join` saves the file when the node becomes a member.
         if lock(&self.identity).cluster.is_none() {
             return;

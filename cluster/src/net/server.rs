@@ -161,7 +161,7 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
 type Answered = (u64, Reply, OwnedSemaphorePermit);
 
 /// Writes the replies. A request counts toward the connection's memory limit until its reply is
-/// written. This rule creates backpressure: if a peer stops reading replies, this node eventually
+/// written. So if a peer stops reading replies, the connection reaches its limit. This node then
 /// stops reading the peer's requests.
 async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::UnboundedReceiver<Answered>) {
     let mut socket = BufWriter::with_capacity(64 << 10, socket);

@@ -51,8 +51,8 @@ struct Segment {
     complete: bool,
 }
 
-/// Returns the index of the first entry to keep. Skips the oldest segments until the rest of the
-/// log fits within the byte limit `most`. Unsealed segments are always kept.
+/// Returns the index of the first entry to keep. `most` is the log's size limit in bytes. If the
+/// log is larger, its oldest segments expire. Unsealed segments are always kept.
 fn first_within(most: u64, segments: &[Segment]) -> u64 {
     let mut bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
     let mut first = 0;

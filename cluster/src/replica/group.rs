@@ -60,8 +60,8 @@ pub(crate) struct Shared {
 }
 
 impl Group {
-    /// Opens the log and starts it. If this node is one of the log's initial members, `members`
-    /// contains all their ids. Otherwise, `members` is `None`.
+    /// Opens the log and starts it. If this node is an initial member of the log, `members` lists
+    /// all initial members. Otherwise, `members` is `None`.
     pub(crate) async fn open(
         shared: &Shared,
         name: &str,
@@ -118,8 +118,8 @@ impl Group {
 
     /// Waits until this node learns that another node has replaced `leader`.
     pub(crate) async fn replaced(&self, leader: u64) {
-        // The caller may have received `leader` from another node. So `known` may be an older
-        // leader, and must not count as the new leader.
+        // The caller may have received `leader` from another node. This node's own information
+        // (`known`) may be older. So the new leader must differ from both values.
         let known = self.leader();
         let mut changes = self.raft.server_metrics();
         while changes.changed().await.is_ok() {
@@ -281,9 +281,9 @@ fn open(config: &Config, name: &str, io: Io) -> io::Result<(Arc<Store>, Machine)
     Ok((store, machine))
 }
 
-/// Purges entries that contain only truncated records. This function first requests a snapshot,
-/// because openraft purges an entry only if a snapshot covers it. openraft does not purge while it
-/// is sending a snapshot to a follower. So this function retries the purge.
+/// Purges entries that contain only truncated records. An entry can be purged only if a snapshot
+/// covers it. This function therefore requests a snapshot first. While openraft sends a snapshot to
+/// a follower, it purges nothing. So this function retries the purge.
 async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) {
     let mut progress = applied.progress();
     let mut done = 0;

@@ -1,10 +1,10 @@
 //! Applies committed entries to the state of one log, and saves that state to disk.
 //!
 //! The *checkpoint* file holds a recent copy of the state, so a restarted node replays only newer
-//! entries. The *snapshot* file holds the state just before the oldest retained entry. New members
-//! start from the snapshot. Invariant: a checkpoint covers only entries that are already on disk.
-//! Invariant: the snapshot ends before the oldest retained entry, because openraft deletes the
-//! entries that a snapshot covers.
+//! entries. The *snapshot* file holds the state as it was before the oldest retained entry was
+//! applied. New members start from the snapshot. Invariant: a checkpoint covers only entries that
+//! are already on disk. Invariant: the snapshot never covers a retained entry, because openraft
+//! deletes all covered entries.
 
 use std::io;
 use std::ops::Range;
@@ -85,7 +85,7 @@ impl Applied {
         });
     }
 
-    /// Wakes all waiting readers, because this state will never change again.
+    /// Tells all waiting readers that this state will never change again.
     pub(crate) fn stop(&self) {
         self.progress.send_modify(|progress| progress.stopped = true);
     }
@@ -128,8 +128,8 @@ impl Machine {
             None => State::default(),
         };
         // If the node crashed while it installed a snapshot, the log may still contain obsolete
-        // entries. At startup, openraft will purge them. Tell the store where the snapshot ends,
-        // because the log must begin there after the purge.
+        // entries. At startup, openraft will purge them. After the purge, the log must begin at the
+        // end of the snapshot. So pass that position to the store.
         if let Some(applied) = state.applied {
             store.installed(applied, state.next_offset);
         }
@@ -277,8 +277,7 @@ fn snapshot(state: &State, bytes: Bytes) -> SnapshotOf {
     Snapshot { meta, snapshot: bytes }
 }
 
-/// Builds a snapshot. The snapshot covers all entries before the first entry that the log must
-/// keep.
+/// Builds a snapshot. The snapshot ends just before the oldest retained entry.
 #[derive(Debug)]
 pub(crate) struct Builder {
     /// The newest state.

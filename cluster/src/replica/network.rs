@@ -149,8 +149,8 @@ impl Connection {
     }
 }
 
-/// Wraps openraft's `into_stream_result`, which panics on `Conflict` if `previous` is `None`. A
-/// faulty peer could send that response, so this wrapper handles it.
+/// Wraps openraft's `into_stream_result`. If `previous` is `None`, that method panics on a
+/// `Conflict` response. The wrapper prevents a faulty peer from triggering that panic.
 fn stream_result(
     response: AppendEntriesResponse<Types>,
     previous: Option<LogId>,
@@ -183,8 +183,8 @@ impl<S> Pipeline<S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
-    /// Returns the next answer from the peer or the next request from openraft, whichever arrives
-    /// first. While `WINDOW` requests are in flight, the function waits only for an answer.
+    /// Waits for the next event: an answer from the peer, or a request from openraft. While
+    /// `WINDOW` requests are in flight, the function waits only for an answer.
     async fn event(&mut self) -> Event {
         let room = self.answers.len() < WINDOW && !self.requests.is_done();
         if self.answers.is_empty() && !room {

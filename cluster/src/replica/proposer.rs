@@ -29,7 +29,7 @@ use crate::rules::{Rule, broken};
 pub(crate) const QUEUE: usize = 4096;
 /// The proposer stops adding operations when an entry reaches this size.
 const ENTRY_BYTES: usize = 1 << 20;
-/// How long a new leader may take to apply its first entry. After the timeout, callers look for
+/// The timeout for a new leader to apply its first entry. After the timeout, callers look for
 /// another leader.
 const SETTLING: Duration = Duration::from_millis(500);
 

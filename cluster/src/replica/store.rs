@@ -1,10 +1,10 @@
 //! The Raft log storage, built on Stonelog.
 //!
 //! Each Raft entry is one Stonelog record: the entry with index n is stored at offset n. The user
-//! records in an entry have their own offsets, which this module assigns by setting `first_offset`.
-//! Invariant: an entry is readable as soon as it is appended. Invariant: a vote is saved only after
-//! all previously appended entries are on disk. Invariant: if a crash interrupts a purge, the next
-//! `open` completes the purge.
+//! records inside the entries are numbered separately, and this module sets each entry's
+//! `first_offset`. Invariant: an entry is readable as soon as it is appended. Invariant: a vote is
+//! saved only after all previously appended entries are on disk. Invariant: if a crash interrupts a
+//! purge, the next `open` completes the purge.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -101,7 +101,7 @@ impl Tail {
         }
     }
 
-    /// Removes all entries from memory, except those in the range `kept`.
+    /// Removes all entries from memory, unless their index is in `kept`.
     fn retain(&mut self, kept: Range<u64>) {
         self.recent.retain(|entry| kept.contains(&entry.index()));
         self.recent_bytes = self.recent.iter().map(Entry::bytes).sum();
@@ -158,7 +158,7 @@ impl Store {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The indexes of the existing entries.
+    /// The Raft indexes of the stored entries.
     pub(crate) fn indexes(&self) -> Range<u64> {
         self.log.offsets()
     }
@@ -168,8 +168,8 @@ impl Store {
         self.log.segments()
     }
 
-    /// Returns the index of the first entry written on this node since `time` (inclusive). `time`
-    /// is a Unix timestamp.
+    /// Returns the index of the first entry that this node wrote at or after `time`. `time` is a
+    /// Unix timestamp.
     pub(crate) fn written_since(&self, time: Duration) -> io::Result<u64> {
         self.log.offset_at(UNIX_EPOCH + time).map_err(io::Error::from)
     }
@@ -247,8 +247,8 @@ impl Store {
         read(&self.log, index)
     }
 
-    /// Returns the existing entries in `range`, in order. Stops when their total size is about
-    /// `bytes`. The result is empty only if the log has no entry in `range`.
+    /// Returns the existing entries in `range`, in order. `bytes` is an approximate limit on their
+    /// total size. The result is empty only if the log has no entry in `range`.
     pub(crate) fn entries(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry>> {
         let kept = self.indexes();
         let range = range.start.max(kept.start)..range.end.min(kept.end);
@@ -354,7 +354,8 @@ impl Store {
         let beyond = log_id.index() >= tail.next_index();
         let next_offset = match &tail.installed {
             Some(base) if base.log_id == log_id => base.next_offset,
-            // Only openraft's storage tests purge beyond the end without installing a snapshot.
+            // `log_id` is after the last entry, and has no snapshot. This happens only in
+            // openraft's storage tests.
             _ if beyond => tail.next_offset,
             _ if end <= self.log.offsets().start => read(&self.log, self.log.offsets().start)?.first_offset,
             _ => read(&self.log, log_id.index())?.offsets().end,
@@ -499,8 +500,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
         I::IntoIter: Send,
     {
         let mut entries = entries.into_iter().peekable();
-        // If `first_offset` is still 0 (not set), this node is the leader and has just created
-        // these entries.
+        // A leader creates its entries with `first_offset` 0 (not set). So the value 0 identifies
+        // this node's own entries.
         let is_own = entries.peek().is_some_and(|entry| entry.first_offset == 0);
         let entries = self.number(entries).map_err(|error| self.failed(error))?;
         if entries.is_empty() {

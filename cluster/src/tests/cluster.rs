@@ -223,8 +223,8 @@ async fn an_old_copy_of_a_disk_and_a_foreign_cluster_are_refused() {
         .status();
     assert!(copied.unwrap().success());
     cluster.start(2).await.shutdown().await.unwrap();
-    // Start node 2 from the old copy of its directory. The node sends a start counter of 2, but the
-    // cluster has already seen that value. Check that the cluster rejects the node.
+    // Start node 2 from the old copy of its directory. The node says that this is its second start,
+    // but the cluster has already seen its second start. Check that the cluster rejects the node.
     cluster.directories[1] = copy;
     let refusal = Node::start(cluster.config(2)).await.unwrap_err();
     assert!(refusal.to_string().contains("old copy"), "{refusal}");

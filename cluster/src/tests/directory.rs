@@ -94,7 +94,7 @@ async fn a_node_with_a_damaged_log_says_so_and_serves_no_wrong_record() {
     std::fs::write(&path, bytes).unwrap();
     assert_eq!(log_repair(&["check"], directory).0, 4);
 
-    // Read the damaged record and the records next to it, before and after the repair.
+    // Read the damaged record and its neighbours. Then repair the log, and read them again.
     for repaired in [false, true] {
         if repaired {
             let (_, plan) = log_repair(&["plan", "--json"], directory);

@@ -156,7 +156,7 @@ async fn a_full_disk_rejects_appends_until_records_are_removed() {
     fill_the_disk_of_a_follower(0).await;
 }
 
-/// A follower's disk becomes full while the follower receives the entries that it missed. A
+/// A follower has missed some entries. While it catches up, its disk becomes full. A
 /// `TruncateFront` entry would free space. But that entry comes after the missed entries, which do
 /// not fit on the disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -201,7 +201,8 @@ async fn fill_the_disk_of_a_follower(missed: u64) {
     // The nodes continue without a restart.
     until(async || {
         // Retry in a loop, because the space may not be free at once. With a simulated disk, no
-        // background thread deletes the truncated segments. They may remain until a later write.
+        // background thread deletes the truncated segments. Their files may stay on disk until a
+        // later write.
         orders.truncate_front(count).await.unwrap();
         orders.append(record).await.is_ok()
     })

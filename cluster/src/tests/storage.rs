@@ -60,7 +60,8 @@ struct Model {
     entries: Vec<(LogId, Range<u64>)>,
     /// The number of durable entries. The test fails if a power cut loses any of them.
     durable: usize,
-    /// The indexes at which the log may start after a power cut. Each purge moves the start.
+    /// After a power cut, the log's first index must be one of these values. Each purge increases
+    /// the first index.
     starts: Vec<usize>,
     /// After the storage is reopened, its vote must be one of these values.
     votes: Vec<Option<Vote>>,
@@ -105,7 +106,7 @@ fn entry(term: u64, index: usize) -> Entry {
     Entry::new(log_id, EntryPayload::Normal(batch.finish()))
 }
 
-/// Uses the storage until the disk crashes.
+/// Runs random operations on `store` until the disk crashes.
 async fn work(store: &mut Arc<Store>, model: &mut Model, term: &mut u64) -> std::io::Result<()> {
     loop {
         let (start, end) = (model.starts[0], model.entries.len());

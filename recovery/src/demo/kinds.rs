@@ -13,9 +13,9 @@ use crate::Failure;
 
 /// The number of records in an ordinary practice log. These records fill three segments.
 const RECORDS: u64 = 72;
-/// The number of records in a log with damage in several places.
+/// If a practice log is damaged in several places, it has this many records.
 const MORE_RECORDS: u64 = 140;
-/// The number of records in a log with hundreds of segments.
+/// The number of records in a large practice log. These records fill hundreds of segments.
 const MANY_RECORDS: u64 = 12_000;
 
 macro_rules! kinds {
@@ -171,9 +171,9 @@ fn torn_tail(builder: &mut Builder) -> Result<(), Failure> {
     builder.zero(&names::store(last.id), half..bytes.end + 16, Some(RECORDS - 1), &what)
 }
 
-/// Simulates a power cut during an unsynced batch. The batch's first sector is lost, but its other
-/// sectors reach the disk. This loss is realistic, because a disk may write unsynced sectors in any
-/// order.
+/// Simulates a power cut between the write of a batch and its sync. The batch's first sector is
+/// lost, but its other sectors reach the disk. A real disk can behave this way, because it may
+/// write unsynced sectors in any order.
 fn power_cut(builder: &mut Builder) -> Result<(), Failure> {
     let log = builder.open(DamagePolicy::Refuse)?;
     builder.append(&log, RECORDS - 6)?;

@@ -22,7 +22,7 @@ pub(super) struct Explained {
     pub(super) bytes: Option<Range<u64>>,
     /// The description in one line.
     pub(super) title: String,
-    /// Whether the range `bytes` is intact. `None` if unknown.
+    /// Whether the data in `self.bytes` is intact. `None` if unknown.
     pub(super) valid: Option<bool>,
     pub(super) fields: Vec<Field>,
     pub(super) reasons: Vec<Reason>,

@@ -92,7 +92,7 @@ fn fields(
     fields.word("kind, length", |_| {
         let time = if raw.is_timed() { TIME_BYTES } else { 0 };
         let bytes = output::count(u64::from(raw.length - time), "byte");
-        (format!("{}, {}", raw.kind, raw.length), format!("{bytes} of payload"))
+        (format!("{}, {}", raw.kind, raw.length), format!("{bytes}, not counting any timestamp"))
     });
     fields.word("ordinal", |ordinal| {
         let offset = base.map(|base| base.saturating_add(u64::from(ordinal)));
@@ -139,7 +139,7 @@ fn fields(
 fn watermark(base: Option<u64>, raw: &Raw) -> Option<String> {
     let offset = base?.checked_add(u64::from(raw.ordinal))?;
     match offset.checked_sub(u64::from(raw.lag)) {
-        Some(end) => Some(format!("durable at write time: offsets below {end}")),
+        Some(end) => Some(format!("records below {end} were already durable")),
         None => Some("invalid: the lag is larger than the offset".to_string()),
     }
 }
@@ -328,7 +328,7 @@ pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option
     match store.state.as_ref().and_then(|state| state.seal) {
         Some(seal) => {
             let side = if position < seal.length {
-                "these bytes start inside the segment"
+                "this position is before the segment's end"
             } else {
                 "after the segment's end, so not part of the log"
             };

@@ -118,7 +118,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     Ok(exit)
 }
 
-/// Whether `finding` applies to the bytes that are described in `told`.
+/// Whether `finding` is about the same bytes as the explanation `told`.
 fn is_about(finding: &Finding, told: &Explained) -> bool {
     let same_file = finding.file.is_some() && finding.file == told.file;
     let overlaps = |bytes: &Range<u64>| match (finding.position, finding.position_end) {
@@ -134,7 +134,7 @@ fn is_about(finding: &Finding, told: &Explained) -> bool {
         }
         _ => false,
     };
-    // If a finding has no byte position, check whether its offsets include `told.offset`.
+    // If a finding has no byte position, compare record offsets instead.
     let elsewhere =
         finding.position.is_none() && finding.offsets.is_some() && told.offset.is_some() && !record;
     (here && !elsewhere) || (record && finding.code != Code::Unclean)

@@ -1,5 +1,5 @@
-//! Prints an explanation as a hex dump and a list of fields. Each field has a letter and a colour,
-//! which also mark the field's bytes in the dump.
+//! Prints an explanation as a hex dump and a list of fields. Each field has the same letter and
+//! colour in the list and in the dump.
 
 use std::io;
 

@@ -67,16 +67,15 @@ macro_rules! codes {
                 }
             }
 
-            /// The default text for the `effect` line of the report. If a finding has offsets, the
-            /// line lists the unreadable records instead of this text.
+            /// The default text for the `effect` line of the report. If a finding has record
+            /// offsets, the report lists the unreadable records instead.
             pub(crate) const fn effect(self) -> &'static str {
                 match self {
                     $(Code::$variant => $effect,)*
                 }
             }
 
-            /// The default `Certainty` of findings with this `Code`, and the reason for that
-            /// certainty.
+            /// Returns the default `Certainty` for this kind of finding, and an explanation.
             pub(crate) const fn certainty(self) -> (Certainty, &'static str) {
                 match self {
                     $(Code::$variant => (Certainty::$certainty, $because),)*

@@ -54,8 +54,7 @@ impl Finding {
     /// Whether `other` reports the same problem. `other` comes from another check of the same log.
     pub(crate) fn is(&self, other: &Finding) -> bool {
         let key = |it: &Finding| (it.code, it.segment, it.position, it.offsets.clone());
-        // A finding about a missing MANIFEST entry has no position to compare. Compare `proof`
-        // instead.
+        // If a MANIFEST entry is missing, the finding has no position. Compare `proof` instead.
         let proven = self.code != Code::ManifestEdit || self.proof == other.proof;
         self.file == other.file && key(self) == key(other) && proven
     }

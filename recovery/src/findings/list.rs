@@ -97,7 +97,7 @@ struct Lister<'a> {
     seen: &'a Seen<'a>,
     directory: &'a Path,
     found: Vec<Finding>,
-    /// Maps a segment id to the index of its `SegmentShort` finding in `found`.
+    /// Locates the `SegmentShort` findings: maps each segment id to an index into `self.found`.
     short: BTreeMap<u64, usize>,
 }
 
@@ -232,8 +232,7 @@ impl<'a> Lister<'a> {
                 }
             }
             DamageKind::NoStore => {
-                // If a finding already reports the missing store, add the missing records to that
-                // finding.
+                // If a `SegmentMissing` finding already exists, add the missing offsets to it.
                 let gone = |f: &&mut Finding| f.code == Code::SegmentMissing && f.offsets.is_none();
                 if let Some(missing) = self.found.iter_mut().find(gone) {
                     missing.offsets = damage.offsets.clone();
@@ -255,9 +254,9 @@ impl<'a> Lister<'a> {
         self.found.push(finding);
     }
 
-    /// If a store is too short, the report should list that problem only once. So if `damage`
-    /// covers the store's last records, this function merges `damage` into the store's
-    /// `SegmentShort` finding. Returns whether it merged them.
+    /// If a store is too short, the report should list that problem only once. So damage at the end
+    /// of that store is merged into the `SegmentShort` finding. Returns `true` if `damage` was
+    /// merged.
     fn is_told_with_the_length(&mut self, damage: &DamageFound, seal: Option<Seal>) -> bool {
         let short = self.short.get(&damage.id).and_then(|place| self.found.get_mut(*place));
         let (Some(short), Some(seal)) = (short, seal) else { return false };
@@ -565,7 +564,7 @@ impl<'a> Lister<'a> {
         }
         if !listing.repairs.is_empty() {
             let count = output::count(listing.repairs.len() as u64, "repair");
-            let what = format!("the log has had {count}. This directory contains the original files");
+            let what = format!("the log has had {count}. The original files are saved in repair/");
             let next = format!(
                 "nothing. Delete the repair/ directory when you no longer need the saved files. To undo the last repair, \
                  run: log-repair undo {}",

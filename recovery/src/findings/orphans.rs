@@ -1,8 +1,8 @@
 //! Creates findings about store files that are not listed in a MANIFEST. All functions are pure.
 //!
-//! Without a MANIFEST, the end of the log is unknown. So a gap in a store could be just an
-//! interrupted write. A gap counts as damage only if the missing records were durable. The proof of
-//! durability must come from a later frame in the same store.
+//! Without a MANIFEST, the end of the log is unknown. So a gap in a store may come from an
+//! interrupted write at the log's end. A gap counts as damage only if the missing records were
+//! durable. The proof of durability must come from a later frame in the same store.
 
 use std::ops::Range;
 use std::path::Path;

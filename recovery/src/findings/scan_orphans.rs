@@ -1,4 +1,4 @@
-//! Reads store files that are not listed in a MANIFEST.
+//! Reads the stores of a log whose MANIFEST is missing or damaged.
 //!
 //! Verifying a checksum requires the log's uuid, which is in the head of every store. If one head
 //! is damaged, this module takes the uuid from another store.

@@ -15,8 +15,8 @@ use super::finding::Finding;
 use crate::output;
 
 /// Finds stores that belong to this log, but were renamed or moved into a subdirectory. Skips the
-/// search if the directory looks normal. A normal directory has an intact MANIFEST, all listed
-/// stores, and no unknown files.
+/// search if the directory looks normal. In a normal directory, the MANIFEST is intact, no store is
+/// missing, and there are no unknown files.
 pub(crate) fn strays(disk: &dyn Disk, findings: &Findings) -> Vec<Stray> {
     let listing = &findings.listing;
     let uuid = match &findings.manifest {

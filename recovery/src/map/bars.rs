@@ -38,7 +38,7 @@ pub(crate) enum State {
     /// Bytes outside the log: after the end of a segment, or in a store that the MANIFEST does not
     /// list.
     Outside,
-    /// Bytes left by an interrupted write, or bytes after the end of the log.
+    /// Bytes after the last valid record of the log, for example from an interrupted write.
     Torn,
     /// Records that an operator accepted as lost during a repair.
     Lost,
@@ -254,8 +254,8 @@ impl Painter<'_> {
         };
         let mut layers = self.sectors(&segment.store);
         if let Some(scan) = &segment.scan {
-            // Set `torn_from` only if `Log::open` would succeed. In a damaged log, `torn_from`
-            // would wrongly mark the records after the damage as an interrupted write.
+            // Set `torn_from` only if `Log::open` would succeed. In a damaged log, the map must not
+            // show intact records as an interrupted write.
             let opens = matches!(self.report.opening, NextOpening::Opens(_));
             let limits = Limits {
                 front: state.front,
@@ -375,8 +375,8 @@ impl Painter<'_> {
     }
 }
 
-/// The default state of a gap between two frames. A finding of `check` can override the default
-/// with a worse state, such as `Damaged`.
+/// The default state of a gap between two frames. If `check` finds a problem there, the gap can get
+/// a worse state, such as `Damaged`.
 fn gap_state(missing: Option<Offsets>, limits: &Limits<'_>, unproven: State) -> State {
     match (missing, limits.lost) {
         (Some(missing), Some(lost)) if lost.covers(&(missing.start..missing.end)) => State::Lost,
@@ -388,8 +388,8 @@ fn gap_state(missing: Option<Offsets>, limits: &Limits<'_>, unproven: State) -> 
 
 /// Converts a finding to a layer of the bar.
 fn painted(finding: &Finding, bar: &Bar, scan: Option<&Outcome>, base: Option<u64>) -> Option<Layer> {
-    /// The minimum size of a missing frame on the map, in bytes. This value is the size of a frame
-    /// header.
+    /// For a missing frame, the map highlights at least this many bytes. This value is the size of
+    /// a frame header.
     const LEAST: u64 = 16;
     let state = match (finding.code.severity(), finding.code) {
         (Severity::Damage, _) => State::Damaged,

@@ -27,8 +27,8 @@ pub(crate) struct Shown {
     pub(crate) lag: Option<u32>,
 }
 
-/// Returns up to `most` records of a store. Chooses the records near damage. If the store has no
-/// damage, the result contains its first records.
+/// Returns some records of a store. `most` is the maximum count. Chooses the records near damage.
+/// If the store has no damage, the result contains its first records.
 pub(crate) fn frames(disk: &dyn Disk, report: &Report, bar: &Bar, most: usize) -> Vec<Shown> {
     let findings = &report.findings;
     let uuid = match &findings.manifest {

@@ -201,7 +201,8 @@ impl Map<'_> {
         Some(Span { start: state.front, end })
     }
 
-    /// The number of bytes in each state. Omits states whose total is 0.
+    /// Counts the bytes for each `State`, such as `Clean` or `Damaged`. Omits states whose total is
+    /// 0.
     fn totals(&self) -> Vec<Total> {
         let total = |state: State| {
             let spans = self.bars.iter().flat_map(|bar| &bar.spans).filter(|span| span.state == state);

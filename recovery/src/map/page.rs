@@ -140,11 +140,10 @@ pub(super) fn render(map: &Map<'_>, disk: &dyn Disk, plan: &[PlannedAction]) -> 
     assemble(&page)
 }
 
-/// Returns the rows of the page. The second value is the number of omitted rows.
+/// Returns the rows of the page, and the number of omitted rows.
 fn rows<'a>(map: &Map<'a>, disk: &dyn Disk) -> (Vec<Row<'a>>, usize) {
     let mut frames_left = MOST_FRAMES;
-    // The page shows at most `MOST_FRAMES` records, so take records from the damaged segments
-    // first.
+    // The page shows at most `MOST_FRAMES` records, so give priority to the damaged segments.
     let mut frames: std::collections::BTreeMap<u64, Vec<Shown>> = std::collections::BTreeMap::new();
     let worth = |bar: &&Bar| bar.worst >= State::Torn;
     let order = map.bars.iter().filter(worth).chain(map.bars.iter().filter(|bar| !worth(bar)));

@@ -10,7 +10,8 @@ pub(super) const NAME: &str = "log-repair";
 pub(super) const TEXT_COLUMNS: usize = 100;
 /// The width of a label in characters.
 pub(super) const LABEL_COLUMNS: usize = 14;
-/// The prefix of a suggested command in a message. The command is the rest of the message.
+/// In a message, this text comes just before a suggested command. The command is the rest of the
+/// message.
 pub(super) const RUN: &str = "run: ";
 
 /// Splits `text` into lines of at most `width` characters. A word that is longer than `width` is

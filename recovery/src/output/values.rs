@@ -38,7 +38,7 @@ pub(crate) fn records(offsets: &Range<u64>) -> String {
 }
 
 /// Returns the text "all records below offset `end` are durable, because `proof`". If `proof`
-/// already names those records, returns only `proof`.
+/// already contains the words "all records below offset `end`", returns only `proof`.
 pub(crate) fn durable(end: u64, proof: &str) -> String {
     let records = format!("all records below offset {end}");
     if proof.contains(&records) {
@@ -81,8 +81,8 @@ pub(crate) fn uuid(bytes: &[u8; 16]) -> String {
 /// Formats a time as RFC 3339 in UTC. `millis` is the number of milliseconds since the Unix epoch.
 pub(crate) fn time(millis: u64) -> String {
     let (days, rest) = (millis / 86_400_000, millis % 86_400_000);
-    // This calculation starts each year in March, so that 29 February falls at the end of the year.
-    // An `era` is 400 years.
+    // Treat March as the first month, so that 29 February is the last day of a leap year. An `era`
+    // is 400 years.
     let shifted = days + 719_468;
     let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
     let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;

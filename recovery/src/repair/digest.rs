@@ -53,7 +53,7 @@ fn counts(name: &str) -> bool {
         || name.ends_with(".index.next")
 }
 
-/// Hashes the file's length and all pages. The hash includes the position of each page. Skips
+/// Hashes the file's length and its pages. The hash includes the position of each page. Skips
 /// all-zero pages, so that a sparse file and its non-sparse copy have the same digest.
 fn add(hasher: &mut blake3::Hasher, file: &dyn DiskFile) -> io::Result<()> {
     let length = disk::retry_interrupted(|| file.length())?;

@@ -125,7 +125,7 @@ pub(crate) fn repair(arguments: &RepairArguments, output: &mut Output) -> Result
 struct Task<'a> {
     verb: &'static str,
     choices: &'a Choices,
-    /// The offsets of the records whose loss the operator has accepted.
+    /// The offset ranges that the operator has accepted as lost.
     accepted: Vec<Range<u64>>,
 }
 

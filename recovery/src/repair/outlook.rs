@@ -19,8 +19,8 @@ pub(crate) struct Outlook {
     pub(crate) other_logs: Vec<Finding>,
     /// The number of compressed or unreadable files that the search skipped.
     unsearched: u64,
-    /// All files that the search skipped. Unlike `unsearched`, this field includes the files even
-    /// if the log seems complete.
+    /// All files that the search skipped. If the log seems complete, `unsearched` is 0, but this
+    /// list still contains the files.
     skipped: Vec<unsearched::Unsearched>,
 }
 

@@ -43,7 +43,7 @@ impl Planned {
         digest: String,
         accepted: Vec<Range<u64>>,
     ) -> Planned {
-        // Stonelog does these steps automatically when it opens the log.
+        // The actions below need no repair, because `Log::open` performs them automatically.
         let by_itself = |action: &Action| {
             matches!(
                 action,
@@ -58,7 +58,7 @@ impl Planned {
         let has_damage =
             !plan.loss.is_nothing() || survey.was_damaged || declared || !plan.actions.iter().all(by_itself);
         let has_damage = has_damage || plan.recovered.iter().any(words::is_elsewhere);
-        // With `--from-stores`, the log counts as damaged only if the plan loses records.
+        // With `--from-stores`, the log counts as damaged only if the plan marks records as lost.
         let has_damage = has_damage && (basis == Basis::Manifest || !plan.loss.is_nothing());
         let cause = words::happened(&plan, survey, basis);
         Planned {
@@ -131,9 +131,9 @@ impl Planned {
         }
     }
 
-    /// The ranges whose loss the operator must accept. If the end of the last range is unknown, the
-    /// result omits that range. After the operator sets the end with `--accept-loss`, the result
-    /// includes the range.
+    /// The ranges that the operator must pass to `--accept-loss`. The last range can have an
+    /// unknown end. Such a range is omitted until the operator specifies its end with
+    /// `--accept-loss`.
     fn to_accept(&self) -> Vec<Range<u64>> {
         let mut ranges = self.plan.to_accept();
         if self.plan.loss.open_from.is_some() && self.accepted.is_empty() {
@@ -229,8 +229,8 @@ pub(crate) struct RecoveredDocument {
     /// The position of the records in `file`. If the repair corrects a flipped bit, this field is
     /// the position of the corrected byte in the store.
     position: Option<u64>,
-    /// A bit correction is wrong with a probability of 1 / `odds`. The risk exists because other
-    /// kinds of damage can look like one flipped bit.
+    /// The risk that a corrected or reassembled record is wrong: 1000 means 1 in 1000. For example,
+    /// other kinds of damage can look like one flipped bit.
     odds: Option<u64>,
     what: String,
 }

@@ -19,8 +19,8 @@ use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 /// The maximum number of list items to print without `--all`.
 pub(super) const MOST_SHOWN: usize = 50;
 
-/// The maximum number of ranges in a printed command. Above this limit, the command uses
-/// `--accept-loss-from`.
+/// The maximum number of `--accept-loss` ranges in a suggested command. Above this limit, the
+/// command uses `--accept-loss-from`.
 const MOST_NAMED: usize = 20;
 /// The last line of a shortened list.
 const MORE: &str = "... and {} more (use --all or --json)";

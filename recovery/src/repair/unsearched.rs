@@ -25,7 +25,8 @@ pub(crate) struct Unsearched {
 /// Describes the skipped files, except those that the operator has already unpacked.
 pub(super) fn list(directory: &Path, plan: &Plan, survey: &Survey) -> Vec<Unsearched> {
     // If the end of the log is unknown, the plan cannot tell whether the last records are missing.
-    // A compressed file may contain them, so list compressed files even if the plan shows no loss.
+    // Those records may be in a compressed file. So report compressed files even if the plan shows
+    // no loss.
     let is_open = survey.state().is_none_or(|state| state.closed.is_none());
     let matters = |skipped: &&Skipped| {
         !plan.loss.is_nothing() || (is_open && !matches!(skipped.obstacle, Obstacle::Unreadable(_)))
@@ -80,8 +81,8 @@ fn describe(directory: &Path, Skipped { file, obstacle, .. }: &Skipped) -> Optio
     let path = full(name);
     let (from, to) = (names::shell(&path), names::shell(&target));
     let (what, command) = match obstacle {
-        // Refuse a symbolic link. The printed command may run as root, and another user may have
-        // created the link.
+        // Refuse a symbolic link. Another user could use the link to trick root into overwriting a
+        // file.
         _ if target.is_symlink() => {
             (format!("{from} cannot be unpacked to the symbolic link {to}. Remove the link"), None)
         }

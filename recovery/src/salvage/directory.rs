@@ -1,7 +1,8 @@
 //! Finds every intact record in the directory of a log.
 //!
-//! This module finds out which segment each file belongs to. If a store has a wrong head or file
-//! name, its frames identify the segment. Unreadable files are reported and skipped.
+//! This module finds out which segment each file belongs to. If a store's head or file name is
+//! wrong, the module identifies the segment from the frames. Unreadable files are reported and
+//! skipped.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -112,8 +113,8 @@ fn most_heads(stores: &[StoreFile]) -> Option<[u8; 16]> {
 
 fn missing_stores(found: &Found, stores: &[StoreFile]) -> Vec<String> {
     let Some(state) = found.manifest.state() else { return Vec::new() };
-    // Skip a missing store if a Seal or Close entry says where its segment ends. The report already
-    // lists the records of that segment as missing.
+    // List only the missing stores whose end is unknown (no Seal or Close entry). For the other
+    // missing stores, the report already lists the missing records.
     let unbounded = |seal: bool| !seal && state.closed.is_none();
     let named = state.segments.iter().filter(|(_, segment)| unbounded(segment.seal.is_some()));
     named
@@ -147,8 +148,8 @@ fn take(disk: &dyn Disk, store: &StoreFile, found: &mut Found) {
     let stranger = store.head.filter(|head| Some(head.uuid) != found.uuid);
     let mut taken = false;
     if let Some(uuid) = found.uuid {
-        // Try the segment id in the file name and the id in the head. The ids differ if someone
-        // swapped the names of two stores.
+        // Try two segment ids: one from the file name, and one from the head sector. The ids differ
+        // if someone swapped the names of two stores.
         let mut ids = vec![store.id];
         ids.extend(store.head.filter(|head| head.uuid == uuid && head.id != store.id).map(|head| head.id));
         for id in ids {
@@ -246,8 +247,8 @@ fn keep_loose(
     records
 }
 
-/// Reads a store whose name and head are wrong. Uses the frames' checksum seed to identify the
-/// segment.
+/// Reads a store that has both a wrong file name and a wrong head sector. Uses the frames' checksum
+/// seed to identify the segment.
 fn take_by_carving(opened: &OpenFile, file: usize, id: u64, found: &mut Found) {
     let carved = carve::carve(opened, FIRST_FRAME - 512..opened.length());
     let one_seed = carved.runs.windows(2).all(|pair| matches!(pair, [a, b] if a.seed == b.seed));

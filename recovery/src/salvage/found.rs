@@ -29,8 +29,8 @@ impl SourceFile {
     }
 }
 
-/// An open file. `read` pads the file's data with zeros, up to a multiple of `ALIGNMENT`. If the
-/// last record has lost its padding, these zeros keep the record readable.
+/// An open file. `read` pads the file's data with zeros, up to a multiple of `ALIGNMENT`. So the
+/// last record is readable even if its padding is missing from the file.
 pub(super) struct OpenFile {
     file: Arc<dyn DiskFile>,
     file_length: u64,

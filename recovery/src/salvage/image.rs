@@ -1,8 +1,8 @@
 //! Finds records in arbitrary files, such as a disk image or the result of an undelete tool.
 //!
-//! This module determines the log and the segment of each record. If a record's log or segment is
-//! uncertain, the record goes into a separate output log, `DEST-unplaced`. The module ignores any
-//! MANIFEST that it finds, because that MANIFEST may be outdated.
+//! This module finds out which log and segment each record belongs to. If a record's log or segment
+//! is uncertain, the record goes into a separate output log, `DEST-unplaced`. The module ignores
+//! any MANIFEST that it finds, because that MANIFEST may be outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -78,7 +78,7 @@ fn list(disk: &dyn Disk, path: &Path, depth: usize, paths: &mut Vec<PathBuf>) ->
     Ok(())
 }
 
-/// Chooses the log to salvage. If `wanted` is `None`, the log with the most records wins.
+/// Chooses the log to salvage. If `wanted` is `None`, chooses the log with the most records.
 fn choose_log(carved: &[(usize, Carved)], wanted: Option<[u8; 16]>, found: &mut Found) {
     let names = heads(carved);
     let mut records: BTreeMap<[u8; 16], u64> = BTreeMap::new();

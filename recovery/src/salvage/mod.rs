@@ -144,7 +144,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     Ok(Exit::of(!complete))
 }
 
-/// Adds advice to an error message: what to do with the unfinished new log.
+/// Extends an error message with the advice to delete the unfinished new log.
 fn explain(failure: Failure, made: &Path) -> Failure {
     match failure {
         Failure::Said(why) | Failure::Damaged(why) => {

@@ -158,7 +158,7 @@ fn ends(
         None => lowest.unwrap_or(placement.proven_end),
     };
     placement.end = highest.unwrap_or(0).max(placement.proven_end).max(placement.front);
-    // The first offset of segment 1 is the first offset of the log.
+    // Segment 1 shows where the log originally began.
     let begun = bases.get(&1).copied().filter(|_| found.ids_are_known);
     let first_offset = state.map_or_else(|| begun.unwrap_or(0), |state| state.first_offset);
     placement.first_offset = first_offset.min(placement.front);
@@ -272,9 +272,9 @@ fn next_segment(id: u64, found: &Found) -> Option<u64> {
     }
 }
 
-/// Computes where each segment after `first` begins, by adding up the record counts. Stops at the
-/// next segment with a known first offset. If the computed offset differs from the known offset,
-/// the function discards all its results.
+/// Adds up record counts to find the first offsets of the segments that follow `first`. Stops at
+/// the next segment with a known first offset. If the computed offset differs from the known
+/// offset, the function discards all its results.
 fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement: &mut Placement) {
     let Some(mut end) = bases.get(&first).copied() else { return };
     let mut fits = Vec::new();
@@ -299,9 +299,9 @@ fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement:
 }
 
 /// Computes the first offset of segment `id` from one neighbour. Returns that offset and the
-/// neighbour's id. The earlier segment must have no gap and no unfinished batch (see
-/// `Segment::whole_end`). The watermark of the later segment must prove that all records before
-/// that segment were durable.
+/// neighbour's id. Of these two segments, the earlier one must have no gap and no unfinished batch
+/// (see `Segment::whole_end`). The later segment's watermark must prove that the earlier segment
+/// was fully durable.
 fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>, wishes: Wishes) -> Option<(u64, u64)> {
     // `--guess-offsets` assumes that no records are missing at the end of a segment.
     let end = |segment: &Segment| {
@@ -329,7 +329,7 @@ fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>, wishes: Wis
     told.filter(|(base, _)| *base <= LARGEST_END / 2)
 }
 
-/// Whether the segment's watermark proves that all records before the segment were durable.
+/// Whether this segment's watermark proves that all earlier segments were durable.
 fn attests(segment: &Segment) -> bool {
     segment.watermark.is_some_and(|relative| relative >= 0)
 }
@@ -384,16 +384,16 @@ fn later_base(id: u64, bases: &BTreeMap<u64, u64>) -> Option<u64> {
 }
 
 /// Whether the MANIFEST has lost an entry. If a non-empty store has an id above `last_id`, the
-/// entry for that store was lost. This check ignores stores with `Origin::Copy`, because they may
-/// be unfinished.
+/// entry for that store was lost. This check ignores stores with `Origin::Copy`, because an
+/// unfinished copy has no entry yet.
 pub(super) fn lacks_an_edit(found: &Found, state: &State) -> bool {
     let later = found.segments.range(state.last_id.saturating_add(1)..);
     later.into_iter().any(|(_, segment)| segment.origin != Some(Origin::Copy) && !segment.pieces.is_empty())
 }
 
 /// A recovery may have copied records of this segment to a new store. This function returns the
-/// offset after the last copied record. If the new store is damaged, the salvage reads the copied
-/// records from the original store.
+/// offset after the last copied record. If the new store is damaged, the salvage reads these
+/// records from the original store instead.
 fn segment_fill(id: u64, piece: &Piece, found: &Found, bases: &BTreeMap<u64, u64>) -> Option<u64> {
     if let Some(state) = found.manifest.state() {
         state.segments.get(&id)?;
@@ -402,8 +402,8 @@ fn segment_fill(id: u64, piece: &Piece, found: &Found, bases: &BTreeMap<u64, u64
     }
     let (next, _) = bases.range(id.saturating_add(1)..).next()?;
     let copied = found.segments.get(next)?.origin == Some(Origin::Copy);
-    // Recovery stops copying at the segment's first gap, so only the run that starts at ordinal 0
-    // counts. Recovery copies only complete batches.
+    // Recovery copies only complete batches, and stops at the segment's first gap. So ignore
+    // `piece` unless it starts at ordinal 0.
     let chain = piece.run.ordinals.start == 0;
     let end = bases.get(&id)?.saturating_add(u64::from(piece.run.whole_ordinal));
     Some(end).filter(|_| copied && chain)
@@ -416,8 +416,8 @@ fn proven_end(found: &Found, bases: &BTreeMap<u64, u64>) -> u64 {
         if state.is_some_and(|state| id <= &state.last_id && !state.segments.contains_key(id)) {
             return None;
         }
-        // Limit the watermark to the end offset in the Seal entry. Later records in this store no
-        // longer belong to the log, even if they were durable.
+        // Limit the watermark to the end offset in the Seal entry. Records beyond that end were
+        // removed from the log, even if they were durable.
         let seal = state.and_then(|state| state.segments.get(id)).and_then(|named| named.seal);
         let end = bases.get(id)?.checked_add_signed(segment.watermark?)?;
         let later = later_base(*id, bases).filter(|_| state.is_none() && found.ids_are_known);

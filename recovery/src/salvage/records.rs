@@ -1,7 +1,7 @@
 //! Reads consecutive records from a file.
 //!
-//! The source may have changed since the scan, so this module verifies each checksum again. A
-//! record with a wrong checksum is never returned.
+//! The file may have changed since the scan, so this module verifies each checksum again. A record
+//! with a wrong checksum is never returned.
 
 use std::io;
 
@@ -27,7 +27,7 @@ pub(super) struct Records {
 }
 
 impl Records {
-    /// Opens the file at the first record of `piece`.
+    /// Opens the file. Reading starts at the first record of `piece`.
     pub(super) fn open(disk: &dyn Disk, file: &SourceFile, piece: &Piece) -> io::Result<Records> {
         Ok(Records {
             file: file.open(disk)?,
@@ -99,7 +99,7 @@ impl Records {
                 return Ok((bytes, header));
             }
             // This frame is a mark, not a record, so skip it. Stonelog never leaves a mark between
-            // two records, but a reader must tolerate one.
+            // two records, but readers must still handle that case.
             self.position += header.frame_bytes();
         }
     }

@@ -1,8 +1,8 @@
 //! Prints the result of a salvage as text or as JSON.
 //!
 //! The report lists missing records, skipped records, conflicts, and anything that the salvage
-//! could not determine. The salvage skips some records on purpose, such as records that a log
-//! truncation removed. Skipping these records does not make the salvage incomplete.
+//! could not determine. The salvage skips some records on purpose, such as records removed by a
+//! truncation. The salvage still counts as complete without these records.
 
 use std::io;
 use std::path::Path;
@@ -57,7 +57,7 @@ struct Log {
     records: u64,
     bytes: u64,
     segments: usize,
-    /// The number of intact records with no proof that they were acknowledged.
+    /// The number of intact records that may never have been acknowledged.
     records_not_proven: u64,
     proven_end: u64,
     /// Records that the source log already lists as lost.

@@ -224,7 +224,7 @@ impl<'a> Merge<'a> {
 #[derive(Serialize)]
 struct UnplacedRun<'a> {
     schema_version: u32,
-    /// The new offsets of the records in the unplaced log.
+    /// The records' new offsets in the log `DEST-unplaced`.
     offsets: Span,
     file: &'a str,
     position: u64,
@@ -311,8 +311,8 @@ pub(super) fn unplaced(
     Ok(Unplaced { directory, list, built, runs: loose.len(), failed })
 }
 
-/// The offsets that are missing from the new log. The result omits `declared`, because the source
-/// already lists those offsets as lost.
+/// The offsets that are missing from the new log. The result omits the offsets in `declared`, which
+/// the old log had already marked as lost.
 pub(super) fn missing(written: &Written, declared: &OffsetRanges) -> OffsetRanges {
     let mut missing = OffsetRanges::default();
     for range in &written.built.lost {

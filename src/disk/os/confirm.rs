@@ -6,10 +6,10 @@
 //! blocks are then never marked as written, but the log's `fdatasync` reports no error. The abort
 //! is still detectable, because it makes all further metadata changes fail.
 //!
-//! To detect an aborted journal, the log attempts a metadata change after each sync. It uses the
-//! LOCK file, which is always open. The log tries to remove a nonexistent extended attribute from
-//! LOCK. On a healthy filesystem, this attempt has no effect. If the journal was aborted, the
-//! attempt fails with a disk error.
+//! To detect an aborted journal, the log attempts a metadata change after each sync. The log tries
+//! to remove a nonexistent extended attribute from the `LOCK` file, which is always open. On a
+//! healthy filesystem, this attempt has no effect. If the journal was aborted, the attempt fails
+//! with a disk error.
 //!
 //! Invariant: only `EIO` and `EROFS` count as a disk failure, because other errors can occur on a
 //! healthy disk. After any other error, the log emits a warning and stops checking its syncs.

@@ -34,8 +34,8 @@ impl OsDisk {
     /// they need them. The default is a quarter of `ulimit -n`, but at most 256.
     ///
     /// Each open log keeps its directory and its `LOCK` open. These two handles do not count
-    /// towards the limit. Busy files and files with unsynced changes stay open, even above the
-    /// limit.
+    /// towards the limit. The logs can exceed the limit, because a file stays open while it is in
+    /// use or unsynced.
     pub fn set_max_open_files(files: usize) {
         LIMIT.store(files, Ordering::Relaxed);
         open_files().set_limit(files);

@@ -5,7 +5,7 @@
 //! recreate it and lock it. Locking only the directory is not enough either. NFS cannot lock
 //! directories, and older Stonelog versions check only the LOCK file.
 //!
-//! Invariant: the right to write depends only on these two locks. The process id in LOCK is just
+//! Invariant: only these two locks decide which process may write. The process id in LOCK is just
 //! for diagnostics.
 //!
 //! This module uses the crate fs2, because the standard library's `File::try_lock` needs a newer
@@ -83,7 +83,7 @@ impl Drop for OsLock {
 }
 
 /// Tries to lock `directory` (if given), and then the file LOCK. `open` opens or creates LOCK. On
-/// success, writes the process id into LOCK, and calls `locked` with the open file.
+/// success, writes the process id into LOCK, and passes the file to the callback `locked`.
 pub(super) fn try_lock(
     directory: Option<&Arc<LogDirectory>>,
     open: impl Fn() -> io::Result<File>,

@@ -104,8 +104,8 @@ impl Directory {
         Ok(Entered { disk: Arc::new(Closing::new(Arc::new(disk), open_files)), directory })
     }
 
-    /// Opens each directory along `path`, and stops at the parent directory. Returns the
-    /// directory's handle and the last component of `path`.
+    /// Opens the parent directory of `path`, one path component at a time. Returns the parent's
+    /// handle and the last component of `path`.
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(Parent<'_>, &'a OsStr)> {
         let below = path.strip_prefix(&self.path).map_err(|_| outside(path))?;
         let mut parent = Parent::Log(self.handle.file.as_fd());
@@ -299,7 +299,7 @@ impl Disk for Directory {
         Ok(rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR)?)
     }
 
-    /// Returns `true` even for a broken symbolic link, because the name is taken.
+    /// Returns `true` even for a broken symbolic link, because the link itself exists.
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let found = self.parent(path).and_then(|(parent, name)| {
             rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).map_err(io::Error::from)

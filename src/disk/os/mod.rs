@@ -6,8 +6,8 @@
 //! directory, the log uses [`log_disk`].
 //!
 //! Invariants: this disk never retries a failed call, and adds no context to errors. Unlocking
-//! never deletes the lock file. Otherwise, one process could lock the deleted file while another
-//! process locks a new one.
+//! never deletes the lock file. Otherwise, two processes could hold the lock: one on the deleted
+//! file, and one on a new file.
 //!
 //! This module is tested only on Linux. On systems other than Unix, it uses the functions of the
 //! standard library.
@@ -62,8 +62,8 @@ impl Default for OsDisk {
 }
 
 impl OsDisk {
-    /// The options for opening a file. They never include `truncate`, which would erase the process
-    /// id in LOCK.
+    /// The options for opening a file. The option `truncate` is never set, so that opening LOCK
+    /// does not erase the stored process id.
     fn options(self, mode: OpenMode) -> OpenOptions {
         let mut options = OpenOptions::new();
         options.read(true).write(mode != OpenMode::Read).create_new(mode == OpenMode::CreateNew);
@@ -129,8 +129,8 @@ impl Disk for OsDisk {
         })
     }
 
-    /// Does nothing, because Windows cannot sync a directory. NTFS writes directory changes to its
-    /// journal, in an order that programs cannot control. This function is not tested.
+    /// Does nothing, because Windows cannot sync a directory. NTFS saves directory changes in its
+    /// own journal. Programs cannot control the order of these writes. This function is not tested.
     #[cfg(not(unix))]
     fn sync_dir(&self, _path: &Path) -> io::Result<()> {
         Ok(())

@@ -21,8 +21,8 @@ const ZERO_BYTES: usize = 64 * 1024;
 /// Makes the file at least `length` bytes long, and reserves space for all these bytes.
 ///
 /// During the call, other threads may write to the existing part of the file. They must not change
-/// the file's length. If the call fails, it restores the original length. But if the call has
-/// allocated blocks within that length, they stay allocated.
+/// the file's length. If the call fails, it restores the original length. But newly allocated
+/// blocks in the existing part of the file are not freed.
 pub(super) fn reserve(handle: &File, file: &dyn DiskFile, length: u64) -> io::Result<()> {
     if length == 0 {
         return Ok(());

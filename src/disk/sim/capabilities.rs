@@ -1,7 +1,7 @@
 //! The guarantees of the simulated device and its filesystem.
 //!
 //! Invariant: the defaults model the worst behavior of real disks. The exception is the setting
-//! `unwritten_bytes`. By default, a power failure replaces lost appended data with zeros, as on
+//! `unwritten_bytes`. By default, an append that is lost in a power failure leaves zeros, as on
 //! most filesystems. Do not change that default, because tests with saved seeds depend on it.
 
 use crate::disk::SECTOR_BYTES;
@@ -18,12 +18,13 @@ pub struct Capabilities {
     pub directory_operations_in_order: bool,
     /// Whether syncing a file also makes its name durable. Default: no.
     pub file_sync_persists_entry: bool,
-    /// Whether the filesystem has `fallocate`. If not, `reserve` behaves as on `OsDisk`: it extends
-    /// the file, and then fills the new part with zeros. Default: yes.
+    /// Whether the filesystem has `fallocate`. If not, `reserve` extends the file and fills the new
+    /// part with zeros. `OsDisk` has the same fallback. Default: yes.
     pub fallocate: bool,
     /// Whether the filesystem supports hard links. Default: yes.
     pub hard_links: bool,
-    /// What a file contains after an append is lost in a power failure. Default: zeros.
+    /// A power failure can lose appended bytes. This setting decides what the file contains
+    /// instead. Default: zeros.
     pub unwritten_bytes: UnwrittenBytes,
 }
 
@@ -40,14 +41,14 @@ impl Default for Capabilities {
     }
 }
 
-/// What a file contains after an append is lost in a power failure.
+/// A power failure can lose appended bytes. This setting decides what the file contains instead.
 ///
-/// This setting does not apply to space that was added with `reserve` or `set_length` and then
-/// synced. That space contains zeros until you write to it.
+/// This setting does not apply to synced space from `reserve` or `set_length`. That space contains
+/// zeros until you write to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum UnwrittenBytes {
-    /// If appended bytes are lost in a power failure, the file ends before the lost bytes. This
+    /// If a power failure undoes an append, it also undoes the increase in file length. This
     /// variant simulates ext4 with `data=ordered`.
     Never,
     /// After a power failure, a file may keep its increased length but lose the appended bytes.
@@ -56,7 +57,7 @@ pub enum UnwrittenBytes {
     Zeros,
     /// After a power failure, a file may keep its increased length but lose the appended bytes.
     /// Reading that part of the file returns zeros, random bytes, or data from deleted files. This
-    /// variant simulates ext4 with `data=writeback`. The setting has no effect if all changes
-    /// survive ([`Loss::Everything`](super::Loss::Everything)).
+    /// variant simulates ext4 with `data=writeback`. It has no effect with
+    /// [`Loss::Everything`](super::Loss::Everything), which keeps all changes.
     Stale,
 }

@@ -1,14 +1,13 @@
 //! A pending change: it is in the cache, but it is not durable yet.
 //!
-//! Invariant: each directory change contains all the information that is needed to apply it. For
-//! example, a pending rename includes the file's id, so the disk does not have to look up the old
-//! name.
+//! Invariant: each directory change is self-contained. For example, a pending rename includes the
+//! file's id, so the disk does not have to look up the old name.
 
 use std::sync::Arc;
 
 use super::random::Digest;
 
-/// A directory and a name in it.
+/// The id of a directory, and the name of one of its entries.
 pub(super) type Name = (u64, Arc<str>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

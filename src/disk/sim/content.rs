@@ -1,6 +1,6 @@
 //! The bytes of one simulated file. Each file has a cached version and a durable version.
 //!
-//! Invariants: no page lies completely beyond the end of the file. The unused part of the last page
+//! Invariants: every page starts before the end of the file. The unused part of the last page
 //! contains zeros, so extending the file never exposes old data. A missing page is a hole: it takes
 //! no space and reads as zeros.
 //!
@@ -30,7 +30,7 @@ impl Content {
         self.length
     }
 
-    /// The number of pages that take space.
+    /// The number of allocated pages.
     pub(super) fn allocated(&self) -> u64 {
         self.pages.len() as u64
     }
@@ -135,8 +135,8 @@ impl Content {
         Some(bytes)
     }
 
-    /// Hashes the bytes that a read would return. Holes, reserved space, and written zeros give the
-    /// same hash.
+    /// Hashes the bytes that a read would return. So holes and reserved space are hashed like
+    /// zeros.
     pub(super) fn digest(&self, digest: &mut Digest) {
         digest.word(self.length);
         for (index, page) in &self.pages {

@@ -13,8 +13,8 @@ use super::content::Content;
 use super::medium::Medium;
 
 /// Methods for reading and damaging files. Call them when no program is using the disk.
-/// `SimDisk::steps` does not count these calls, and injected faults do not affect them. Each method
-/// that changes a file syncs the whole disk before and after the change.
+/// `SimDisk::steps` does not count these calls, and injected faults do not affect them. The whole
+/// disk is synced before and after each change.
 impl SimDisk {
     /// Returns the bytes of a file, including unsynced changes. Returns `None` if the file does not
     /// exist.
@@ -90,7 +90,7 @@ impl SimDisk {
     /// Shortens the file to this length, or extends the file with zeros.
     ///
     /// # Errors
-    /// `NotFound`.
+    /// Returns `NotFound` if the file is missing.
     pub fn truncate(&self, path: impl AsRef<Path>, length: u64) -> io::Result<()> {
         self.damage(path.as_ref(), 0, |content| content.set_length(length))
     }
@@ -98,7 +98,7 @@ impl SimDisk {
     /// Makes a range unreadable. After this call, reads of these bytes fail.
     ///
     /// # Errors
-    /// `NotFound`.
+    /// Returns `NotFound` if the file is missing.
     pub fn set_unreadable(&self, path: impl AsRef<Path>, range: Range<u64>) -> io::Result<()> {
         self.at_rest(|medium| {
             let file = medium.find_file(path.as_ref())?;
@@ -109,7 +109,7 @@ impl SimDisk {
     /// Removes a file.
     ///
     /// # Errors
-    /// `NotFound`.
+    /// Returns `NotFound` if the file is missing.
     pub fn remove_file(&self, path: impl AsRef<Path>) -> io::Result<()> {
         self.at_rest(|medium| medium.remove(path.as_ref()))
     }
@@ -157,8 +157,8 @@ impl SimDisk {
         })
     }
 
-    /// Changes a file. `least` is the minimum file length. A shorter file causes an error, and
-    /// stays unchanged.
+    /// Changes a file. If the file is shorter than `least` bytes, returns an error and changes
+    /// nothing.
     fn damage(&self, path: &Path, least: u64, change: impl Fn(&mut Content)) -> io::Result<()> {
         self.at_rest(|medium| {
             let file = medium.find_file(path)?;

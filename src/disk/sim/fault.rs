@@ -41,7 +41,7 @@ pub enum Fault {
         /// Which write is affected. The value 1 means the next write.
         nth: u64,
     },
-    /// While this fault is active, each write has a 50% chance of accepting only some of its bytes.
+    /// While this fault is active, each write has a 50% chance of being a short write.
     ShortWrites,
     /// The n-th write reports success, but its bytes do not reach the disk, even after a sync. They
     /// are readable from the cache until the next power loss. The write still updates the file's

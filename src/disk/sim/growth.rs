@@ -72,8 +72,8 @@ pub(super) struct Growth {
 /// Tracks which parts of a file survive a simulated power loss.
 #[derive(Debug)]
 struct Grown {
-    /// The file's durable length before the power loss. A pending truncation can lower this value,
-    /// but only if the truncation reaches the disk.
+    /// The file's durable length before the power loss. If an unsynced truncation survives the
+    /// power loss, it can lower this value.
     from: u64,
     /// The byte ranges that reached the disk before the power loss.
     written: Vec<(u64, u64)>,
@@ -141,14 +141,14 @@ impl Growth {
         }
     }
 
-    /// Returns a position limit. A write is lost in the power loss if it starts beyond this limit.
-    /// This limit applies only with the setting `UnwrittenBytes::Never`. With that setting, a lost
-    /// append must not leave a gap in the file.
+    /// Returns the highest allowed start position of a write. With `UnwrittenBytes::Never`, a power
+    /// loss must not leave a gap in the file. So in that mode, a power loss discards any write that
+    /// starts beyond this position.
     fn reach(durable: &Content, position: u64, before: u64) -> u64 {
         if durable.length() >= before { durable.length().max(position) } else { durable.length() }
     }
 
-    /// Returns the files that may get stale bytes. If `self.unwritten` is not
+    /// Returns the files that may contain stale data after a power loss. If `self.unwritten` is not
     /// `UnwrittenBytes::Stale`, the list is empty.
     pub(super) fn stale_files(&self) -> Vec<u64> {
         if self.unwritten == UnwrittenBytes::Stale {
@@ -164,8 +164,8 @@ impl Growth {
         let Some(grown) = self.files.get(&file) else { return };
         let mut chance = Chance::new(scramble(self.seed ^ scramble(file)));
         // `way` selects the source of the stale bytes. With 0, the bytes stay zero. With 1, all
-        // bytes are copied from one deleted file, and keep their positions. With 2 or 3, the source
-        // is chosen at random for each sector.
+        // bytes come from the same positions in one deleted file. With 2 or 3, the source is chosen
+        // at random for each sector.
         let way = chance.below(4);
         let whole = if way == 1 { recycled.any(&mut chance) } else { None };
         let mut at = grown.from.div_ceil(self.sector).saturating_mul(self.sector);
@@ -184,7 +184,7 @@ impl Growth {
         }
     }
 
-    /// Fills a sector with zeros, random bytes, or a sector of a deleted file.
+    /// Fills a sector with zeros, random bytes, or data from a deleted file.
     fn stale_sector(&self, bytes: &mut [u8], recycled: &Recycled, chance: &mut Chance) {
         match (chance.below(4), recycled.any(chance)) {
             (0, _) => {}

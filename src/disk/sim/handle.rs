@@ -31,8 +31,9 @@ impl SimFile {
         self.disk.step(Some(self.boot), call, body)
     }
 
-    /// Reserves space by writing zeros, as `OsDisk` does without `fallocate`. The operation is not
-    /// atomic: a crash or another thread can interrupt it between two I/O calls.
+    /// Reserves space by writing zeros. `OsDisk` does the same on filesystems without `fallocate`.
+    /// The operation is not atomic: a crash or another thread can interrupt it between two I/O
+    /// calls.
     fn reserve_by_writing(&self, length: u64) -> io::Result<()> {
         const PIECE: usize = 16 << 10;
         static ZEROS: [u8; PIECE] = [0; PIECE];

@@ -1,9 +1,9 @@
 //! Decides which unsynced changes survive a power loss.
 //!
-//! Invariants: changes to the same file name reach the disk in order. If a rename survives a power
-//! loss, its target directory survives too. Without that directory, the renamed file would be
-//! unreachable. Every other change is kept or lost independently, because real disks can reorder
-//! changes.
+//! Invariants: changes to the same directory entry reach the disk in order. If a rename survives a
+//! power loss, its target directory survives too. Without that directory, the renamed file would be
+//! unreachable. All other changes are independent of each other, because real disks can reorder
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -30,9 +30,9 @@ pub enum Loss {
     /// acts like `DropOne`.
     TearOne(usize),
     /// Keeps or loses each change at random. The `u64` is the random seed. A write may be torn:
-    /// some sectors survive, and others are lost. If a directory change (such as a rename)
-    /// survives, its dependencies survive too. [`UnwrittenBytes`](super::UnwrittenBytes) decides
-    /// what a file contains after a lost append.
+    /// some sectors survive, and others are lost. A directory change never survives without its
+    /// dependencies: for example, a rename needs the file's creation. If appended bytes are lost,
+    /// [`UnwrittenBytes`](super::UnwrittenBytes) decides what the file contains instead.
     Seeded(u64),
 }
 
@@ -81,8 +81,8 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
             (_, 0) => Keep::No,
             (_, 1) => Keep::Whole,
             // In half of the writes, each sector is kept or lost independently. The other writes
-            // are kept or lost completely. Without these all-or-nothing writes, a large write would
-            // almost always be torn.
+            // are kept or lost completely. Both cases are needed, because choosing per sector
+            // almost always tears a large write.
             (Change::Write { .. }, _) => Keep::Sectors { seed: chance.next(), spoilt: false },
             (_, 2) => Keep::No,
             _ => Keep::Whole,
@@ -133,7 +133,7 @@ pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabiliti
     }
 }
 
-/// Drops each directory change that depends on a dropped change.
+/// If a directory change was dropped, also drops the changes that depend on it.
 fn drop_dependents(pending: &[Change], kept: &mut [bool], capabilities: Capabilities) {
     let mut names = BTreeSet::new();
     let mut directories = BTreeSet::new();

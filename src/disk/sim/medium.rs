@@ -1,9 +1,9 @@
 //! Stores the files and directories of the simulated disk. Each has a cached version and a durable
-//! version. A read returns the cached version, and the durable version survives a power loss. A
-//! list tracks the pending changes, which are not durable yet.
+//! version. A read returns the cached version. The durable version survives a power loss. A list
+//! tracks the pending changes, which are not durable yet.
 //!
-//! The module `loss` decides which changes survive a power loss. The module `growth` decides what a
-//! file contains after a lost append.
+//! The module `loss` decides which changes survive a power loss. If appended bytes are lost, the
+//! module `growth` decides what the file contains instead.
 //!
 //! Invariants:
 //!
@@ -350,8 +350,8 @@ impl Medium {
         Ok(())
     }
 
-    /// Simulates a failed sync: the file's pending changes will never reach the disk. A real kernel
-    /// behaves the same way, because it marks the unwritten pages as clean.
+    /// Simulates a failed sync: the file's pending changes will never reach the disk. After a real
+    /// failed sync, the kernel marks the pages as clean, and does not retry the write.
     pub(super) fn forget(&mut self, file: u64) {
         self.pending.retain(|change| change.writes_to() != Some(file));
     }
@@ -409,8 +409,8 @@ impl Medium {
 
     // ---- durability --------------------------------------------------------------------------
 
-    /// Makes some pending changes durable. `kept` marks which ones. The directory changes that they
-    /// depend on become durable too.
+    /// Makes pending change `i` durable if `kept[i]` is true. Its dependencies become durable too.
+    /// For example, a file's rename depends on the file's creation.
     fn persist_marked(&mut self, mut kept: Vec<bool>) {
         keep_foundations(&self.pending, &mut kept, self.capabilities);
         let mut rest = Vec::new();
@@ -462,8 +462,8 @@ impl Medium {
         }
     }
 
-    /// Simulates a power failure. The durable version survives, and `loss` decides which pending
-    /// changes survive too.
+    /// Simulates a power failure. All durable data survives. The argument `loss` decides which
+    /// pending changes survive.
     pub(super) fn lose_power(&mut self, loss: Loss) {
         let keeps = decide(loss, &self.pending, self.capabilities, self.salt);
         let mut growth = Growth::new(self.capabilities, loss, self.salt);

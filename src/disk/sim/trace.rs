@@ -115,7 +115,8 @@ pub struct TraceEntry {
     pub to: Option<String>,
     /// The file position of a read or write. It is 0 for other calls.
     pub position: u64,
-    /// The byte count or file length that the call requested. 0 if the call has neither.
+    /// The requested number of bytes, or the requested file length. It is 0 for calls without a
+    /// length.
     pub length: u64,
     /// A hash of the bytes read or written. It is 0 for other calls.
     pub hash: u64,

@@ -1,6 +1,6 @@
 //! The memory into which records are encoded.
 //!
-//! Invariant: the number and the size of the unused buffers are limited.
+//! Invariant: the log keeps a limited number of unused buffers. Each of them has a size limit.
 
 use crate::error::{Error, Result};
 use crate::segment::store::{FIRST_FRAME, Store};
@@ -47,8 +47,8 @@ impl Buffers {
 
 /// Reserves extra space in `buffer`. The argument `more` is the size of that space in bytes. If the
 /// needed capacity is at most `MOST_RECYCLED_BYTES`, this function rounds it up to a power of two.
-/// `Vec::reserve` could grow the buffer beyond `MOST_RECYCLED_BYTES`, which would prevent its
-/// reuse.
+/// This function avoids `Vec::reserve`, which can allocate more than that limit. A buffer above the
+/// limit is not reused.
 #[inline]
 pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
     let more = usize::try_from(more).unwrap_or(usize::MAX);
@@ -59,10 +59,10 @@ pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
     }
 }
 
-/// Loads the next part of the buffer into this CPU's cache, by filling that part with zeros. A
-/// reused buffer may still be in another CPU's cache, because that CPU wrote the buffer to the
-/// file. Loading many cache lines at once is faster than loading them one by one. This step makes
-/// appending a small record twice as fast.
+/// Writes zeros to the next part of the buffer. The write brings that part into this CPU's cache. A
+/// reused buffer may still be in the cache of the CPU that last used it. Loading many cache lines
+/// at once is faster than loading them one by one. This step makes appending a small record twice
+/// as fast.
 #[inline]
 pub(super) fn touch_ahead(buffer: &mut Vec<u8>, more: u64) {
     const STEP: usize = 16 << 10;

@@ -60,8 +60,8 @@ fn bit(difference: u32) -> Option<u8> {
 /// Finds the single flipped bit that caused a frame's checksum mismatch. The argument `payload` is
 /// the payload's checksum, not its bytes. The length of the payload is taken from the header.
 ///
-/// This function cannot find a flipped bit in the length field. If that field is wrong, `payload`
-/// is the checksum of too many or too few bytes.
+/// This function cannot find a flipped bit in the length field. A wrong length means that the
+/// caller has hashed the wrong number of bytes.
 pub(crate) fn flipped_bit(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum, seed: Seed) -> Option<Flip> {
     let fields = [word_at(bytes, 4), word_at(bytes, 8), word_at(bytes, 12)];
     let mut difference = payload.seal(fields, seed) ^ word_at(bytes, 0);

@@ -3,14 +3,15 @@
 //!
 //! Invariant: this module computes the same checksum as [`crc32fast`]. A test compares the two.
 //!
-//! `crc32fast` is optimized for long inputs: 16 bytes take as long as 100 bytes. With `crc32fast`
-//! and small records, hashing these 16 bytes took half of the scan time. This module is faster for
-//! 16 bytes, because the CPU can run the table lookups in parallel.
+//! `crc32fast` is slow for short inputs: it needs the same time for 16 bytes as for 100. In a scan
+//! of small records, `crc32fast` spent half of the scan time on these 16 bytes. This module uses
+//! one table lookup per byte instead. It is faster, because the CPU can run the 16 lookups in
+//! parallel.
 
 const POLYNOMIAL: u32 = 0xEDB8_8320;
 
-/// Lookup tables for slicing-by-16 CRC-32. Use table `n` for a byte that has `n` more bytes after
-/// it.
+/// Lookup tables for slicing-by-16 CRC-32. Table 0 is for the last byte, table 1 for the byte
+/// before it, and so on.
 static BEHIND: [[u32; 256]; 16] = tables();
 
 #[expect(clippy::indexing_slicing, reason = "runs at compile time, so a wrong index is a compile error")]

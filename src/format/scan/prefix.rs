@@ -3,8 +3,8 @@
 //!
 //! Prefix checksums let the scanner check a payload without hashing all its bytes. A malicious file
 //! can contain many long frames that overlap. Without prefix checksums, the scanner would hash the
-//! same bytes again for each frame. Invariant: a file has at most [`MOST_PREFIXES`] prefix
-//! checksums.
+//! same bytes again for each frame. Invariant: the scanner keeps at most [`MOST_PREFIXES`] prefix
+//! checksums per file.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -13,8 +13,8 @@ use super::window::Window;
 use super::{MOST_PREFIXES, PROBE_BYTES, Source};
 use crate::format::frame;
 
-/// Lookup tables for `shifted`, which helps to combine checksums. If `ab` is the bytes `a` followed
-/// by the bytes `b`, then `crc(ab) == shifted(crc(a), b.len()) ^ crc(b)`.
+/// Lookup tables for `shifted`, which helps to combine checksums. The formula is `crc(concat(a, b))
+/// == shifted(crc(a), b.len()) ^ crc(b)`.
 ///
 /// Table `n` computes `shifted` for a length of 2^n bytes. `crc32fast` can also combine checksums,
 /// but its `combine` is ten times slower than these tables.
@@ -42,7 +42,7 @@ impl Shifts {
         table
     }
 
-    /// A helper for combining two checksums. `Shifts` gives the formula.
+    /// A helper for combining two checksums. For the formula, see the comment on `Shifts`.
     fn shifted(&self, checksum: u32, length: u32) -> u32 {
         let mut checksum = checksum;
         for (power, [a, b, c, d]) in self.powers.iter().enumerate() {
@@ -59,7 +59,7 @@ impl Shifts {
 /// The tables are the same for every file.
 static SHIFTS: LazyLock<Shifts> = LazyLock::new(Shifts::new);
 
-/// A helper for combining two checksums. `Shifts` gives the formula.
+/// A helper for combining two checksums. For the formula, see the comment on `Shifts`.
 pub(crate) fn shifted(checksum: u32, length: u32) -> u32 {
     SHIFTS.shifted(checksum, length)
 }
@@ -93,7 +93,7 @@ impl Prefixes {
             if position + stride > range.end {
                 return Some(Prefixes { range, stride, checksums });
             }
-            // `PROBE_BYTES` is a multiple of `stride`, so these reads do not overlap.
+            // `PROBE_BYTES` is a multiple of `stride`, so this loop reads no byte twice.
             if !probe.holds_all(position, stride) {
                 let bytes = (PROBE_BYTES as u64).min(range.end - position);
                 probe.bytes(position, usize::try_from(bytes).ok()?)?;

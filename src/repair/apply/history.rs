@@ -201,7 +201,7 @@ fn is_as_left(disk: &dyn Disk, directory: &Path, file: &PutIn) -> Result<Option<
     Ok(Some(same))
 }
 
-/// Checks that all old files still exist, so that an unfinished repair can be undone.
+/// Checks that all old files still exist. They are needed to undo an unfinished repair.
 ///
 /// Each old file must be in `old/`, or still in the log directory. If the repair has already
 /// installed a new file with the same name, the old file must be in `old/`.

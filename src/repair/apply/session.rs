@@ -50,11 +50,11 @@ pub struct Undone {
     pub number: u64,
     /// The files that were restored.
     pub back: Vec<String>,
-    /// The repair's new files, which the undo has removed.
+    /// The removed files. The repair had created them.
     pub gone: Vec<String>,
 }
 
-/// If moving a file fails, the `action` field of `Error::Io` has this value.
+/// The `action` text in `Error::Io` for a failed rename.
 const MOVING: &str = "moving";
 
 fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()> {
@@ -132,8 +132,8 @@ impl Session {
     ///
     /// # Errors
     /// [`Error::Locked`] if another program has opened the log for writing.
-    /// [`Error::RepairRefused`] if the directory does not exist or contains no log. When it returns
-    /// `RepairRefused`, this call does not create a lock file.
+    /// [`Error::RepairRefused`] if the directory does not exist or contains no log. In the
+    /// `RepairRefused` case, no lock file is created.
     pub fn lock(disk: Arc<dyn Disk>, directory: &Path) -> Result<Session> {
         Session::lock_with(disk, directory, Places::default())
     }
@@ -304,8 +304,7 @@ impl Session {
         let mut journal = stage(disk, &self.directory, &place.join(NEW), plan, &self.places, room)?;
         journal.ballast = ballast;
         journal.lock.clone_from(&self.old_lock);
-        // If an existing file has the same name as a new file, the repair must move the existing
-        // file to `old/`.
+        // If a new file's name is already in use, move the existing file to `old/`.
         let mut more = Vec::new();
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in journal.put_in.iter().filter(|file| !out.contains(file.name.as_str())) {
@@ -332,8 +331,8 @@ impl Session {
     }
 
     /// Moves the files that the journal lists. If a move fails, this function undoes the repair,
-    /// because a retry would fail too. For example, `repair/` may be on another filesystem, or a
-    /// file may be immutable.
+    /// because the error is not temporary. For example, `repair/` may be on another filesystem, or
+    /// a file may be immutable.
     fn finish_or_take_back(&self, number: u64, journal: &Journal) -> Result<Done> {
         let error = match self.finish(number, journal) {
             Err(error) if matches!(error, Error::Io { action: MOVING, .. }) => error,
@@ -397,8 +396,8 @@ impl Session {
                 return Err(Error::RepairRefused { why });
             }
         }
-        // Sync both directories, so that the old files are durably in `old/` before the new files
-        // take their place.
+        // Sync both directories. The moves to `old/` must be durable before the new files are
+        // installed.
         if !mutant::on(Mutant::RepairMovesUnsynced) {
             sync_dir(disk, &old)?;
             sync_dir(disk, &self.directory)?;
@@ -456,8 +455,8 @@ impl Session {
         manifest::file::remove_if_present(disk, &place.join(UNDOING))?;
         sync_dir(disk, &place)?;
         self.clear(number)?;
-        // Recreate `MANIFEST.next` after `clear`, because the disk may be full until `clear`
-        // removes the new files.
+        // `MANIFEST.next` needs disk space. So recreate it only after `self.clear` has deleted the
+        // repair's files.
         self.lay_ballast(journal.ballast);
         tracing::warn!(directory = %self.directory.display(), number, "a repair was undone");
         Ok(Undone::of(number, journal))

@@ -74,14 +74,14 @@ impl Conversion {
 pub(crate) struct Original {
     copy: Arc<dyn DiskFile>,
     conversion: Conversion,
-    /// Maps each block of `copy` to its start position in the original file.
+    /// For each block of the converted file, the block's start position in the original file.
     starts: Vec<u64>,
     length: u64,
 }
 
 impl Original {
-    /// Opens a view that shows the file `copy` as it was before the conversion. Reads the whole
-    /// file once to compute `starts`.
+    /// Opens a view of the original content. `copy` is the converted file. Reads the whole file
+    /// once to compute `starts`.
     pub(crate) fn open(copy: Arc<dyn DiskFile>, conversion: Conversion) -> io::Result<Arc<dyn DiskFile>> {
         let blocks = copy.length()?.min(MOST_BYTES).div_ceil(BLOCK as u64);
         let mut original = Original { copy, conversion, starts: Vec::new(), length: 0 };

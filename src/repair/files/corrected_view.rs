@@ -43,7 +43,7 @@ pub(crate) struct Patch {
     pub(crate) flip: u8,
 }
 
-/// Describes how to assemble a store. All bytes outside the patches come from the store's own file.
+/// Describes how to assemble a store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Patched {
     /// Whether the patches are applied on top of the store's existing file. If `false`, all bytes
@@ -90,7 +90,7 @@ impl<'a> View<'a> {
         self.taken.iter().chain(self.arranged.misnamed.keys()).copied().collect()
     }
 
-    /// Returns the segment whose store has this path.
+    /// If `path` is the path of a store, returns the segment id.
     fn store(&self, path: &Path) -> Option<u64> {
         let inside = path.parent() == Some(self.directory.as_path());
         path.file_name().and_then(|name| name.to_str()).filter(|_| inside).and_then(names::id_of_store)
@@ -100,7 +100,8 @@ impl<'a> View<'a> {
     fn real(&self, id: u64) -> Option<PathBuf> {
         match self.arranged.misnamed.get(&id) {
             Some(path) => Some(self.directory.join(path)),
-            // The file `<id>.store` contains another segment's store. So segment `id` has no file.
+            // Despite its name, the file `<id>.store` belongs to another segment. So segment `id`
+            // has no file.
             None if self.taken.contains(&id) => None,
             None => Some(self.directory.join(names::store(id))),
         }

@@ -40,7 +40,8 @@ impl Places {
 /// A file under the log's directory, or under a path in `Places`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileAt {
-    /// The index in `Places`. `None` if the file is in the log's directory.
+    /// The index of the `Places` entry that contains the file. `None` if the file is in the log's
+    /// directory.
     place: Option<usize>,
     /// The path of the file. If `place` is `None`, the path is relative to the log's directory.
     path: PathBuf,
@@ -50,8 +51,8 @@ pub struct FileAt {
 }
 
 impl FileAt {
-    /// Whether this is `repair/N/new`. The repair will delete the files in that directory, so it
-    /// must not use their records.
+    /// Whether this is `repair/N/new`. The repair must not take records from that directory,
+    /// because it will delete the files there.
     fn is_staging(&self) -> bool {
         self.within().is_some_and(|path| {
             path.ends_with("new") && path.ancestors().nth(2) == Some(Path::new(names::REPAIR))
@@ -115,8 +116,8 @@ impl<'a> Reach<'a> {
             let mut left = vec![(root, 0)];
             while let Some((at, depth)) = left.pop() {
                 let Some(entries) = self.list(&at) else {
-                    // The listing failed, so try the path as a file. It could be a disk image, for
-                    // example.
+                    // The path cannot be listed as a directory, so treat it as a file. It could be
+                    // a disk image, for example.
                     each(vec![at]);
                     continue;
                 };

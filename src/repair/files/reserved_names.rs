@@ -1,9 +1,9 @@
-//! Detects an unexpected file or directory named `LOCK` or `MANIFEST`. The operator must rename it
-//! before a repair.
+//! Checks whether the wrong file or directory has the name `LOCK` or `MANIFEST`. If so, the
+//! operator must rename it before a repair.
 //!
-//! A large file named `LOCK` may be a misnamed store. Taking the lock would overwrite that store
-//! with a process id. Invariant: a repair never takes the lock if `LOCK` is large or contains
-//! binary data.
+//! A large file named `LOCK` may be a misnamed store. Taking the lock writes a process id into
+//! `LOCK`, and so damages that store. Invariant: a repair never takes the lock if `LOCK` is large
+//! or contains binary data.
 
 use std::path::Path;
 

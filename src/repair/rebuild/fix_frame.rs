@@ -1,7 +1,7 @@
 //! Restores a damaged frame. This module can correct one flipped bit, or join the two halves of a
 //! split frame.
 //!
-//! The checksum of the frame proves that the result is correct.
+//! A restored frame is accepted only if its checksum matches.
 
 use std::ops::Range;
 
@@ -21,8 +21,8 @@ pub(crate) const LEAST_ODDS: u64 = 10_000;
 const BLOCK_BYTES: u64 = 512;
 /// The byte range of the ordinal in a frame.
 const ORDINAL: Range<u64> = 8..12;
-/// The maximum number of split points to try when joining two halves of a frame. If a frame has
-/// more possible split points than this, the repair does not join it.
+/// The maximum number of split points to try when joining two halves of a frame. If a frame exceeds
+/// this limit, the repair does not join its halves.
 const MOST_CUTS: u64 = (1 << 32) / LEAST_ODDS;
 
 /// A frame with one corrected bit.
@@ -54,9 +54,9 @@ pub(crate) fn corrected(
     };
     let length = u64::from(length_of(&bytes));
     // A flipped bit in the ordinal needs an extra check. The checksum covers both the ordinal and
-    // the segment id. Suppose another segment's id differs from this segment's id in one bit. An
-    // intact frame of that segment can then look like our frame with a flipped ordinal bit. So also
-    // check that the record `ordinal + 1` follows the frame.
+    // the segment id. Suppose another segment's id differs from this segment's id in one bit. The
+    // wrong id can then look like a flipped bit in the ordinal. So also check that the record
+    // `ordinal + 1` follows the frame.
     let follows = |header: &Header| {
         let after = at.saturating_add(header.frame_bytes());
         let next = || scan::frame_at(source, seed, after, source.length()).ok().map(|next| next.ordinal);
@@ -75,8 +75,8 @@ pub(crate) fn corrected(
         return Some(corrected);
     }
     // The flipped bit may be in the length field, so try flipping each bit of that field. Compute
-    // the checksum only for plausible lengths. The frame must end exactly at `end`, or at the start
-    // of the next record.
+    // the checksum only for plausible lengths. A length is plausible if the frame then ends at
+    // `end`. If `end` is `None`, the next record must directly follow the frame.
     for bit in 0..u32::BITS - MAX_PAYLOAD_BYTES.leading_zeros() {
         let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
         let Some(header) = flipped(&bytes, flip) else { continue };
@@ -164,14 +164,14 @@ impl Half<'_> {
 }
 
 /// Reads the frame's size from the first half of the frame. That half always contains the length
-/// field. The field is in the frame's first 8 bytes, which a block boundary never splits.
+/// field. The field is in the frame's first 8 bytes, and these bytes never cross a block boundary.
 pub(crate) fn frame_bytes(half: &Half<'_>) -> Option<u64> {
     half.header().map(|bytes| frame::frame_bytes(length_of(&bytes)))
 }
 
-/// Finds the point at which a frame was split in two. For each candidate point, joins two parts:
-/// `first` supplies the bytes before the point, and `second` supplies the rest. Accepts the point
-/// if the joined frame has a valid checksum. The frame starts at `position` in its store.
+/// Finds the point at which a frame was split in two. For each possible split point, joins the
+/// start of `first` with the end of `second`. The correct split point gives a frame with a valid
+/// checksum. The frame starts at `position` in its store.
 pub(crate) fn cut(
     first: &Half<'_>,
     second: &Half<'_>,
@@ -205,7 +205,7 @@ pub(crate) fn cut(
         .take_while(|cut| *cut < end)
         .filter(|cut| *cut >= position + 8)
         // The second file must contain the rest of the frame, even if those bytes are zeros. So
-        // skip a split point if its position in that file would be negative.
+        // skip the split points that lie before the start of that file.
         .filter(|cut| second.at.saturating_add_unsigned(cut - position) >= 0)
         .collect();
     let inner: Vec<u64> = cuts.iter().copied().filter(|cut| *cut > start).collect();

@@ -19,8 +19,8 @@ use crate::repair::search::fragments::{Cursor, EDGE_BYTES, Fragments, SECTOR};
 const BLOCKS: [usize; 8] = [4096, 65536, 32768, 16384, 8192, 2048, 1024, SECTOR];
 /// The maximum number of fragment combinations to try for one frame.
 const MOST_TRIALS: u64 = (1 << 32) / LEAST_ODDS;
-/// Every trial has a small risk of a false checksum match. To limit the total risk, the repair
-/// counts the trials spent on frames that it could not restore. When the count reaches
+/// Every trial has a small risk of a false checksum match. This constant limits the total risk. If
+/// a frame cannot be restored, its trials are added to a counter. When the counter reaches
 /// `MOST_FAILED`, each remaining frame gets only `FEW_TRIALS` trials.
 const MOST_FAILED: u64 = 4 * MOST_TRIALS;
 const FEW_TRIALS: u64 = 2048;
@@ -41,14 +41,14 @@ pub(crate) struct Reassembled {
     pub(crate) odds: u64,
 }
 
-/// Reassembles frames. Budgets limit the running time, the memory use, and the risk of a false
-/// checksum match.
+/// Reassembles frames. The reassembler limits its running time, its memory use, and the risk of a
+/// false checksum match.
 pub(crate) struct Reassembler<'a> {
     fragments: &'a Fragments,
     /// How many more bytes the reassembler may hash or copy. This budget limits the running time.
     work: u64,
-    /// A separate budget for the fast method `consecutive_files`. The method can still run when
-    /// slower methods have spent the whole `work` budget.
+    /// A separate budget for the fast method `consecutive_files`. So that method can run even after
+    /// the `work` budget is used up.
     quick_work: u64,
     failed: u64,
     bytes: usize,
@@ -66,8 +66,8 @@ impl<'a> Reassembler<'a> {
         }
     }
 
-    /// Whether too many trials have failed. If so, each remaining frame gets only `FEW_TRIALS`
-    /// trials.
+    /// Whether too many attempts (trials) to reassemble frames have failed. If so, each remaining
+    /// frame gets only `FEW_TRIALS` trials.
     pub(crate) fn is_limited(&self) -> bool {
         self.failed >= MOST_FAILED
     }
@@ -77,8 +77,8 @@ impl<'a> Reassembler<'a> {
     pub(crate) fn frame(&mut self, seed: Seed, ordinal: u32, near: Option<&FileAt>) -> Option<Reassembled> {
         let fragments = self.fragments;
         let starts = fragments.starts.get(&ordinal).filter(|_| self.bytes < MOST_BYTES)?;
-        // Other stores can have a frame with the same ordinal. So first try the files that are
-        // closest to `near` in name order.
+        // Other stores can have a frame with the same ordinal. Parts of one store probably have
+        // similar file names. So start with the file names closest to `near`.
         let home = fragments.all.partition_point(|it| Some(&it.gap.file) < near);
         let mut starts = starts.clone();
         starts.sort_by_key(|start| start.fragment.abs_diff(home));
@@ -166,8 +166,8 @@ impl Attempt<'_> {
         Some(bytes)
     }
 
-    /// Finds the positions where the frame may end. For each end position, returns where the frame
-    /// would start: the end minus the padded frame size.
+    /// Returns possible start positions of the frame. To get them, subtracts the padded frame size
+    /// from each possible end position.
     fn endings(&mut self, size: usize) -> Vec<Cursor> {
         let fragments = self.fragments;
         if self.spend(0, 16 * fragments.all.len()).is_none() {
@@ -264,8 +264,8 @@ impl Attempt<'_> {
             next.is_some_and(|next| next.contains(&other.plus(first.len().next_multiple_of(8))))
         };
         let mut others = self.endings(first.len());
-        // If the next frame starts exactly where this frame should end, this frame was overwritten,
-        // not split. In that case, there is nothing to join.
+        // If the next frame is at its expected position, this frame was not split. It was
+        // overwritten, so there is nothing to join.
         others.retain(|other| {
             *other != start && !is_followed(&start) && (is_near(other) || is_followed(other))
         });
@@ -297,8 +297,8 @@ impl Attempt<'_> {
         let phase = |at: Cursor| self.fragments.to_boundary(at, SECTOR);
         others.retain(|other| *other != start && phase(*other) == phase(start));
         others.insert(0, start);
-        // Use at most a quarter of the allowed trials. The methods that run after this one need the
-        // rest.
+        // Use at most a quarter of the allowed attempts. Leave the rest for the other reassembly
+        // methods.
         let limit = self.limit;
         self.limit /= 4;
         let found = BLOCKS.into_iter().find_map(|block| {
@@ -309,7 +309,8 @@ impl Attempt<'_> {
     }
 
     /// Builds the frame from three parts. The start comes from `first`, and the end comes from
-    /// `other`. The middle part is one disk block, which this function looks for in all fragments.
+    /// `other`. The middle part is one disk block. This function searches all fragments for that
+    /// block.
     fn replace_block(&mut self, first: &[u8], start: Cursor, other: Cursor, block: usize) -> Option<Vec<u8>> {
         let fragments = self.fragments;
         let cuts = (fragments.to_boundary(start, block)..first.len()).step_by(block);
@@ -400,8 +401,9 @@ impl Attempt<'_> {
         for inserted in (1..=MOST_INSERTED.min(extra)).filter(|inserted| extra.is_multiple_of(*inserted)) {
             let count = extra / inserted;
             for page in (9..=16).flat_map(|power| [1 << power, (1 << power) - inserted]) {
-                // The first insertion is at `cut`, and the insertions are `page` bytes apart. Try
-                // only the values of `cut` that put exactly `count` insertions inside the frame.
+                // Assume that extra bytes were inserted at `cut`, and then again every `page`
+                // bytes. Try only the values of `cut` that put exactly `count` insertions inside
+                // the frame.
                 let last = size.next_multiple_of(8).saturating_sub((count - 1).saturating_mul(page));
                 let cuts = last.saturating_sub(page).max(HEADER_LENGTH)..=last.min(page);
                 // Pages are usually aligned to the start of the file, so try the aligned values of
@@ -446,8 +448,8 @@ fn majority(copies: &[Vec<u8>]) -> Vec<u8> {
         .collect()
 }
 
-/// Splits a frame into byte ranges. For each range, lists which `copies` may have the correct
-/// bytes. `boundary` is the first sector boundary in the frame.
+/// Splits a frame into byte ranges. Returns each range with the indexes of the copies that may be
+/// intact there. `boundary` is the first sector boundary in the frame.
 fn choices(copies: &[Vec<u8>], boundary: usize) -> Vec<(Range<usize>, Vec<usize>)> {
     // Rescue tools fill unreadable sectors with zeros or with a short pattern.
     let is_filler = |bytes: &[u8]| {
@@ -474,10 +476,11 @@ fn choices(copies: &[Vec<u8>], boundary: usize) -> Vec<(Range<usize>, Vec<usize>
     all
 }
 
-/// A frame that is joined from two copies. The bytes before `cut` come from `first`, and the rest
-/// from the other copy. `cut` can move forward.
+/// Combines parts of two copies of the same frame. The bytes before `cut` come from `first`, and
+/// the rest from the other copy. `cut` can move forward.
 ///
-/// When `cut` moves, only the replaced bytes need hashing, because CRC-32 is linear.
+/// Moving `cut` changes some bytes of the frame. CRC-32 is linear, so the checksum can be updated
+/// from the changed bytes alone.
 struct Splice<'a> {
     first: &'a [u8],
     bytes: Vec<u8>,

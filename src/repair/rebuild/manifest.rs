@@ -4,8 +4,8 @@
 //! Each segment ends where the next segment begins. If a store has records beyond the end of its
 //! segment, the rebuild ignores them. A record counts as lost only if a later segment or a frame
 //! proves that the record existed. The rebuild also uses the intact edits of a damaged MANIFEST.
-//! It infers the missing edits from the stores, but cannot infer `put_meta` values or some
-//! truncations.
+//! It infers most of the missing edits from the stores. The exceptions are `put_meta` values and
+//! some truncations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::mutant::{self, Mutant};
 use crate::recovery::{SegmentFindings, StoreFindings};
 use crate::segment::store::Origin;
 
-/// The facts from the intact edits of a damaged MANIFEST.
+/// The information that can still be read from a damaged MANIFEST.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Hints {
     pub(crate) uuid: Option<[u8; 16]>,
@@ -33,7 +33,7 @@ pub(crate) struct Hints {
 }
 
 impl Hints {
-    /// Collects the facts from `edits`, in order. Some edits may be missing.
+    /// Builds the hints by applying `edits` in order. Some edits may be missing.
     pub(crate) fn of(edits: impl IntoIterator<Item = Edit>) -> Hints {
         let mut hints = Hints::default();
         for edit in edits {
@@ -58,8 +58,8 @@ impl Hints {
                     hints.seals.remove(&id);
                     hints.born.remove(&id);
                 }
-                // Use the latest offset, not the highest, because `reset_to` can lower the log's
-                // first offset.
+                // `reset_to` can lower the log's first offset. So use the offset from the last
+                // edit, not the maximum.
                 Edit::TruncateFront { offset } => hints.front = Some(offset),
                 Edit::Epoch(epoch) => {
                     hints.epochs.push(epoch);
@@ -93,12 +93,14 @@ impl Hints {
     }
 }
 
-/// Returns a provisional state for scanning the stores. All its segments are unsealed.
+/// Returns a temporary `State`, which is needed to scan the stores. It lists all segments as
+/// unsealed.
 pub(crate) fn first_guess(uuid: [u8; 16], hints: &Hints, stores: &BTreeMap<u64, StoreFindings>) -> State {
     let mut segments = BTreeMap::new();
     let known = stores.keys().chain(hints.bases.keys()).filter(|id| !hints.dropped.contains(id));
     for id in known {
-        // Take the segment's first offset from the MANIFEST. Fall back to the base sector.
+        // Take the segment's first offset from the MANIFEST. If the MANIFEST lacks that offset, use
+        // the store's base sector.
         let hinted = hints.bases.get(id).copied().flatten();
         let base = hinted.or_else(|| stores.get(id).and_then(StoreFindings::base));
         let born = hints.born.get(id).copied();
@@ -152,9 +154,9 @@ impl Settled {
         self.places.get(self.places.binary_search_by_key(&id, |place| place.id).ok()?)
     }
 
-    /// Ignores partial copies of stores, which an interrupted recovery can leave. A partial copy is
-    /// not in the MANIFEST, and ends earlier than the original store. The copy's first offset is
-    /// still useful: all records below that offset were durable.
+    /// Ignores any partial copy left by an interrupted recovery. A partial copy is not in the
+    /// MANIFEST, and ends earlier than the original store. But even a partial copy proves that all
+    /// records before its first offset were durable.
     fn leave_out_unfinished_copies(&mut self, hints: &Hints, segments: &[SegmentFindings]) {
         let segment = |id: u64| segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?);
         let reaches = |place: &Place, from: u64| {
@@ -230,8 +232,8 @@ pub(crate) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
             id: segment.id,
             base,
             end: base.saturating_add(u64::from(whole)),
-            // Ignore a backup's `Seal` edit if the store has more records than the edit says. A
-            // backup seals its last segment, but the original log keeps appending to that segment.
+            // Ignore a backup's `Seal` edit if the store has more records than the edit says. The
+            // segment was sealed only in the backup, and kept growing in the original log.
             limit: hinted.map(|seal| seal.next_offset).filter(|end| {
                 let is_current =
                     hints.epochs.last().is_none_or(|epoch| segment.store.epoch() == Some(epoch.id));
@@ -256,10 +258,10 @@ pub(crate) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
         settled.places.into_iter().partition(|place| place.limit.is_none_or(|limit| place.base < limit));
     settled.places = kept;
     settled.superseded.extend(superseded.into_iter().map(|place| place.id));
-    // Compute `proven`: all records below this offset were durable. A segment proves nothing about
-    // offsets beyond its own end (`limit`). If a store has records beyond `limit`, a durable
-    // truncation has removed them from the log. A truncation first syncs the records that it keeps,
-    // so all records below `limit` were durable too.
+    // Compute `proven`: all records below this offset were durable. Cap each segment's `proven`
+    // value at the segment's end (`limit`). Leftover records beyond `limit` show that the log was
+    // truncated at `limit`. That truncation synced all records below `limit`, so `proven` is at
+    // least `limit`.
     let mut proven = 0;
     for place in &settled.places {
         let limit = place.limit.unwrap_or(u64::MAX);
@@ -281,9 +283,9 @@ pub(crate) fn settle(hints: &Hints, segments: &[SegmentFindings]) -> Settled {
 /// has a damaged base sector, this function uses the end of segment N-1. This fallback needs two
 /// intact edits: the Create edit of N, and the Seal edit of N-1.
 ///
-/// If either edit is missing, segment N might not begin at the end of the previous store. The
-/// previous segment may have been truncated, or a store between the two may be lost. The fallback
-/// would then give wrong offsets to all records in segment N.
+/// Without these edits, there is no proof that segment N begins where the previous store ends. The
+/// previous segment may have been truncated, or a whole store before segment N may be lost. The
+/// fallback would then give wrong offsets to all records in segment N.
 fn bases(hints: &Hints, segments: &[SegmentFindings]) -> Vec<Option<u64>> {
     let before = |id: u64| {
         let follows = hints.bases.get(&id)?.is_none();
@@ -346,9 +348,9 @@ pub(crate) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
     state.meta = hints.meta.clone();
     state.copied =
         hints.copied.filter(|end| settled.places.iter().all(|it| it.limit.unwrap_or(it.end) <= *end));
-    // The stores show the latest epoch, but not where the log was truncated. So assume the worst
-    // case: the truncation removed every record, and the latest epoch starts at `state.front`.
-    // Saved positions from older epochs then become invalid if they are above `state.front`.
+    // The stores contain the latest epoch's id, but not the offset of the truncation that started
+    // it. So assume the worst case: a truncation back to the log's first offset, `state.front`. As
+    // a result, a `Position` from an older epoch is invalid if its offset exceeds `state.front`.
     let of_store = settled.epoch.filter(|id| !hints.epochs.iter().any(|epoch| epoch.id == *id));
     let current = of_store.filter(|id| *id != state.history.current().id);
     if let Some(id) = current.or(hints.epochs.last().map(|epoch| epoch.id)) {
@@ -376,7 +378,7 @@ pub(crate) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
             ));
         }
         unknown.push(
-            "this plan may also list records that an earlier repair already marked as lost".to_string(),
+            "if an earlier repair marked records as lost, this plan may report that loss again".to_string(),
         );
     } else {
         unknown.push(

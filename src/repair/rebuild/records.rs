@@ -30,7 +30,7 @@ pub(crate) struct Restored {
     pub(crate) notes: BTreeSet<String>,
     /// Segments whose records were found, but whose first offset is unknown.
     pub(crate) unplaced: BTreeMap<u64, FileAt>,
-    /// Store copies that conflict with the log or with each other.
+    /// The copies of stores that conflict with the log or with each other.
     pub(crate) forks: BTreeSet<FileAt>,
     pub(crate) skipped: BTreeSet<Skipped>,
     /// The offsets of all found records, including records of removed segments.
@@ -129,7 +129,7 @@ impl Restorer<'_> {
         seen
     }
 
-    /// Finds the *forks* (diverged copies) of intact stores. The repair does not need them, but a
+    /// Finds the *forks* (diverged copies) of intact stores. The repair does not use forks. But a
     /// fork contains records that are not in the log. So warn the operator before somebody deletes
     /// the fork.
     fn find_forks_of_intact_stores(&self, lacking: &[Lacking], found: &mut Found) {
@@ -184,8 +184,8 @@ impl Restorer<'_> {
     }
 
     /// A fork (a diverged copy of the log) may have extra segments after this log's last record.
-    /// This function removes the extra segments from `found`. If a file belongs to a fork, assume
-    /// that all later segments in the same directory belong to the fork too.
+    /// This function removes the extra segments from `found`. After finding a fork's file, it also
+    /// rejects all later segments in that file's directory.
     fn remove_later_forks(&self, found: &mut Found) {
         let last = self.findings.segments.iter().rev().find_map(|segment| {
             let run =

@@ -3,8 +3,8 @@
 //! The repair restores the frames in order, because the end of one frame gives the position of the
 //! next. It looks for each frame at its expected position, and in the results of the `search`
 //! module. If it finds no intact frame, it tries to correct one flipped bit. If that fails, it
-//! tries to join two halves of the frame that were found separately. The record stays missing only
-//! if all these attempts fail.
+//! looks for two separate halves of the frame, and joins them. The record stays missing only if all
+//! these attempts fail.
 //!
 //! Every frame in the result has a valid checksum. The checksum also proves that the frame belongs
 //! to this segment and this log.
@@ -25,8 +25,8 @@ use crate::repair::search::frames::{Block, Pieces};
 use crate::repair::search::missing::Lacking;
 use crate::segment::store::{BASE_POSITION, FIRST_FRAME, FileSource};
 
-/// One store can be restored from at most this many files. The repair keeps all of them open at the
-/// same time.
+/// The maximum number of source files for restoring one store. The repair keeps all of them open at
+/// the same time.
 const MOST_FILES: usize = 128;
 /// The number of used bytes in the head sector and in the base sector. See docs/FORMAT.md.
 const HEAD_FIELD_BYTES: u64 = 52;
@@ -37,7 +37,7 @@ const BASE_FIELD_BYTES: u64 = 28;
 pub enum How {
     /// The whole store was found under this path, relative to the log's directory.
     Moved(String),
-    /// The records were found in this file, and begin at this position.
+    /// The search found the records. The fields say where they begin: `(file, position)`.
     Found(FileAt, u64),
     /// The records are intact, and still at their original position. The first scan missed them
     /// because of out-of-order frames earlier in the file.
@@ -103,7 +103,7 @@ pub(crate) struct Stream {
     pub(crate) shift: i64,
 }
 
-/// The store's own file. Positions in this file equal positions in the store.
+/// The store's own file. Its bytes are not shifted.
 const OWN: Stream = Stream { file: 0, shift: 0 };
 
 impl Stream {
@@ -113,7 +113,7 @@ impl Stream {
         Stream { file, shift: at.cast_signed().wrapping_sub(position.cast_signed()) }
     }
 
-    /// Converts a position in the store to a position in the file.
+    /// Converts a position in the original store to a position in `self.file`, by adding `shift`.
     pub(crate) fn at(self, position: u64) -> Option<u64> {
         position.checked_add_signed(self.shift)
     }
@@ -138,9 +138,9 @@ pub(crate) fn assemble(
 ) -> Option<Assembled> {
     let mut assembler = Assembler::new(reach, own, lacking, pieces, frames)?;
     assembler.run();
-    // Scans stop at the store's expected length, so they would miss the last frames of a longer
-    // store. A misplaced disk block may have caused the assembler to overestimate the size of a
-    // gap. Try again, and make each gap as short as possible.
+    // The store must not exceed its expected length, because scans stop there. But a misplaced disk
+    // block can make the assembler overestimate a gap. If the store is too long, assemble it again
+    // with the shortest possible gaps.
     if lacking.length.is_some_and(|length| assembler.position > length) {
         assembler = Assembler { is_shifted: true, ..Assembler::new(reach, own, lacking, pieces, frames)? };
         assembler.run();
@@ -291,7 +291,7 @@ impl<'a> Assembler<'a> {
         let Some((part, stream)) = best else { return false };
         let mut end = part.block.ordinals.end;
         if !self.is_own(stream) {
-            // Use the copy only until the store's own file has an intact frame again.
+            // Switch back to the store's own file at its next intact frame.
             let next = self.parts.iter().skip(self.seen).find(|part| part.file == 0 && self.has_own);
             end = end.min(next.map_or(end, |next| next.block.ordinals.start));
         }
@@ -392,7 +392,8 @@ impl<'a> Assembler<'a> {
             let Some(half) = self.half(first) else { continue };
             let Some(length) = fix_frame::frame_bytes(&half) else { continue };
             let end = self.position.saturating_add(length);
-            // Also look for the frame's second half just before each copy of the next record.
+            // The second half ends where the next record begins. So also try the bytes before each
+            // copy of that record.
             let next = self.parts.iter().skip(self.seen);
             let next = next.take_while(|part| part.block.ordinals.start == self.ordinal + 1);
             let next = next.map(|part| Stream::of(part.file, end, part.block.positions.start));
@@ -422,7 +423,7 @@ impl<'a> Assembler<'a> {
         Some(Half { source: file.source(), at: self.position.cast_signed().checked_add(stream.shift)? })
     }
 
-    /// Adds the next record if it was reassembled from fragments.
+    /// If `frames` has a reassembled frame for the next record, adds that frame.
     fn insert(&mut self) -> bool {
         let Some(Reassembled { bytes, file, odds }) = self.frames.get(&self.ordinal).cloned() else {
             return false;
@@ -445,21 +446,20 @@ impl<'a> Assembler<'a> {
         let least = self.position.saturating_add(lost * HEADER_BYTES);
         let in_place =
             candidates().find(|part| part.file == 0 && self.has_own && part.block.positions.start >= least);
-        // Assume that the gap has the same size in the source file as in the store. The assumption
-        // holds if the source file is a full copy of the store.
+        // Take the gap's size from the file that supplied the previous frames. The size is correct
+        // if that file is a full copy of the store.
         let like_before = || {
             let part = candidates().find(|part| part.file == self.stream.file)?;
             part.block.positions.start.checked_add_signed(self.stream.shift.checked_neg()?)
         };
         let position = in_place.map(|part| part.block.positions.start);
         let position = position.or_else(|| like_before().filter(|position| *position >= least));
-        // `position` is unreliable if inserted or deleted bytes have shifted the frames. In that
-        // case, use `least`, the lowest possible position.
+        // If bytes were inserted or deleted, the frames have shifted and `position` is unreliable.
+        // In that case, use `least`, the lowest possible position.
         let position =
             position.filter(|at| !self.is_shifted && at.is_multiple_of(ALIGNMENT)).unwrap_or(least);
-        // Fill the gap with zeros. Otherwise, the gap could still contain frames that belong at
-        // another position. A scan could accept those frames, and then miss the frames after the
-        // gap.
+        // Fill the gap with zeros, to erase any misplaced frames. A scan could accept those frames,
+        // and then miss the frames after the gap.
         let is_here = |part: &Part| {
             let at = &part.block.positions;
             part.file == 0 && at.start < position && self.position < at.end

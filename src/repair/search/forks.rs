@@ -36,7 +36,7 @@ fn fingerprint(reach: Reach<'_>, block: &Block, ordinal: u32) -> Option<(u32, u3
 
 /// Whether two `Block`s of one segment contain different records for the same ordinal. A fork
 /// begins with the same records as the original, but ends with different records. So this function
-/// compares only the last record of the blocks' overlap.
+/// compares only one record: the last one that both blocks contain.
 fn differ(reach: Reach<'_>, one: &Block, other: &Block) -> bool {
     let last = one.ordinals.end.min(other.ordinals.end).saturating_sub(1);
     let overlap = one.ordinals.contains(&last) && other.ordinals.contains(&last);
@@ -70,12 +70,12 @@ pub(crate) fn remove_rivals(reach: Reach<'_>, pieces: &mut Pieces) -> Vec<FileAt
     if has_rivals { pieces.remove_files(|_| true) } else { Vec::new() }
 }
 
-/// Whether the segment `later` and the log have different records at the same offset. `last`
-/// contains the log's last intact records. `base` is the first offset of the segment that contains
-/// `last`.
+/// Compares a segment (`later`) with the log. Returns `true` if they have different records at the
+/// same offset. `last` contains the log's last intact records. Their segment begins at offset
+/// `base`.
 ///
-/// An overlap with identical records is normal, because crash recovery copies the log's last
-/// records into a new segment.
+/// Two segments can contain the same records without a conflict. Crash recovery creates such
+/// duplicates when it copies the log's last records into a new segment.
 pub(crate) fn replaces(reach: Reach<'_>, (base, last): &(u64, Block), later: &Pieces) -> bool {
     let ordinal = last.ordinals.end.saturating_sub(1);
     let offset = base.saturating_add(ordinal.into());
@@ -90,8 +90,8 @@ pub(crate) fn replaces(reach: Reach<'_>, (base, last): &(u64, Block), later: &Pi
 /// the original store, which is one of the files in `others`.
 ///
 /// A file counts as the original if three conditions hold. First, its record count and length match
-/// the MANIFEST exactly. Second, the log's current store has no gaps. Third, the two files differ
-/// in the total size of their first n records. Here, n is the record count of the current store.
+/// the MANIFEST exactly. Second, the log's current store has no gaps. Third, the current store's
+/// last record ends at a different position in that file.
 pub(crate) fn original(
     reach: Reach<'_>,
     store: &Lacking,
@@ -115,8 +115,8 @@ pub(crate) fn original(
 }
 
 /// Compares the log's last record with the record at the same offset in each file. Returns the
-/// files in which the record differs. The function also checks the files of other segments, because
-/// crash recovery can move a record to a new segment.
+/// files in which the record differs. Crash recovery can move a record to a new segment. So the
+/// files of other segments are checked too.
 pub(crate) fn with_other_last_record(
     reach: Reach<'_>,
     (base, last): &(u64, Block),

@@ -34,8 +34,8 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    /// Returns two smaller gaps: the start and the end of this gap, each `EDGE_BYTES` long. A gap
-    /// of at most `2 * EDGE_BYTES` bytes is returned whole.
+    /// Returns the first and the last `EDGE_BYTES` bytes of this gap, as two new gaps. A gap of at
+    /// most `2 * EDGE_BYTES` bytes is returned whole.
     pub(crate) fn edges(self) -> Vec<Gap> {
         let Range { start, end } = self.bytes;
         if end - start <= 2 * EDGE_BYTES {
@@ -94,8 +94,8 @@ pub(crate) struct Fragments {
 }
 
 impl Fragments {
-    /// Reads the gaps that are most likely to contain missing frames (see `Gap::rank`). Skips gaps
-    /// that are unreadable or contain only zeros.
+    /// A gap can contain fragments of missing frames. This function reads the most promising gaps
+    /// (see `Gap::rank`). Skips gaps that are unreadable or contain only zeros.
     pub(crate) fn read(reach: Reach<'_>, mut gaps: Vec<Gap>) -> Fragments {
         gaps.sort_by_cached_key(Gap::rank);
         let mut total = 0;
@@ -180,7 +180,8 @@ impl Fragments {
         bytes
     }
 
-    /// Converts `cursor` to a file position. A negative position wraps around to a large `u64`.
+    /// Converts `cursor` to a file position. If `cursor` points before the start of the file, the
+    /// result wraps around to a large `u64`.
     pub(crate) fn position(&self, cursor: Cursor) -> u64 {
         let start = self.all.get(cursor.fragment).map_or(0, |it| it.gap.bytes.start);
         start.wrapping_add_signed(cursor.at as i64)

@@ -2,7 +2,7 @@
 //! the file name or the position in the file.
 //!
 //! The search reads each file once. It keeps only the positions of the records, not their bytes.
-//! One [`Block`] describes any number of consecutive frames.
+//! A sequence of consecutive frames needs only one [`Block`].
 //!
 //! The search ignores records of other logs, because their checksums are invalid for this log.
 
@@ -30,7 +30,7 @@ use crate::segment::store::{FIRST_FRAME, FileSource};
 const MOST_PIECES: usize = 1 << 18;
 /// The search lists at most this many skipped files.
 const MOST_SKIPPED: usize = 10_000;
-/// The search lists at most this many logs.
+/// The search can find files of several logs. It lists at most this many of those logs.
 pub(crate) const MOST_LOGS: usize = 16;
 /// The search ignores segment ids that are too high to be real. The limit is the log's last id plus
 /// this number.
@@ -76,7 +76,7 @@ impl Pieces {
         self.blocks.len() + self.heads.len() + self.bases.len()
     }
 
-    /// Removes every search result for which `is_kept(epoch)` is `false`. Returns the files in
+    /// Filters the search results by epoch, with the predicate `is_kept`. Returns the files in
     /// which the removed frames were found.
     pub(crate) fn keep_epochs(&mut self, is_kept: impl Fn(u64) -> bool) -> Vec<FileAt> {
         self.bases.retain(|(_, base)| is_kept(base.epoch));
@@ -84,8 +84,8 @@ impl Pieces {
         others.map(|block| block.file).collect()
     }
 
-    /// Removes a file's search results if `is_removed(file)` returns `true`. Returns the files in
-    /// which the removed frames were found.
+    /// If `is_removed(file)` is `true`, discards everything that the search found in that file.
+    /// Returns the files in which the removed frames were found.
     pub(crate) fn remove_files(&mut self, is_removed: impl Fn(&FileAt) -> bool) -> Vec<FileAt> {
         self.heads.retain(|(file, _)| !is_removed(file));
         self.bases.retain(|(file, _)| !is_removed(file));
@@ -103,20 +103,20 @@ impl Pieces {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Found {
     pub(crate) pieces: BTreeMap<u64, Pieces>,
-    /// Files from a fork of this log. A fork is a copy of the log to which someone has appended
-    /// different records.
+    /// Files from a fork of this log. A fork is a copy of the log that later received different
+    /// records.
     pub(crate) forks: BTreeSet<FileAt>,
     pub(crate) skipped: BTreeSet<Skipped>,
     /// Whether the search dropped results because of `MOST_PIECES`.
     pub(crate) is_cut: bool,
     pub(crate) gaps: Vec<Gap>,
-    /// Other logs that the search found in this log's directory. Maps each uuid to a file that
-    /// contains a store of that log.
+    /// Other logs that the search found in this log's directory. Maps each log's uuid to a file
+    /// with one of its stores.
     pub(crate) other_logs: BTreeMap<[u8; 16], FileAt>,
     /// The location of this log's MANIFEST inside an archive or a disk image, as `(file,
     /// position)`.
     pub(crate) manifest: Option<(FileAt, u64)>,
-    /// The number of results in `pieces`.
+    /// The total number of blocks, heads, and base sectors in `pieces`.
     count: usize,
 }
 
@@ -143,11 +143,11 @@ impl Found {
 /// Maps each scanned store file to its intact frames. The search skips these frames.
 pub(crate) type Scanned<'a> = BTreeMap<FileAt, &'a [Run]>;
 
-/// Searches for parts of the log's stores. The search normally ignores isolated frames, but accepts
-/// them for the stores in `lacking`.
+/// Searches for parts of the log's stores. The search accepts an isolated frame only if its store
+/// is in the list `lacking`.
 pub(crate) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_>, state: &State) -> Found {
-    /// The number of files per batch. All results of a batch must fit in memory, because the search
-    /// enforces `MOST_PIECES` only at the end of each batch.
+    /// The number of files per batch. The search keeps all results of a batch in memory. It applies
+    /// the limit `MOST_PIECES` only after each batch.
     const BATCH: usize = 64;
     let ids = lacking.iter().map(|store| (store.seed.value(), store.id)).collect();
     let seeker = Seeker { reach, wanted: wanted(lacking), ids, state };
@@ -186,8 +186,8 @@ impl Seeker<'_> {
         found
     }
 
-    /// Adds the frames of one file to `found`. For a compressed or encoded file, returns the name
-    /// of the format.
+    /// Adds the frames of one file to `found`. If the file is compressed or encoded, the returned
+    /// `Obstacle` names its format.
     fn read(&self, at: &FileAt, intact: &[Run], found: &mut Found) -> io::Result<Option<Obstacle>> {
         let file = self.reach.open(at)?;
         let source = FileSource { file: file.as_ref(), length: file.length()? };
@@ -262,7 +262,8 @@ impl Seeker<'_> {
     }
 }
 
-/// Returns the parts of `rest` that are outside `runs`. The runs must be sorted by position.
+/// Subtracts the byte ranges of `runs` from the gap `rest`. Returns the remaining gaps. The runs
+/// must be sorted by position.
 fn between<'a>(mut rest: Gap, runs: impl Iterator<Item = &'a Run>) -> Vec<Gap> {
     let mut gaps = Vec::new();
     for run in runs.filter(|run| !run.positions.is_empty()) {

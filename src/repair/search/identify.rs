@@ -79,8 +79,8 @@ impl Known {
             known.entries_in = None;
         }
         let mut known = looker.without_manifest(&strays, known)?;
-        // Check whether this directory has no stores, but one of its subdirectories contains a log.
-        // In that case, the caller probably passed the log's parent directory by mistake.
+        // This directory may have no stores, while a subdirectory contains a log. In that case, the
+        // caller probably passed the log's parent directory by mistake.
         let is_parent = listing.stores.is_empty() && strays.stores.iter().any(|stray| stray.is_in_log);
         if known.uuid.is_none() && !is_parent {
             known.uuid = Traces::of(reach).uuid();
@@ -221,7 +221,7 @@ fn identity(
         let found = sectors(disk, directory, *id, Seed::of_segment(&[0; 16], *id))?;
         if let Some(head) = found.head().copied().or_else(|| head_of_text_copy(disk, directory, *id)) {
             // Each store votes for the uuid in its head. A store with the correct file name gets
-            // extra weight. The extra weight breaks ties between uuids.
+            // extra weight. This weight decides the result if two uuids have equally many stores.
             *votes.entry(head.uuid).or_default() += if head.id == *id { 3 } else { 2 };
         }
     }

@@ -54,7 +54,7 @@ pub(crate) fn lacking(findings: &Findings, state: &State, may_be_outdated: bool)
 }
 
 impl Lacking {
-    /// Describes a missing store when only its id is known.
+    /// Creates the description of a missing store. Only the store's id is known.
     pub(crate) fn unknown(id: u64, seed: Seed) -> Lacking {
         Lacking {
             id,
@@ -123,8 +123,8 @@ fn look(
     let is_open =
         (segment.state.seal.is_none() || ends_backup) && (state.closed.is_none() || may_be_outdated);
     if (is_open && (is_gone || may_go_on || !missing.is_empty())) || (is_gone && base.is_none()) {
-        // The store's record count is unknown, so also search for every ordinal after the last
-        // known record.
+        // The store's record count is unknown, so also search for records beyond the last known
+        // one.
         let from = runs.last().map_or(0, |run| run.ordinals.end).max(certain);
         missing.push(from..u32::MAX);
     }

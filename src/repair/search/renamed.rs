@@ -1,8 +1,9 @@
 //! Finds stores that have the wrong segment id in their file name.
 //!
-//! Checksums depend on the segment id, so they prove which segment a file contains. If the store's
-//! head is intact, the checksum of the base sector is enough proof. Otherwise, this module checks
-//! the frames. A misnamed file is ignored if its segment also has a correctly named store.
+//! Checksums depend on the segment id, so they prove which segment a file contains. This module
+//! reads the id from the store's head, and verifies it with the base sector's checksum. If that
+//! fails, it uses the checksums of the frames. If a segment already has a correctly named store,
+//! misnamed copies are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -22,8 +23,8 @@ const LOOK_BYTES: u64 = 1 << 20;
 const MOST_TRIES: usize = 4096;
 
 /// Finds stores that have the wrong segment id in their file name. `uuid` identifies the log, and
-/// `ids` lists its known segments. Returns the misnamed stores, and the real segment ids of all
-/// stores.
+/// `ids` lists its known segments. Returns the misnamed stores. Also returns the ids of all
+/// segments that were found.
 pub(crate) fn find(
     disk: &dyn Disk,
     directory: &Path,

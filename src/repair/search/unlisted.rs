@@ -15,9 +15,9 @@ use crate::manifest::State;
 use crate::recovery::Findings;
 use crate::repair::files::places::FileAt;
 
-/// A segment without a head sector is accepted only if its id is within ±`NEAR` of a known id. The
-/// id is computed from the checksum seed of the frames. For frames from another log, the computed
-/// id is random and far from the known ids.
+/// If a segment has no head sector, its id is computed from the checksum seed. That id must differ
+/// from a known id by at most `NEAR`. For frames from another log, the computed id is random and
+/// far from the known ids.
 const NEAR: u64 = 16;
 
 /// Segments that the search found, but that are not in the MANIFEST.
@@ -44,8 +44,8 @@ pub(crate) fn choose(
     let known: BTreeSet<u64> = with_head.chain(state.segments.keys()).copied().collect();
     let mut unlisted = Unlisted::default();
     let is_unlisted = |id: u64| !state.segments.contains_key(&id) && (is_rebuilt || id > state.last_id);
-    // Visit the highest id first, because each segment is checked against the first offset of its
-    // successor.
+    // Visit the highest id first. To check a segment, the loop must know where the next segment
+    // starts.
     for (&id, pieces) in found.pieces.iter_mut().rev().filter(|(id, _)| is_unlisted(**id)) {
         if known.range(id.saturating_sub(NEAR)..=id.saturating_add(NEAR)).next().is_none() {
             continue;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use crate::format::names;
 use crate::repair::files::places::FileAt;
 
-/// The maximum number of forks to report. The same limit applies to files whose records have
-/// unknown offsets.
+/// The maximum number of forks to report. The report also lists at most this many files with
+/// unknown record offsets.
 const MOST: usize = 5;
 
 /// A copy of the log that has different records at the same offsets.
@@ -35,7 +35,8 @@ impl Fork {
     }
 }
 
-/// Groups the store files of a fork by their directory. Ignores the files in `repair/`.
+/// Returns the forks (diverged copies of the log) in `files`. All stores in one directory count as
+/// one fork. Ignores the files in `repair/`.
 pub(crate) fn forks(directory: &Path, files: &BTreeSet<FileAt>) -> Vec<Fork> {
     let fork = |file: &FileAt| {
         let is_store = file.path().extension().is_some_and(|extension| extension == "store");
@@ -67,9 +68,9 @@ pub(crate) fn unplaced<'a>(directory: &Path, files: impl Iterator<Item = &'a Fil
     files.take(MOST).map(describe).collect()
 }
 
-/// Returns a message if the search found possible copies of lost records. An offset can occur in
-/// two segments, for example because crash recovery copies records. The repair does not use these
-/// search results, because they may be outdated.
+/// Returns a message if the search found possible copies of lost records. For example, crash
+/// recovery can leave a second copy of a record in another segment. The repair does not use these
+/// copies, because they may be outdated.
 pub(crate) fn substitutes(
     directory: &Path,
     seen: &[(Range<u64>, FileAt)],

@@ -1,6 +1,6 @@
-//! Finds the uuid of a log when the MANIFEST and all store heads are damaged or missing. This
-//! module searches other files, such as archives and disk images, because they may contain a
-//! missing store.
+//! Finds the uuid of a log when the MANIFEST and all store heads are damaged or missing. An
+//! archive, a disk image, or another file may still contain one of the stores. So this module
+//! searches those files for the uuid.
 //!
 //! Invariant: if the files belong to several logs, this module does not choose a uuid.
 
@@ -21,7 +21,7 @@ use crate::segment::store::FileSource;
 pub struct Traces {
     /// A file that contains parts of a log.
     pub file: Option<PathBuf>,
-    /// The uuid of each log, and its highest segment id.
+    /// Maps each log's uuid to the log's highest segment id.
     logs: BTreeMap<[u8; 16], u64>,
     /// The checksum seeds of the frames that were found. The seeds come only from files named
     /// `<id>.store`.

@@ -28,19 +28,19 @@ const BLOCK: usize = super::BLOCK_RECORDS as usize;
 
 /// The index of a segment that is being written.
 ///
-/// Readers need no lock, because growing the index never moves existing entries in memory.
+/// Readers need no lock, because existing entries never move in memory.
 ///
 /// A new entry becomes visible when the writer increases `count`. The entry is complete before it
-/// becomes visible, and never changes afterwards. So a reader finds the position of every record
-/// whose ordinal is below `count`. Only [`MemoryIndex::truncate`] removes entries.
+/// becomes visible, and never changes afterwards. So readers can safely use the first `count`
+/// entries. Only [`MemoryIndex::truncate`] removes entries.
 #[derive(Debug)]
 pub(crate) struct MemoryIndex {
     /// The unit (position divided by 8) of the first record in the segment.
     first: AtomicU32,
     /// The distance between the starts of consecutive frames, in 8-byte units (modulo 2^32).
     stride: AtomicU32,
-    /// The number of records that use the fixed encoding (`first` and `stride`). The next records
-    /// are indexed in `blocks`.
+    /// The number of records that use the fixed encoding (`first` and `stride`). The records after
+    /// them are indexed in `blocks`.
     fixed: AtomicU32,
     blocks: Chunks<Block, BLOCK>,
     /// The number of records in `blocks`. All later records are in `wide`.
@@ -53,9 +53,9 @@ pub(crate) struct MemoryIndex {
 /// The units of 64 consecutive records.
 #[derive(Debug)]
 struct Block {
-    /// The unit (position divided by 8) of the first record in the block.
+    /// The position of the block's first record, divided by 8.
     base: AtomicU32,
-    /// For each record, its unit minus `base`.
+    /// The distance of each record from `base`, in 8-byte units.
     above: [AtomicU16; BLOCK],
 }
 
@@ -85,7 +85,8 @@ impl MemoryIndex {
         }
     }
 
-    /// Whether `push` will accept `records` more frames, which lie in `positions`.
+    /// Whether the index has room for new frames. `records` is the number of frames, and
+    /// `positions` is their byte range.
     #[inline]
     pub(crate) fn has_room(&self, positions: std::ops::Range<u64>, records: usize) -> bool {
         let count = u64::from(self.count.load(Ordering::Relaxed)) + records as u64;

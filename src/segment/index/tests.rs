@@ -62,8 +62,8 @@ fn round_trip(positions: &[u64], store_length: u64) -> Form {
     header.form
 }
 
-/// Returns the positions of frames with the given `lengths`, which are in units of 8 bytes. The
-/// first frame is at byte 1024.
+/// Computes frame positions from frame lengths. The `lengths` are in units of 8 bytes. The first
+/// frame is at byte 1024.
 fn positions_of(lengths: &[u64]) -> (Vec<u64>, u64) {
     let mut end = 1024;
     let positions = lengths
@@ -100,7 +100,8 @@ fn the_smallest_form_is_chosen() {
     assert_eq!(round_trip(&positions, 1 << 20), Form::Blocked);
     positions[63] += 8;
     assert_eq!(round_trip(&positions, 1 << 20), Form::Wide);
-    // The limit of 65535 units applies only within a block, not between blocks.
+    // Positions in the same block may differ by at most 65535 * 8 bytes. Between blocks, there is
+    // no such limit.
     positions[63] = 1024 + 64 * 8;
     positions.push((1 << 35) - 8);
     assert_eq!(round_trip(&positions, 1 << 35), Form::Blocked);
@@ -203,8 +204,8 @@ fn an_invalid_header_with_a_correct_checksum_is_rejected() {
         let file = patched(&fixed, at, bytes);
         assert_eq!(IndexHeader::parse(&file), Err(IndexDefect::Contradiction), "{at}: {bytes:?}");
     }
-    // This header claims `u32::MAX` records with a stride of two units. The last record's position,
-    // in 8-byte units, would not fit into 32 bits.
+    // This header claims `u32::MAX` records of 16 bytes each. The last record's position is then
+    // too large for an index.
     let file = patched(&patched(&fixed, 28, &[255; 4]), 32, &[255; 8]);
     assert_eq!(IndexHeader::parse(&file), Err(IndexDefect::Contradiction));
 }

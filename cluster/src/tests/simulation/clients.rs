@@ -89,7 +89,7 @@ async fn look(log: ReplicatedLog, history: Arc<History>, node: usize) {
         if let Ok(position) = log.position().await {
             history.pass_on(position, last);
         }
-        // Call `catch_up` with a position from another client, which may run on another node.
+        // Call `catch_up` with a position from another client. That client may be on another node.
         // Afterwards, check that this node has everything that the other client has seen.
         if let Some((position, seen)) = history.passed_on()
             && log.catch_up(position).await.is_ok()
@@ -114,7 +114,7 @@ async fn follow(log: ReplicatedLog, history: Arc<History>, node: usize) {
     }
 }
 
-/// Advances a consumer's position. The clients on all nodes compete for the same consumer.
+/// Advances a consumer's position. The clients on all nodes update this position concurrently.
 async fn consume(log: ReplicatedLog, history: Arc<History>) {
     let consumer = log.consumer("billing");
     loop {
@@ -133,7 +133,7 @@ async fn consume(log: ReplicatedLog, history: Arc<History>) {
     }
 }
 
-/// At random intervals, truncates records that a client has already read.
+/// At random intervals, removes records that a client has already read.
 pub(super) async fn truncate(log: ReplicatedLog, history: Arc<History>) {
     loop {
         sleep(between(200, 2000)).await;

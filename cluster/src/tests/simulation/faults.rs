@@ -20,7 +20,7 @@ pub(super) enum Fault {
     TornWrite,
     /// A process is killed.
     Kill,
-    /// A process shuts down, and transfers its leadership.
+    /// A process transfers its leadership to another node, and then shuts down.
     Shutdown,
     /// A process is paused, and continues later. After the pause, the process sees a forward jump
     /// of the clock.
@@ -123,8 +123,8 @@ impl World {
                 disk.set_capacity(Some(disk.used_bytes() + random() % (64 << 10)));
                 sleep(between(500, 3000)).await;
             }
-            // At least one node is not a voter yet. Destroying a disk now could leave the data on
-            // only a minority of the nodes. Simulate a power cut instead.
+            // Not all nodes are Raft voters yet. Destroying a disk now could leave the data on only
+            // a minority of the nodes. Simulate a power cut instead.
             LostDisk | Leave if !self.all_vote() => self.crash(id, true),
             LostDisk => self.replace_disk(id),
             Leave => {

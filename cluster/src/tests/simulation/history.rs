@@ -131,7 +131,8 @@ impl History {
         }
     }
 
-    /// Stores a position token for other clients. The caller has seen all records below `end`.
+    /// Saves `position`, so that other clients can pass it to `catch_up`. The caller has seen all
+    /// records below `end`.
     pub(super) fn pass_on(&self, position: Position, end: u64) {
         self.state().passed_on = Some((position, end));
     }
@@ -215,7 +216,7 @@ impl History {
     }
 }
 
-/// Returns the offset of each record below `end`. Fails if an offset has no record, or if a record
+/// Maps each record in `0..end` to its offset. Fails if an offset has no record, or if a record
 /// exists twice.
 fn offsets(log: &BTreeMap<u64, String>, end: u64) -> Result<BTreeMap<&str, u64>, String> {
     let mut offsets = BTreeMap::new();

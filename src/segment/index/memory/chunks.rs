@@ -15,12 +15,12 @@ pub(super) const CHUNKS: usize = 89;
 /// Returns which chunk contains a record, and the record's index in that chunk.
 #[inline]
 pub(super) fn place_of(record: u32) -> (usize, usize) {
-    // Increase `record` by the total capacity of the first four chunks. In the sum, the highest set
-    // bit and the two bits below it identify the chunk.
+    // `number` is `record` plus the total capacity of the first four chunks. The highest set bit of
+    // `number` determines the chunk size.
     let number = u64::from(record) + (1 << (FIRST_CHUNK_BITS + CHUNKS_OF_A_LENGTH_BITS));
     let bits = number.ilog2() - CHUNKS_OF_A_LENGTH_BITS;
-    // There are four chunks of each size. The two bits below the highest set bit of `number` select
-    // one of the four.
+    // There are four chunks of each size. In `number`, the leading 1 bit selects the size. The next
+    // two bits select the chunk.
     let doublings = u64::from(bits - FIRST_CHUNK_BITS);
     let chunk = (doublings << CHUNKS_OF_A_LENGTH_BITS) + (number >> bits) - (1 << CHUNKS_OF_A_LENGTH_BITS);
     let place = number & ((1 << bits) - 1);

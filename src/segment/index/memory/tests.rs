@@ -105,8 +105,8 @@ fn push_rejects_invalid_positions() {
 #[test]
 fn blocks_end_at_the_first_record_that_does_not_fit() {
     // The first two records use the fixed encoding. The next 200 use the narrow encoding. The last
-    // record is 65,535 units from the start of its block. The narrow encoding allows no larger
-    // distance.
+    // record is 65,535 units from the start of its block. This distance is the maximum for the
+    // narrow encoding.
     let mut positions = regular(128, 4, 2);
     positions.extend(regular(200, 3, 192));
     positions.extend(regular(2000, 3, 7));
@@ -252,8 +252,8 @@ fn truncation_does_not_affect_readers_of_earlier_entries() {
             });
         }
         for round in 0..20_000 {
-            // The index switches from the narrow to the wide encoding. Vary the ordinal where the
-            // switch happens.
+            // The index switches from the narrow to the wide encoding. The switch happens at
+            // different ordinals, depending on `round`.
             for ordinal in KEPT..KEPT + round % 5 {
                 index.push(at(128 + 4 * ordinal)).unwrap();
             }
