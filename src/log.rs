@@ -167,8 +167,9 @@ impl Log {
     /// Reads the record at `offset`.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if no visible record has this offset. By default, only durable records
-    /// are visible. Other errors are [`Error::Damaged`], [`Error::Lost`], and [`Error::Io`].
+    /// Returns [`Error::OutOfRange`] if no visible record has this offset. By default, only durable
+    /// records are visible. Other errors are [`Error::Damaged`], [`Error::Lost`], and
+    /// [`Error::Io`].
     #[inline]
     pub fn read(&self, offset: u64) -> Result<Record> {
         let payload = self.core()?.read(offset)?;
@@ -204,7 +205,7 @@ impl Log {
     /// new records automatically, so it does not need `refresh`.
     ///
     /// # Errors
-    /// [`Error::Damaged`], [`Error::Io`].
+    /// Returns [`Error::Damaged`], [`Error::Io`].
     pub fn refresh(&self) -> Result<()> {
         self.core()?.refresh()
     }
@@ -258,8 +259,8 @@ impl Log {
     /// its position. On a read-only log, you can read the position, but not change it.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] if the name is empty. [`Error::TooLarge`] if the name has more than
-    /// 200 bytes.
+    /// Returns [`Error::InvalidOption`] if the name is empty. [`Error::TooLarge`] if the name has
+    /// more than 200 bytes.
     pub fn consumer(&self, name: &str) -> Result<Consumer> {
         Consumer::new(self.handle.core.clone(), name)
     }
@@ -286,8 +287,8 @@ impl Log {
     /// files are deleted immediately instead.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if `offset` is beyond the end of the log. To restart the log at an
-    /// offset beyond its end, use [`Log::reset_to`]. [`Error::HeldBack`] if `Consumer::hold`
+    /// Returns [`Error::OutOfRange`] if `offset` is beyond the end of the log. To restart the log
+    /// at an offset beyond its end, use [`Log::reset_to`]. [`Error::HeldBack`] if `Consumer::hold`
     /// protects the records. Other errors are [`Error::Poisoned`], [`Error::NoSpace`],
     /// [`Error::Io`], [`Error::Closed`], and [`Error::ReadOnly`].
     pub fn truncate_front(&self, offset: u64) -> Result<()> {
@@ -328,7 +329,7 @@ impl Log {
     /// get [`Error::Truncated`].
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if `end` is before the first record. For other errors, see
+    /// Returns [`Error::OutOfRange`] if `end` is before the first record. For other errors, see
     /// [`Log::truncate_front`].
     pub fn truncate_back(&self, end: u64) -> Result<()> {
         self.change(Change::truncate_back(end))
@@ -338,8 +339,8 @@ impl Log {
     /// returns.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] if `offset` is above [`MAX_OFFSET`](crate::MAX_OFFSET). For other
-    /// errors, see [`Log::truncate_front`].
+    /// Returns [`Error::InvalidOption`] if `offset` is above [`MAX_OFFSET`](crate::MAX_OFFSET). For
+    /// other errors, see [`Log::truncate_front`].
     pub fn reset_to(&self, offset: u64) -> Result<()> {
         self.change(Change::reset_to(offset))
     }
@@ -447,10 +448,10 @@ impl Log {
     /// ```
     ///
     /// # Errors
-    /// [`Error::BackupRefused`] if the directory contains anything other than a backup of this log.
-    /// [`Error::NoSpace`] if a disk is full. The path in that error shows which disk is full. Other
-    /// errors are [`Error::Damaged`], [`Error::Locked`], [`Error::Poisoned`], [`Error::Closed`],
-    /// and [`Error::Io`].
+    /// Returns [`Error::BackupRefused`] if the directory contains anything other than a backup of
+    /// this log. [`Error::NoSpace`] if a disk is full. The path in that error shows which disk is
+    /// full. Other errors are [`Error::Damaged`], [`Error::Locked`], [`Error::Poisoned`],
+    /// [`Error::Closed`], and [`Error::Io`].
     pub fn backup_to(&self, directory: impl AsRef<Path>) -> Result<Backup> {
         self.backup_with(directory, None, |_, _| {})
     }
@@ -556,7 +557,7 @@ impl Options {
     /// contains none.
     ///
     /// # Errors
-    /// [`Error::Locked`], [`Error::Damaged`] (see [`DamagePolicy`](crate::DamagePolicy)),
+    /// Returns [`Error::Locked`], [`Error::Damaged`] (see [`DamagePolicy`](crate::DamagePolicy)),
     /// [`Error::NoSpace`], [`Error::InvalidOption`], [`Error::UnsupportedVersion`], [`Error::Io`].
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Log> {
         self.check()?;
@@ -572,8 +573,8 @@ impl Options {
     /// media. Readers see only records that are known to be durable.
     ///
     /// # Errors
-    /// [`Error::NoLog`], [`Error::Damaged`], [`Error::Busy`], [`Error::UnsupportedVersion`],
-    /// [`Error::Io`].
+    /// Returns [`Error::NoLog`], [`Error::Damaged`], [`Error::Busy`],
+    /// [`Error::UnsupportedVersion`], [`Error::Io`].
     pub fn open_read_only(self, directory: impl AsRef<Path>) -> Result<Log> {
         self.check()?;
         Log::serve(open::open_read_only(&self, directory.as_ref())?, self.disk_to_use())

@@ -71,7 +71,7 @@ impl Position {
     /// Reads a position from bytes.
     ///
     /// # Errors
-    /// [`InvalidPosition`] if the length is not 32 bytes.
+    /// Returns [`InvalidPosition`] if the length is not 32 bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Position, InvalidPosition> {
         let parts = bytes.split_first_chunk::<16>().and_then(|(uuid, rest)| {
             let (epoch, offset) = rest.split_first_chunk::<8>()?;

@@ -100,7 +100,7 @@ impl Config {
     /// node.
     ///
     /// # Errors
-    /// [`Error::Config`] if an argument is invalid.
+    /// Returns [`Error::Config`] if an argument is invalid.
     pub fn tls(
         mut self,
         authority: impl AsRef<[u8]>,

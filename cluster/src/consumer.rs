@@ -30,7 +30,7 @@ impl Consumer {
     /// before the first commit.
     ///
     /// # Errors
-    /// [`Error::TimedOut`] if no leader answers.
+    /// Returns [`Error::TimedOut`] if no leader answers.
     pub async fn position(&self) -> Result<Option<u64>> {
         let (group, _) = self.log.up_to_date().await?;
         let position = group.applied.state().consumers.get(&self.name).copied();

@@ -75,7 +75,8 @@ struct Cli {
     /// When to use colours. `auto` uses colours on a terminal, unless NO_COLOR is set.
     #[arg(long, global = true, value_enum, default_value_t = Colour::Auto, value_name = "WHEN")]
     color: Colour,
-    /// Prints only damage and errors. Does not hide the output of `stat`, `dump` or --json.
+    /// Prints only damage and errors. Has no effect on JSON, or on the data that `stat` and `dump`
+    /// print.
     #[arg(long, short, global = true)]
     quiet: bool,
     #[command(subcommand)]

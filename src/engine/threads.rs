@@ -236,8 +236,8 @@ impl State {
         self.last_number
     }
 
-    /// If the supervisor will not wake up by `deadline`, returns its thread. The caller must wake
-    /// that thread.
+    /// Returns the supervisor's thread if the supervisor would sleep past `deadline`. The caller
+    /// must wake that thread.
     fn supervisor_by(&self, deadline: Instant) -> Option<Thread> {
         // In shuttle tests, always wake the supervisor, because timeouts never fire there.
         let is_late = EXPLORED || self.next_look.is_none_or(|look| look > deadline);

@@ -19,7 +19,7 @@ pub(crate) struct WriteStage {
     pub(crate) written_groups: Vec<Arc<Group>>,
     /// The number of bytes that were written since the last sync began.
     pub(crate) unsynced_bytes: u64,
-    /// The number of bytes that the running sync makes durable.
+    /// The number of bytes that are being synced now.
     pub(crate) syncing_bytes: u64,
     /// The store, position, and ordinal of the next frame. The log can write a mark there.
     pub(crate) mark_place: Option<(Arc<Store>, u64, u32)>,

@@ -155,9 +155,9 @@ impl Truncations {
         ends.retain(|(_, before)| *before < end);
         ends.push((epoch, end));
         if ends.len() > MOST_REMEMBERED {
-            // Merge the first two entries into one. Keep the higher sequence number and the lower
-            // offset, so that every affected reader still detects a truncation. The drawback is
-            // that an unaffected reader may get a `Truncated` error too.
+            // Merge the first two entries into one. Keep the higher `epoch` and the lower `end`, so
+            // that no reader misses a truncation. The drawback is that an unaffected reader may get
+            // a `Truncated` error too.
             let lowest = ends.remove(0);
             if let Some(next) = ends.first_mut() {
                 next.1 = lowest.1;

@@ -19,7 +19,7 @@ impl Log {
     /// returns.
     ///
     /// # Errors
-    /// [`Error::TooLarge`], [`Error::Poisoned`], [`Error::Closed`], [`Error::ReadOnly`],
+    /// Returns [`Error::TooLarge`], [`Error::Poisoned`], [`Error::Closed`], [`Error::ReadOnly`],
     /// [`Error::Io`]. [`Error::NoSpace`] means that nothing was appended. You can free some disk
     /// space and retry.
     pub fn append(&self, record: impl AsRef<[u8]>) -> Result<u64> {
@@ -46,8 +46,8 @@ impl Log {
     /// Appends records only if the log's next offset is `expected`.
     ///
     /// # Errors
-    /// [`Error::UnexpectedOffset`] if the log's next offset is not `expected`. For other errors,
-    /// see [`Log::append`].
+    /// Returns [`Error::UnexpectedOffset`] if the log's next offset is not `expected`. For other
+    /// errors, see [`Log::append`].
     pub fn append_at<I, R>(&self, expected: u64, records: I) -> Result<Range<u64>>
     where
         I: IntoIterator<Item = R>,
@@ -116,7 +116,8 @@ impl Log {
     /// Submits one record, but only if the log can accept it immediately.
     ///
     /// # Errors
-    /// [`Error::WouldBlock`] if the call would have to wait. For other errors, see [`Log::append`].
+    /// Returns [`Error::WouldBlock`] if the call would have to wait. For other errors, see
+    /// [`Log::append`].
     pub fn try_submit(&self, record: impl AsRef<[u8]>) -> Result<Ticket> {
         self.try_submit_batch([record])
     }

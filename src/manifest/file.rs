@@ -207,7 +207,7 @@ fn damage(directory: &Path, position: Option<u64>, what: String, proof: Option<S
 /// Checks the bytes of a MANIFEST.
 ///
 /// # Errors
-/// [`Error::UnsupportedVersion`] if a newer version of Stonelog wrote the file.
+/// Returns [`Error::UnsupportedVersion`] if a newer version of Stonelog wrote the file.
 pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     let damaged = |position, what: &str, proof| {
         Ok(Reading::Damaged(damage(directory, position, what.to_string(), proof)))

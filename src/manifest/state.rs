@@ -165,7 +165,7 @@ impl State {
     /// Applies all edits of a file.
     ///
     /// # Errors
-    /// [`Contradiction`] if an edit contradicts the edits before it.
+    /// Returns [`Contradiction`] if an edit contradicts the edits before it.
     pub fn fold(edits: impl IntoIterator<Item = Edit>) -> Result<State, Contradiction> {
         let mut edits = edits.into_iter().zip(0u64..);
         let first = edits.next().map(|(edit, _)| edit);

@@ -110,8 +110,8 @@ impl Plan {
 /// missing, set `end` to 7, the first offset after the gap.
 ///
 /// # Errors
-/// [`Error::RepairRefused`] if there is no log, or if `end` is not a possible end offset for this
-/// log. [`Error::Damaged`] if the files contradict each other.
+/// Returns [`Error::RepairRefused`] if there is no log, or if `end` is not a possible end offset
+/// for this log. [`Error::Damaged`] if the files contradict each other.
 pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
     let plan = plan_for(survey, end, survey.open_end)?;
     let verdict = survey.findings.assessment.as_ref().map(|assessment| assessment.verdict);

@@ -9,8 +9,8 @@ use crate::format::frame::HEADER_LENGTH;
 const LANES: usize = 32;
 
 /// Returns the number of leading bytes that the search can skip. A frame is a candidate only if the
-/// top byte of its ordinal is below `limit`. The top byte of its lag must also be below `limit`,
-/// unless the lag is unknown.
+/// top byte of its ordinal is below `limit`. If the frame's `lag` field has a known value, its top
+/// byte must also be below `limit`.
 pub(super) fn skippable(bytes: &[u8], limit: u8) -> usize {
     let mut skipped = 0;
     while let Some(chunk) = bytes.get(skipped..).and_then(<[u8]>::first_chunk::<{ LANES + HEADER_LENGTH }>) {

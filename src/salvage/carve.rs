@@ -316,7 +316,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         // A header is suspicious if two fields are huge: `length`, and either `ordinal` or `lag`.
         // Huge values are typical of random bytes.
         let is_odd = header.length.min(header.ordinal.max(header.lag.records().unwrap_or(0))) >= 1 << 20;
-        // Distrust lengths of 16 MiB or more in a byte-by-byte search. In a binary file, a
+        // In a byte-by-byte search, a length of 16 MiB or more is suspicious. In a binary file, a
         // misaligned read of a small integer often gives a huge length.
         let longest = if self.step == 1 { 1 << 24 } else { u32::MAX };
         let is_likely = expected || (is_aligned(self.start) && !is_odd && header.length < longest);

@@ -183,7 +183,7 @@ impl Importer {
     /// Sets a named value.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if the value or its name is too large.
+    /// Returns [`Error::TooLarge`] if the value or its name is too large.
     pub fn put_meta(&mut self, key: &str, value: &[u8]) -> Result<()> {
         check_meta_size(key, Some(value))?;
         check_meta_total(&self.state.meta, key, Some(value))?;
@@ -201,9 +201,9 @@ impl Importer {
     /// lost. `ends_batch` must be `false` if the next record belongs to the same batch.
     ///
     /// # Errors
-    /// [`Error::UnexpectedOffset`] if the offsets are not strictly increasing. [`Error::TooLarge`]
-    /// if the record is too large. Both errors reject only this record, and the import can
-    /// continue. After a disk error, the import cannot continue.
+    /// Returns [`Error::UnexpectedOffset`] if the offsets are not strictly increasing.
+    /// [`Error::TooLarge`] if the record is too large. Both errors reject only this record, and the
+    /// import can continue. After a disk error, the import cannot continue.
     pub fn push(&mut self, offset: u64, ends_batch: bool, payload: &[u8]) -> Result<()> {
         if offset < self.next {
             return Err(Error::UnexpectedOffset { expected: offset, next: self.next });
@@ -261,8 +261,8 @@ impl Importer {
     /// `end`. If the records stop before `end`, the remaining offsets are marked as lost.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if the list of lost ranges does not fit into a MANIFEST. All other
-    /// errors are disk errors.
+    /// Returns [`Error::TooLarge`] if the list of lost ranges does not fit into a MANIFEST. All
+    /// other errors are disk errors.
     pub fn finish(mut self, end: u64) -> Result<Imported> {
         self.check_failure()?;
         self.check_end(end)?;

@@ -155,7 +155,7 @@ impl Host {
         }
     }
 
-    /// Whether the node with id `raft` may still be a member of any log, according to the local
+    /// Whether the node with id `raft` might still belong to at least one log. Uses only local
     /// state.
     fn may_be_in_a_log(&self, catalogue: &Catalogue, raft: u64) -> bool {
         let mut logs = catalogue.logs.keys().map(String::as_str).chain([CATALOGUE]);

@@ -171,8 +171,8 @@ impl Group {
     }
 
     /// Returns the Raft read index, for linearizable reads. Every acknowledged record is in an
-    /// entry below that index. Only the leader knows the index. Other nodes return `Err`, with the
-    /// leader's id if they know it.
+    /// entry below that index. Only the leader knows the index. Other nodes return `Err`. The error
+    /// contains the leader's id, if known.
     pub(crate) async fn read_index(&self) -> Result<u64, Option<u64>> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(read.log_id().index().saturating_add(1)),

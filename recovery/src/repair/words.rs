@@ -140,11 +140,13 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
             format!("{records}: the missing part was found in {}, at byte {position}", shown(file.path()))
         }
         How::Reassembled { file, odds } => format!(
-            "{records}: reassembled from fragments, starting in {}. The chance of a mistake is 1 in {odds}",
-            shown(file.path())
+            "{records}: reassembled from fragments, starting in {}. The chance of a mistake is 1 in {}",
+            shown(file.path()),
+            rounded(*odds)
         ),
         How::Corrected { position, odds } => format!(
-            "{records} has one wrong bit, at byte {position} of the store. The repair corrects this bit. The risk of a wrong correction is 1 in {odds}"
+            "{records} has one wrong bit, at byte {position} of the store. The repair corrects this bit. The risk of a wrong correction is 1 in {}",
+            rounded(*odds)
         ),
     }
 }
@@ -156,4 +158,13 @@ pub(super) fn shown(path: &Path) -> String {
 /// Whether any recovered bytes were found outside their original file or position.
 pub(super) fn is_elsewhere(recovered: &Recovered) -> bool {
     matches!(recovered.how, How::Found(..) | How::Joined(..) | How::Moved(_) | How::Reassembled { .. })
+}
+
+/// Shortens a large number, for example to "4.7 million". Rounds down, so that the printed risk is
+/// never too low.
+fn rounded(odds: u64) -> String {
+    match odds / 100_000 {
+        0..10 => odds.to_string(),
+        tenths => format!("{}.{} million", tenths / 10, tenths % 10),
+    }
 }

@@ -4,8 +4,8 @@
 //! The first offset of a segment comes from the MANIFEST, the base sector, or the neighbouring
 //! segments. If that offset is unknown, the segment's records go into a separate log,
 //! `DEST-unplaced`. The MANIFEST says which records were removed from the log. Without a MANIFEST,
-//! a segment ends where a segment with a higher id begins. The report counts every record that the
-//! salvage skips.
+//! segments can overlap. The older segment then ends where the newer one begins. The report counts
+//! every record that the salvage skips.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -188,8 +188,8 @@ impl Faults {
         *self = Self::default();
     }
 
-    /// Counts one call and decides its outcome. If several faults hit the same call, only the
-    /// oldest one applies.
+    /// Counts one disk operation, and decides whether an injected fault affects it. If several
+    /// faults hit the same call, only the oldest one applies.
     pub(super) fn strike(&mut self, operation: Operation, coin: impl FnOnce() -> bool) -> Fate {
         let mut due = None;
         self.armed.retain_mut(|armed| {

@@ -25,8 +25,8 @@ pub(crate) struct PutIn {
     pub(crate) checksum: Option<u32>,
 }
 
-/// The content of the `LOCK` file before the repair. Taking the lock overwrites the file, so the
-/// journal saves the content for an undo.
+/// The content of the `LOCK` file before the repair. A repair overwrites this file. The journal
+/// keeps the old content for `undo`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum OldLock {
     /// LOCK did not exist.

@@ -131,7 +131,7 @@ impl Session {
     /// Locks the log in `directory`.
     ///
     /// # Errors
-    /// [`Error::Locked`] if another program has opened the log for writing.
+    /// Returns [`Error::Locked`] if another program has opened the log for writing.
     /// [`Error::RepairRefused`] if the directory does not exist or contains no log. In the
     /// `RepairRefused` case, no lock file is created.
     pub fn lock(disk: Arc<dyn Disk>, directory: &Path) -> Result<Session> {
@@ -234,8 +234,8 @@ impl Session {
     /// undone too.
     ///
     /// # Errors
-    /// [`Error::RepairRefused`] if there is no repair to undo, or if the log was opened for writing
-    /// after the repair. All other errors are disk errors.
+    /// Returns [`Error::RepairRefused`] if there is no repair to undo, or if the log was opened for
+    /// writing after the repair. All other errors are disk errors.
     pub fn undo(&self) -> Result<Undone> {
         let number = match self.pending()? {
             Some(Pending::Undo { number }) => {

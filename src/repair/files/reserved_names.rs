@@ -16,8 +16,8 @@ use crate::manifest;
 /// Checks that `directory` has no unexpected entry named `LOCK` or `MANIFEST`.
 ///
 /// # Errors
-/// [`Error::RepairRefused`] if `LOCK` or `MANIFEST` is a directory, or if `LOCK` is large or
-/// contains binary data. The error message shows an `mv` command that fixes the problem.
+/// Returns [`Error::RepairRefused`] if `LOCK` or `MANIFEST` is a directory, or if `LOCK` is large
+/// or contains binary data. The error message shows an `mv` command that fixes the problem.
 pub fn refuse_occupied(disk: &dyn Disk, directory: &Path) -> Result<()> {
     // Ignore a failure to list the directory. The caller's next step gets the same error, and
     // reports it.

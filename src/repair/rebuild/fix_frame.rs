@@ -13,9 +13,9 @@ use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{self, PROBE_BYTES, Source, prefix};
 use crate::segment::store::FileSource;
 
-/// The repair corrects a bit only if the risk of a mistake is at most 1 in `LEAST_ODDS`. Mistakes
-/// are possible because damage to several bits can look like one flipped bit. The risk grows with
-/// the frame length.
+/// The repair corrects a flipped bit only if the risk of a mistake is at most 1 in `LEAST_ODDS`.
+/// Mistakes are possible because damage to several bits can look like one flipped bit. The risk
+/// grows with the frame length.
 pub(crate) const LEAST_ODDS: u64 = 10_000;
 /// The blocks of a disk begin at multiples of this number.
 const BLOCK_BYTES: u64 = 512;

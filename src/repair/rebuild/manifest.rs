@@ -377,9 +377,7 @@ pub(crate) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
                 first.base
             ));
         }
-        unknown.push(
-            "if an earlier repair marked records as lost, this plan may report that loss again".to_string(),
-        );
+        unknown.push("this plan may also list old losses from an earlier repair".to_string());
     } else {
         unknown.push(
             "recent changes to named values (key-value pairs set with `put_meta`) may be lost".to_string(),
