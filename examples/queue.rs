@@ -3,9 +3,9 @@
 //!
 //! ```text
 //! cargo run --release --example queue -- DIRECTORY 127.0.0.1:7700
-//! curl -d 'invoice 7' http://127.0.0.1:7700/jobs        answers with the job's number, once it is durable
-//! curl -X POST http://127.0.0.1:7700/take               waits for a job: its number, a space, its bytes
-//! curl -X DELETE http://127.0.0.1:7700/jobs/0           finishes it
+//! curl -d 'invoice 7' http://127.0.0.1:7700/jobs  returns the job's number once the job is durable
+//! curl -X POST http://127.0.0.1:7700/take         waits for a job, and returns "NUMBER BYTES"
+//! curl -X DELETE http://127.0.0.1:7700/jobs/0     finishes job 0
 //! ```
 //! For each new job, the log gets a record `+BYTES`. The offset of this record is the job's number.
 //! When the job is finished, the log gets a record `-NUMBER`. The queue in memory is built from

@@ -180,7 +180,7 @@ pub enum Error {
         position: u64,
     },
 
-    /// Nothing was appended, because too much data is waiting for the disk.
+    /// Nothing was appended, because the call would have to wait for the disk.
     #[error(
         "too much data is waiting for the disk, so nothing was appended. Try again later, or use submit, which waits"
     )]

@@ -205,7 +205,7 @@ impl Log {
     /// new records automatically, so it does not need `refresh`.
     ///
     /// # Errors
-    /// Returns [`Error::Damaged`], [`Error::Io`].
+    /// Returns [`Error::Damaged`] or [`Error::Io`].
     pub fn refresh(&self) -> Result<()> {
         self.core()?.refresh()
     }
@@ -259,8 +259,8 @@ impl Log {
     /// its position. On a read-only log, you can read the position, but not change it.
     ///
     /// # Errors
-    /// Returns [`Error::InvalidOption`] if the name is empty. [`Error::TooLarge`] if the name has
-    /// more than 200 bytes.
+    /// Returns [`Error::InvalidOption`] if the name is empty. Returns [`Error::TooLarge`] if the
+    /// name has more than 200 bytes.
     pub fn consumer(&self, name: &str) -> Result<Consumer> {
         Consumer::new(self.handle.core.clone(), name)
     }
@@ -288,9 +288,9 @@ impl Log {
     ///
     /// # Errors
     /// Returns [`Error::OutOfRange`] if `offset` is beyond the end of the log. To restart the log
-    /// at an offset beyond its end, use [`Log::reset_to`]. [`Error::HeldBack`] if `Consumer::hold`
-    /// protects the records. Other errors are [`Error::Poisoned`], [`Error::NoSpace`],
-    /// [`Error::Io`], [`Error::Closed`], and [`Error::ReadOnly`].
+    /// at an offset beyond its end, use [`Log::reset_to`]. Returns [`Error::HeldBack`] if
+    /// `Consumer::hold` protects the records. Other errors are [`Error::Poisoned`],
+    /// [`Error::NoSpace`], [`Error::Io`], [`Error::Closed`], and [`Error::ReadOnly`].
     pub fn truncate_front(&self, offset: u64) -> Result<()> {
         self.change(Change::truncate_front(offset))
     }
@@ -449,8 +449,8 @@ impl Log {
     ///
     /// # Errors
     /// Returns [`Error::BackupRefused`] if the directory contains anything other than a backup of
-    /// this log. [`Error::NoSpace`] if a disk is full. The path in that error shows which disk is
-    /// full. Other errors are [`Error::Damaged`], [`Error::Locked`], [`Error::Poisoned`],
+    /// this log. Returns [`Error::NoSpace`] if a disk is full. The path in that error shows which
+    /// disk is full. Other errors are [`Error::Damaged`], [`Error::Locked`], [`Error::Poisoned`],
     /// [`Error::Closed`], and [`Error::Io`].
     pub fn backup_to(&self, directory: impl AsRef<Path>) -> Result<Backup> {
         self.backup_with(directory, None, |_, _| {})
@@ -558,7 +558,8 @@ impl Options {
     ///
     /// # Errors
     /// Returns [`Error::Locked`], [`Error::Damaged`] (see [`DamagePolicy`](crate::DamagePolicy)),
-    /// [`Error::NoSpace`], [`Error::InvalidOption`], [`Error::UnsupportedVersion`], [`Error::Io`].
+    /// [`Error::NoSpace`], [`Error::InvalidOption`], [`Error::UnsupportedVersion`], or
+    /// [`Error::Io`].
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Log> {
         self.check()?;
         let opening = Timer::start();
@@ -574,7 +575,7 @@ impl Options {
     ///
     /// # Errors
     /// Returns [`Error::NoLog`], [`Error::Damaged`], [`Error::Busy`],
-    /// [`Error::UnsupportedVersion`], [`Error::Io`].
+    /// [`Error::UnsupportedVersion`], or [`Error::Io`].
     pub fn open_read_only(self, directory: impl AsRef<Path>) -> Result<Log> {
         self.check()?;
         Log::serve(open::open_read_only(&self, directory.as_ref())?, self.disk_to_use())

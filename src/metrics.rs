@@ -60,7 +60,7 @@ impl Metrics {
             followers: recorder::gauge("stonelog_followers", &log, None),
             expired_records: recorder::counter("stonelog_expired_records_total", &log),
             scrubbed_bytes: recorder::counter("stonelog_scrubbed_bytes_total", &log),
-            errors: recorder::counter("stonelog_scrub_errors_total", &log),
+            errors: recorder::counter("stonelog_scrub_damages_total", &log),
             poisoned: recorder::gauge("stonelog_poisoned", &log, None),
             reported: Default::default(),
             log,

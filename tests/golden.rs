@@ -4,9 +4,10 @@
 //!
 //! `tests/golden/NAME/` contains the golden log NAME. `tests/golden/NAME.json` contains the
 //! expected result of opening this log. `tests/golden/NAME.check.json` contains the expected result
-//! of `log-repair check`. The tests in `recovery/tests/golden.rs` use the `.check.json` file. The
-//! tests never change a golden log, because the tests work on copies. One copy is on a simulated
-//! disk, and one copy is in a real directory.
+//! of `log-repair check`. The tests in `recovery/tests/golden.rs` use the `.check.json` file.
+//!
+//! The tests never change a golden log, because the tests work on copies. One copy is on a
+//! simulated disk, and one copy is in a real directory.
 //!
 //! If you change the results on purpose, run `STONELOG_BLESS=verdicts cargo test --test golden`.
 //! This command writes the new results. Then review the diff of the JSON files.

@@ -1,7 +1,9 @@
 //! Runs the same operations on a log and on a simple model, and compares the results. The model
 //! keeps its records in a `Vec`. The `proptest` crate chooses the operations. The log never crashes
-//! in these tests. Some tests use a simulated disk with segments of 4 KiB. Other tests use the real
-//! disk, with mapped reads and with buffered reads.
+//! in these tests.
+//!
+//! Some tests use a simulated disk with segments of 4 KiB. Other tests use the real disk, with
+//! mapped reads and with buffered reads.
 
 #[path = "support/property.rs"]
 mod property;

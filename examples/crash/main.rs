@@ -6,10 +6,11 @@
 //! ```
 //!
 //! A child process appends every line of FILE. By default, these are the lines of this repository's
-//! README, sources, and docs. The child reports each acknowledged line through a pipe. The parent
-//! kills the child with SIGKILL. The parent then writes half a frame after the end of the log,
-//! because a power cut can leave such a frame. After that, the parent opens the log and checks
-//! every acknowledged line.
+//! README, sources, and docs. The child reports each acknowledged line through a pipe.
+//!
+//! The parent kills the child with SIGKILL. The parent then writes half a frame after the end of
+//! the log, because a power cut can leave such a frame. After that, the parent opens the log and
+//! checks every acknowledged line.
 //!
 //! Finally, the parent flips one bit in a record. Reading this record must fail. `log-repair` must
 //! find the damage, repair it, and undo the repair. The exit code is 0 only if every check passed.

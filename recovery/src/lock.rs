@@ -39,10 +39,11 @@ pub(crate) fn holder(directory: &Path) -> Option<Holder> {
 }
 
 /// Finds the lock holder in `/proc/locks`. The argument `said` is the process id in the LOCK file.
-/// The holder's line must match that process id and `inode`. The inode is not enough, because
-/// another device can use the same number. The process id is not enough, because one process may
-/// lock several logs. This function ignores the device number, because it is unreliable on btrfs
-/// and overlayfs (`/proc/locks` and `stat` differ).
+/// The holder's line must match that process id and `inode`.
+///
+/// The inode is not enough, because another device can use the same number. The process id is not
+/// enough, because one process may lock several logs. This function ignores the device number,
+/// because it is unreliable on btrfs and overlayfs (`/proc/locks` and `stat` differ).
 fn find(locks: &str, inode: Option<u64>, said: Option<u32>) -> Option<Holder> {
     // 1: FLOCK  ADVISORY  WRITE 16225 fe:00:10010655 0 EOF
     locks.lines().find_map(|line| {

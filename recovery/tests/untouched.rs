@@ -215,7 +215,7 @@ fn a_log_can_be_inspected_without_write_permission() {
     let root = fs::write(practice.directory.join("may-I"), b"").is_ok();
     if root {
         let _ = fs::remove_file(practice.directory.join("may-I"));
-        tell("SKIPPED a_log_without_the_right_to_write: this user may write anywhere");
+        tell("SKIPPED a_log_can_be_inspected_without_write_permission: this user may write anywhere");
     } else {
         look(&practice, "read-only");
         let arguments = practice.repair_arguments();

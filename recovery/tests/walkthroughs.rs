@@ -3,8 +3,9 @@
 //!
 //! Each `###` section is one shell session in a new directory. Lines that begin with `$ ` are
 //! commands. The lines after a command must be the exact output of this command. `[DIGEST]` stands
-//! for a digest, and `[exit 4]` for an exit code other than 0. Some sections mount a filesystem. If
-//! mounting is not allowed, these sections are skipped.
+//! for a digest, and `[exit 4]` for an exit code other than 0.
+//!
+//! Some sections mount a filesystem. If mounting is not allowed, these sections are skipped.
 //!
 //! After an intended change, run `STONELOG_BLESS=1 cargo test -p log-repair --test walkthroughs` to
 //! update the examples. Then read the differences between the old and the new text.

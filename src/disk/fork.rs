@@ -143,7 +143,7 @@ mod unix {
         fn new(file: RawFd) -> io::Result<Entry> {
             let number = usize::try_from(file).unwrap_or(usize::MAX);
             let Some(word) = REGISTRY.get(number / 64) else {
-                return Err(io::Error::other(format!("file descriptor {file} is above {MOST_FILES}")));
+                return Err(io::Error::other(format!("file descriptor {file} must be below {MOST_FILES}")));
             };
             UNUSED_FROM.fetch_max(number / 64 + 1, Ordering::SeqCst);
             let entry = Entry { word, bit: 1 << (number % 64), origin: Origin::here() };

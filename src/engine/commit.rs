@@ -9,8 +9,8 @@
 //! sync covers only the records that were written before the sync started. After a failed sync, the
 //! log acknowledges no more records.
 //!
-//! The leader is a caller's thread, not a background thread. This saves two context switches per
-//! record. If no caller is waiting, a background thread writes the records. See
+//! The leader is normally a caller's thread, not a background thread. This saves two context
+//! switches per record. If no caller is waiting, a background thread writes the records. See
 //! docs/decisions/0015-a-scribe-writes-ahead.md.
 //!
 //! A thread that takes several locks must take them in this order: `manifest`, `sync_stage`,
@@ -508,8 +508,8 @@ impl Drop for Leader<'_> {
     }
 }
 
-/// Writes the timestamp into the frames of `chunk`. Also stores `durable_end` in the last frame.
-/// Returns `None` if a frame lies outside the chunk's buffer.
+/// Writes the timestamp into the frames of `chunk`. If `durable_end` is set, also stores it in the
+/// last frame. Returns `None` if a frame lies outside the chunk's buffer.
 fn finish_frames(chunk: &mut Chunk, nanos: u64, durable_end: Option<u64>) -> Option<()> {
     let seed = chunk.store.seed();
     for timed in chunk.timed.drain(..) {

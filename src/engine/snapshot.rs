@@ -101,8 +101,8 @@ impl Core {
     }
 
     /// Syncs the MANIFEST, because the writer may not have synced its latest edits yet. A power
-    /// failure could undo an unsynced `Seal` edit. Crash recovery could then shorten that store.
-    /// But the backup assumes that a sealed store never changes.
+    /// failure could undo an unsynced `Seal` edit. Crash recovery could then shorten the segment's
+    /// store. But the backup assumes that a sealed store never changes.
     fn settle_manifest(&self) -> Result<()> {
         let (disk, directory) = (self.place.disk.as_ref(), &self.place.directory);
         let path = directory.join(manifest::FILE_NAME);
@@ -147,7 +147,7 @@ fn tails_of(files: &Files, durable_end: u64) -> (Vec<Tail>, u64) {
 
 impl Snapshot {
     /// Creates a snapshot in which all segments are sealed. `durable_end` is the offset after the
-    /// log's last durable record.
+    /// log's last durable record. The records below that offset cannot change any more.
     fn new(mut state: State, tails: Vec<Tail>, end: u64, durable_end: u64) -> Snapshot {
         let mut growing = BTreeSet::new();
         for Tail { id, base, end, length, millis: (first_millis, last_millis) } in tails {

@@ -19,7 +19,7 @@ impl Log {
     /// returns.
     ///
     /// # Errors
-    /// Returns [`Error::TooLarge`], [`Error::Poisoned`], [`Error::Closed`], [`Error::ReadOnly`],
+    /// Returns [`Error::TooLarge`], [`Error::Poisoned`], [`Error::Closed`], [`Error::ReadOnly`], or
     /// [`Error::Io`]. [`Error::NoSpace`] means that nothing was appended. You can free some disk
     /// space and retry.
     pub fn append(&self, record: impl AsRef<[u8]>) -> Result<u64> {

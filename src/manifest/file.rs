@@ -241,9 +241,9 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     // edits, because they are synced before the file is renamed to MANIFEST.
     let proven = outcome.watermark.map_or(1, |mark| mark.relative.max(1));
     if i64::from(whole) < proven {
-        let proof = outcome.watermark.map(|mark| {
+        let proof = outcome.watermark.filter(|mark| mark.relative > 0).map(|mark| {
             format!(
-                "the entry at byte {} says that {} entries were durable, but {whole} of them could be read",
+                "the entry at byte {} says that {} entries were durable, but the number of usable entries is {whole}",
                 mark.position, mark.relative
             )
         });

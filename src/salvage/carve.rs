@@ -139,8 +139,8 @@ impl Wanted {
     }
 }
 
-/// Searches `source` for frames, within the given byte range. Tries every position `range.start + 8
-/// * n`.
+/// Searches `source` for frames, within the given byte range. Tries every position
+/// `range.start + 8 * n`.
 pub fn carve(source: &(impl Source + ?Sized), range: Range<u64>) -> Carved {
     let most_ordinals = LIKELY_ORDINALS.max(source.length() / HEADER_BYTES);
     search(source, range, &Wanted::default(), frame::ALIGNMENT, most_ordinals)
@@ -199,8 +199,8 @@ struct Carver<'a, S: Source + ?Sized> {
     end: u64,
     /// The distance between two positions that the search tries.
     step: u64,
-    /// The number of bytes hashed for candidates that are probably not frames. `may_guess` limits
-    /// this number.
+    /// The work spent on unlikely candidates, in hashed bytes. A random read counts as `READ_COST`
+    /// bytes. `may_guess` limits this number.
     guessed: u64,
     most_ordinals: u64,
     active: VecDeque<Active>,

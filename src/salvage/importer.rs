@@ -126,7 +126,7 @@ impl Importer {
         let invalid = |option, why| Err(Error::InvalidOption { option, why });
         let first_offset = options.first_offset.unwrap_or(0);
         if front > MAX_OFFSET {
-            return invalid("first offset", format!("{front} is beyond the largest offset, {MAX_OFFSET}"));
+            return invalid("start offset", format!("{front} is beyond the largest offset, {MAX_OFFSET}"));
         }
         if first_offset > front {
             return invalid("first_offset", format!("the log would begin at {front}, before {first_offset}"));

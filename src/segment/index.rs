@@ -468,9 +468,9 @@ impl IndexHeader {
         self.position_of(unit)
     }
 
-    /// Like [`IndexHeader::lookup_in`], but reads the entry from the index file. `read(buffer,
-    /// position)` must fill `buffer` from the index file, starting at `position`. This function
-    /// calls `read` at most twice.
+    /// Like [`IndexHeader::lookup_in`], but reads the entry from the index file.
+    /// `read(buffer, position)` must fill `buffer` from that file, starting at `position`. This
+    /// function calls `read` at most twice.
     ///
     /// # Errors
     /// Returns the errors of `read`.

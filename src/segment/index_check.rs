@@ -3,9 +3,7 @@
 //! While scanning the store, call [`IndexCheck::record`] for each record in ascending order. The
 //! check reads the index file twice: once to verify the checksum, and once to compare the entries.
 //! The comparison stops at the first wrong entry. Invariant: only one chunk of the index is in
-//! memory at a time.
-//!
-//! The whole index might not fit into memory, because a segment may have a billion records.
+//! memory at a time, because a segment may have a billion records.
 
 use std::path::Path;
 use std::sync::Arc;

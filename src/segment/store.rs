@@ -312,8 +312,8 @@ impl Store {
             .map_err(|error| Error::io("committing to", &self.path, None, error))
     }
 
-    /// Overwrites a byte range with zeros, and syncs the file. The range must not be visible to
-    /// readers yet. The file keeps its length and its preallocated space.
+    /// Overwrites a byte range with zeros, and syncs the file. The range must start at or after the
+    /// published end. The file keeps its length and its preallocated space.
     pub(crate) fn cut(&self, disk: &dyn Disk, position: u64, length: usize) -> Result<()> {
         for start in (0..length).step_by(ZEROS.len()) {
             let piece = ZEROS.get(..length - start).unwrap_or(&ZEROS);

@@ -1,7 +1,9 @@
 //! Tests appends that do not wait for a commit. A background thread writes the frames of these
 //! appends while other threads encode more frames. If too many frames are waiting, an append writes
-//! the frames itself. In these tests, the buffers are very small ([`EXPLORED`]). The background
-//! thread always writes two records at once. A buffer has room for three records.
+//! the frames itself.
+//!
+//! In these tests, the buffers are very small ([`EXPLORED`]). The background thread always writes
+//! two records at once. A buffer has room for three records.
 //!
 //! Each test first tries all schedules with few preemptions, like the tests in `cases`. Then each
 //! test runs random schedules with any number of preemptions.

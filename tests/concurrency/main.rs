@@ -5,10 +5,12 @@
 //! RUSTFLAGS="--cfg shuttle" cargo test --release --target-dir target/shuttle --test concurrency
 //! ```
 //!
-//! Without `--cfg shuttle`, this test binary is empty. `scheduler` chooses the next thread, and can
-//! repeat a failed run. `protocols` tests commit groups and the thread pool, without a log. `cases`
-//! and `ahead` contain small tests with a complete log. `worlds` contains larger tests with random
-//! operations. Each of these tests ends with a crash.
+//! Without `--cfg shuttle`, this test binary is empty.
+//!
+//! `scheduler` chooses the next thread, and can repeat a failed run. `protocols` tests commit
+//! groups and the thread pool, without a log. `cases` and `ahead` contain small tests with a
+//! complete log. `worlds` contains larger tests with random operations. Each of these tests ends
+//! with a crash.
 //!
 //! Most bugs need only one or two preemptions. So each small test first tries all schedules with
 //! few preemptions. Then the test runs random schedules with any number of preemptions.

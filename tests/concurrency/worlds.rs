@@ -4,8 +4,9 @@
 //!
 //! Every record that was acknowledged or shown to a reader must exist. A record that was only
 //! submitted may exist or not. If such a record exists, it must be complete, and must exist only
-//! once. It must be at the offset that the log returned for it. The records of each thread must be
-//! in order. The log must not contain any other record.
+//! once. It must be at the offset that the log returned for it.
+//!
+//! The records of each thread must be in order. The log must not contain any other record.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

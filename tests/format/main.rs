@@ -117,8 +117,8 @@ const DUMPS: [(&str, &str, usize); 4] = [
     ("closed", "0000000000000001.index", 0),
 ];
 
-/// Finds a dump in docs/FORMAT.md. The dump is the code block after the line `<!-- dump:
-/// {log}/{name} -->`.
+/// Finds a dump in docs/FORMAT.md. The dump is the code block after the line
+/// `<!-- dump: {log}/{name} -->`.
 fn dump_in(page: &str, log: &str, name: &str) -> Range<usize> {
     let comment = format!("<!-- dump: {log}/{name} -->\n```text\n");
     let start =

@@ -3,8 +3,9 @@
 //!
 //! The child is a new process of this test binary. The child runs only the test `child`.
 //! Environment variables tell the child what to do. The parent checks the results. If a call
-//! returns an unexpected error, the child reports the error and ends. Invariant: before each call
-//! on the log, the child announces this call to the parent.
+//! returns an unexpected error, the child reports the error and ends.
+//!
+//! Invariant: before each call on the log, the child announces this call to the parent.
 
 use std::collections::BTreeSet;
 use std::io::Write;

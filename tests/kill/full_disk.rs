@@ -2,9 +2,11 @@
 //! this process.
 //!
 //! If there is no space for a record, the append returns `NoSpace`, and the offset stays free for
-//! the next record. Accepted records survive a kill. Usually, the log can be opened on the full
-//! disk. Opening can fail only if truncations or changes of named values have used up the reserved
-//! space. Such a log can be opened when there is space again. A full disk never poisons the log.
+//! the next record. Accepted records survive a kill.
+//!
+//! Usually, the log can be opened on the full disk. Opening can fail only if truncations or changes
+//! of named values have used up the reserved space. Such a log can be opened when there is space
+//! again. A full disk never poisons the log.
 //!
 //! The tests use a small tmpfs, a small ext4, and the directory in the environment variable
 //! STONELOG_SMALL_DISK. The filesystems tmpfs and ext4 need space for different things. These two

@@ -3,8 +3,9 @@
 //!
 //! The parent process starts this test binary again, as a child process. The child works on a log.
 //! Before each call on the log, the child announces the call through a pipe. The child also reports
-//! each acknowledgement through the pipe. The messages in the pipe survive the kill. After the
-//! kill, the parent opens the log and checks these promises:
+//! each acknowledgement through the pipe. The messages in the pipe survive the kill.
+//!
+//! After the kill, the parent opens the log and checks these promises:
 //!
 //! - G1: every acknowledged record is at its offset, unless a later truncation removed it;
 //! - G2: there are no gaps, each thread's records are in order, and each record was submitted;
@@ -28,8 +29,10 @@
 //!
 //! To run more rounds, use `STONELOG_KILL_ROUNDS=500 cargo test --test kill`. The `#[ignore]` tests
 //! in [`rounds`] run for ten minutes on each filesystem. `STONELOG_KILL_SEED` repeats the random
-//! choices of a run, but not its timing. `STONELOG_SMALL_DISK` can contain the path of a small
-//! filesystem. The tests fill this filesystem. If a test fails, its files are kept.
+//! choices of a run, but not its timing.
+//!
+//! `STONELOG_SMALL_DISK` can contain the path of a small filesystem. The tests fill this
+//! filesystem. If a test fails, its files are kept.
 
 #![cfg(unix)]
 

@@ -1,10 +1,12 @@
 //! The disk stops, and a real filesystem loses its unsynced data.
 //!
 //! The test uses an ext4 filesystem on a loop device. The test stops this filesystem with
-//! FS_IOC_SHUTDOWN, as ext4's own tests do. After the stop, the child continues for a short time,
-//! and gets errors. A real power cut would have ended the child at once. So if the child reports an
-//! acknowledgement after the start of the shutdown, the record may exist or not. Then the test
-//! mounts the filesystem again, and opens the log.
+//! FS_IOC_SHUTDOWN, as ext4's own tests do.
+//!
+//! After the stop, the child continues for a short time, and gets errors. A real power cut would
+//! have ended the child at once. So if the child reports an acknowledgement after the start of the
+//! shutdown, the record may exist or not. Then the test mounts the filesystem again, and opens the
+//! log.
 //!
 //! Data that has reached the device counts as durable. So the test notices a missing sync only if
 //! the data is still in the page cache. Nearly all unsynced data is still in the page cache.

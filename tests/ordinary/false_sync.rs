@@ -3,9 +3,10 @@
 //! After such a failure, ext4 and xfs return success for some syncs although the data is lost.
 //! Without [`Disk::confirm_sync`], the log would acknowledge records that are lost. Only about one
 //! failed flush in ten loses a record, and a normal run has only a few failed flushes. So a normal
-//! run mainly shows that the log survives a failed flush. To measure how often records are lost,
-//! set `STONELOG_FLUSH_FAULTS=120`. To test another filesystem, set `STONELOG_FLUSH_FILESYSTEM` to
-//! `xfs` or `btrfs`.
+//! run mainly shows that the log survives a failed flush.
+//!
+//! To measure how often records are lost, set `STONELOG_FLUSH_FAULTS=120`. To test another
+//! filesystem, set `STONELOG_FLUSH_FILESYSTEM` to `xfs` or `btrfs`.
 //!
 //! [`Disk::confirm_sync`]: stonelog::disk::Disk::confirm_sync
 

@@ -145,7 +145,7 @@ fn a_log_rejects_appends_after_a_failed_close() {
 
 /// A foreign file had the name of a store with the highest possible id. An old version treated this
 /// id as used, so no id was left for new segments. The log did not open again (G1, G9). Now the log
-/// ignores a file name or a manifest edit if its id is above 2^62.
+/// ignores a file name with an id above 2^62, and rejects a manifest edit with such an id.
 #[test]
 fn a_stray_store_with_the_highest_id_uses_up_no_ids() {
     let disk = SimDisk::new(1);
@@ -325,9 +325,10 @@ fn a_reader_refuses_a_manifest_that_lacks_an_edit() {
 }
 
 /// Tests promise G11. Somebody had restored a store under a wrong name. The MANIFEST did not list
-/// this file. The frames did not match the segment id in the file name. So an old version deleted
-/// the file when it opened the log. But the file could be the only copy of a segment. Now the log
-/// checks the head of such a file, and moves the file to quarantine/.
+/// this file. The frames did not match the segment id in the file name.
+///
+/// So an old version deleted the file when it opened the log. But the file could be the only copy
+/// of a segment. Now the log checks the head of such a file, and moves the file to quarantine/.
 #[test]
 fn a_store_with_an_unlisted_name_is_kept() {
     const STRAY: [&str; 2] = ["00000000000000ff.store", "0000000000000001.store"];
@@ -370,8 +371,9 @@ fn with_an_index_gone() -> SimDisk {
 
 /// Tests promise G5. While the log rebuilt an index, the disk could not read some bytes. An old
 /// version treated these bytes as missing frames. So after one failed read, the old version kept a
-/// wrong index, and reported intact records as damaged. Now the scan reports unreadable bytes. The
-/// log retries the read when it needs the bytes.
+/// wrong index, and reported intact records as damaged.
+///
+/// Now the scan reports unreadable bytes. The log retries the read when it needs the bytes.
 #[test]
 fn a_read_error_during_an_index_rebuild_is_not_damage() {
     let is = |log: &Log, offset: u64| match log.read(offset) {

@@ -1,6 +1,6 @@
-//! Tests the promises for repairs. Every intact record can be read at its offset. A record is lost
-//! only if the caller has accepted its loss. An interrupted repair can be finished. An undo
-//! restores every byte. (G5, G7, G11.)
+//! Tests the promises for repairs (G5, G7, G11). Every intact record can be read at its offset. A
+//! record is lost only if the caller has accepted its loss. An interrupted repair can be finished.
+//! An undo restores every byte.
 #![allow(clippy::single_range_in_vec_init, reason = "a list of ranges can have one range")]
 
 #[path = "../invariants/common.rs"]

@@ -13,8 +13,9 @@ fn store(id: u64) -> String {
     path(&names::store(id))
 }
 
-/// A store has a damaged head. Another file is an intact copy of this store, but has a wrong name.
-/// In an old version, the repair renamed the other file, and overwrote the damaged store.
+/// A store has a damaged head. Another file is misnamed, and its correct name is the current name
+/// of the damaged store. In an old version, the repair renamed the other file, and overwrote the
+/// damaged store.
 #[test]
 fn a_rename_never_overwrites_a_store_with_a_damaged_head() {
     let stray = |disk: &SimDisk| {

@@ -34,8 +34,8 @@ pub enum Op {
     Kill,
     /// Cut the power, and open the log again. The seed decides which unsynced changes survive.
     PowerCut(u16),
-    /// `Fault(kind, n)` injects an error into the n-th disk call of that kind. The next call has n
-    /// = 1.
+    /// `Fault(kind, n)` injects an error into the n-th disk call of that kind. The next call has
+    /// `n = 1`.
     Fault(FaultKind, u8),
     /// Limit the free space of the disk to this many pages of 4096 bytes.
     Fill(u8),

@@ -184,7 +184,7 @@ pub fn losses(pending: usize, seeds: u64) -> Vec<Loss> {
     losses
 }
 
-// ---- the text form -------------------------------------------------------------------------------
+// ---- the text form ------------------------------------------------------------------------------
 
 impl fmt::Display for Crash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -3,9 +3,11 @@
 //!
 //! There are three searches. The first search has the longest sequences, with one crash. The second
 //! search has shorter sequences, and the recovery crashes too. The third search has the shortest
-//! sequences, with two crashed recoveries. `STONELOG_DEEP=1` makes all sequences one operation
-//! longer. Then the third search ends after `STONELOG_STATES` distinct states, by default ten
-//! million. `STONELOG_SEED` controls the timing of background work.
+//! sequences, with two crashed recoveries.
+//!
+//! `STONELOG_DEEP=1` makes all sequences one operation longer. Then the third search ends after
+//! `STONELOG_STATES` distinct states, by default ten million. `STONELOG_SEED` controls the timing
+//! of background work.
 
 use std::io::Write;
 

@@ -1,5 +1,5 @@
 //! Replays one simulated run (a world). The input is the text that a failed test has printed. This
-//! module also checks that each world (a simulated run) is deterministic.
+//! module also checks that each world is deterministic.
 
 use stonelog::disk::sim::SimDisk;
 

@@ -2,10 +2,12 @@
 //! limits`.
 //!
 //! For each workload, the bench also measures a simple operation of the operating system. This
-//! operation shows the limit of the machine. The workload and the simple operation run several
-//! times, in turns. For both the workload and the simple operation, only the fastest run counts.
-//! Other programs can slow down the machine, so only the ratio of the two speeds is meaningful.
-//! After each workload, the bench reads the log and checks it.
+//! operation shows the limit of the machine.
+//!
+//! The workload and the simple operation run several times, in turns. For both the workload and the
+//! simple operation, only the fastest run counts. Other programs can slow down the machine, so only
+//! the ratio of the two speeds is meaningful. After each workload, the bench reads the log and
+//! checks it.
 
 use std::fs::File;
 use std::hint::black_box;

@@ -1,10 +1,11 @@
 //! Compares the ways to read a log: `cargo bench -p stonelog-benches --bench reading`.
 //!
 //! The bench runs several rounds, and each round tries every way to read. For each way to read,
-//! only the fastest round counts. "Warm" rows show processor time, because other programs have
-//! little effect on processor time. "Cold" rows show elapsed time. For these rows, the files are
-//! first removed from the page cache. If other programs use the machine, only the ratios are
-//! meaningful.
+//! only the fastest round counts.
+//!
+//! "Warm" rows show processor time, because other programs have little effect on processor time.
+//! "Cold" rows show elapsed time. For these rows, the files are first removed from the page cache.
+//! If other programs use the machine, only the ratios are meaningful.
 
 use std::fs::File;
 use std::hint::black_box;

@@ -1,10 +1,11 @@
 //! Uses strace to check whether a peer really syncs each durable append.
 //!
 //! A traced process appends records one by one. Before each append, it tries to open a file that
-//! does not exist. In the trace, each failed call is a mark between two appends. Between two marks
-//! there must be a complete sync: fsync, fdatasync, sync, syncfs, msync(MS_SYNC), or a write with
-//! O_SYNC or O_DSYNC. A call to `sync_file_range` does not count, because it does not flush the
-//! device. The trace does not show syncs through io_uring.
+//! does not exist. In the trace, each failed call is a mark between two appends.
+//!
+//! Between two marks there must be a complete sync: fsync, fdatasync, sync, syncfs, msync(MS_SYNC),
+//! or a write with O_SYNC or O_DSYNC. A call to `sync_file_range` does not count, because it does
+//! not flush the device. The trace does not show syncs through io_uring.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

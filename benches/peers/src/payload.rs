@@ -1,9 +1,11 @@
 //! The records to append, and a check that finds wrong, missing, and misplaced records.
 //!
 //! The first 8 bytes of each payload are its number. The upper 24 bits of the number identify the
-//! thread. The other bits count the records of this thread. The bytes after the number are
-//! pseudo-random, and are prepared before the measurement. So the bench needs to write only 8 bytes
-//! to create a new payload. The records of one thread must be in order.
+//! thread. The other bits count the records of this thread. The records of one thread must be in
+//! order.
+//!
+//! The bytes after the number are pseudo-random, and are prepared before the measurement. So the
+//! bench needs to write only 8 bytes to create a new payload.
 
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The files that a node keeps in addition to its logs.
 //!
 //! `sidecar` replaces a small file atomically. `identity` stores the node's identity in a sidecar
-//! file. `space` keeps a reserve of disk space.
+//! file. `space` keeps a reserve of disk space. `logs` lists the node's logs.
 
 pub(crate) mod identity;
 pub(crate) mod logs;

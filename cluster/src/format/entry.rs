@@ -2,9 +2,11 @@
 //!
 //! Each entry is stored as one Stonelog record, at an offset equal to the entry's Raft index. An
 //! entry contains operations and user records. User records have their own offsets, which are not
-//! Raft indexes. Invariant: `first_offset` is the offset of the entry's first user record. In an
-//! entry without user records, it is the offset of the next user record. A binary search on
-//! `first_offset` can therefore find the entry for any user record.
+//! Raft indexes.
+//!
+//! Invariant: `first_offset` is the offset of the entry's first user record. In an entry without
+//! user records, it is the offset of the next user record. A binary search on `first_offset` can
+//! therefore find the entry for any user record.
 //!
 //! ```text
 //! entry:      version u8 | kind u8 | term u64 | leader u64 | first offset u64 | records u32 | body

@@ -1,6 +1,5 @@
-//! Reads and writes network frames. Each frame carries one message. A frame contains the length of
-//! the message (32 bits), a request id (64 bits), and the message. An answer repeats the id of its
-//! request.
+//! Reads and writes network frames. A frame contains the length of one message (32 bits), a request
+//! id (64 bits), and the message. An answer repeats the id of its request.
 //!
 //! Invariant: the read buffer grows only as bytes arrive. So a peer cannot exhaust this node's
 //! memory by announcing a huge length.

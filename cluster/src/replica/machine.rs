@@ -3,8 +3,8 @@
 //! The *checkpoint* file holds a recent copy of the state, so a restarted node replays only newer
 //! entries. The *snapshot* file holds the state as it was before the oldest retained entry was
 //! applied. New members start from the snapshot. Invariant: a checkpoint covers only entries that
-//! are already on disk. Invariant: the snapshot never covers a retained entry, because openraft
-//! deletes all covered entries.
+//! are already on disk. Invariant: the snapshot covers only entries whose records were truncated,
+//! because openraft deletes all covered entries.
 
 use std::io;
 use std::ops::Range;

@@ -500,8 +500,8 @@ impl RaftLogStorage<Types> for Arc<Store> {
         I::IntoIter: Send,
     {
         let mut entries = entries.into_iter().peekable();
-        // A leader creates its entries with `first_offset` 0 (not set). So the value 0 identifies
-        // this node's own entries.
+        // A leader creates its entries with `first_offset` 0 (not set). Received entries have the
+        // value 0 only if no user record comes before them.
         let is_own = entries.peek().is_some_and(|entry| entry.first_offset == 0);
         let entries = self.number(entries).map_err(|error| self.failed(error))?;
         if entries.is_empty() {

@@ -2,9 +2,10 @@
 //!
 //! The test starts its own binary once for each node. In each node, clients append records without
 //! a pause, and report every acknowledgement through a pipe. When a node is killed, the test can
-//! still read the messages in the pipe. At the end, the test reads the data directories of the
-//! stopped nodes. All three directories must contain the same records. Every acknowledged record
-//! must exist once, at its offset.
+//! still read the messages in the pipe.
+//!
+//! At the end, the test reads the data directories of the stopped nodes. All three directories must
+//! contain the same records. Every acknowledged record must exist once, at its offset.
 //!
 //! Each test causes faults for four seconds. docs/TESTING.md shows the command for a long run.
 

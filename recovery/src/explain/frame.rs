@@ -328,7 +328,7 @@ pub(super) fn standing(around: &Around<'_>, told: &mut Explained, offset: Option
     match store.state.as_ref().and_then(|state| state.seal) {
         Some(seal) => {
             let side = if position < seal.length {
-                "the frame is part of the segment"
+                "these bytes belong to the segment"
             } else {
                 "after the segment's end, so not part of the log"
             };

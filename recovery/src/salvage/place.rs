@@ -3,9 +3,11 @@
 //!
 //! The first offset of a segment comes from the MANIFEST, the base sector, or the neighbouring
 //! segments. If that offset is unknown, the segment's records go into a separate log,
-//! `DEST-unplaced`. The MANIFEST says which records were removed from the log. Without a MANIFEST,
-//! segments can overlap. The older segment then ends where the newer one begins. The report counts
-//! every record that the salvage skips.
+//! `DEST-unplaced`.
+//!
+//! The MANIFEST says which records were removed from the log. Without a MANIFEST, segments can
+//! overlap. The older segment then ends where the newer one begins. The report counts every record
+//! that the salvage skips.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -300,8 +302,8 @@ fn between(first: u64, found: &Found, bases: &mut BTreeMap<u64, u64>, placement:
 
 /// Computes the first offset of segment `id` from one neighbour. Returns that offset and the
 /// neighbour's id. Of these two segments, the earlier one must have no gap and no unfinished batch
-/// (see `Segment::whole_end`). The later segment's watermark must prove that the earlier segment
-/// was fully durable.
+/// (see `Segment::whole_end`). `--guess-offsets` removes this requirement. The later segment's
+/// watermark must always prove that the earlier segment was fully durable.
 fn from_one_side(id: u64, found: &Found, bases: &BTreeMap<u64, u64>, wishes: Wishes) -> Option<(u64, u64)> {
     // `--guess-offsets` assumes that no records are missing at the end of a segment.
     let end = |segment: &Segment| {

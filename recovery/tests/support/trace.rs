@@ -1,9 +1,10 @@
 //! Stops a process at every system call, and can kill it before a chosen call.
 //!
-//! This module uses ptrace. If a test killed the process at random moments, the test would miss
-//! short steps. The traced process starts as a shell. The shell first stops itself, and then starts
-//! the program. Without the shell, this module would need `unsafe`. If tracing is not allowed,
-//! [`Unable`] says why.
+//! This module uses ptrace, because killing the process at random moments would miss short steps.
+//! If tracing is not allowed, [`Unable`] says why.
+//!
+//! The traced process starts as a shell. The shell first stops itself, and then starts the program.
+//! Without the shell, this module would need `unsafe`.
 
 #![allow(dead_code, reason = "each test needs only a part of this module")]
 

@@ -50,8 +50,8 @@ impl OsDisk {
     /// reads instead.
     ///
     /// If the operating system refuses to create a map, the log uses normal reads for that file.
-    /// In that case, all logs also close half of their maps, to free address space for the rest of
-    /// the program.
+    /// In that case, the logs also close half of all their maps, to free address space for the rest
+    /// of the program.
     pub fn set_max_maps(maps: usize) {
         map_limit::set_limit(maps);
     }

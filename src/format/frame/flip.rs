@@ -1,9 +1,9 @@
 //! Finds the flipped bit in a damaged frame. The search works only if exactly one bit was flipped.
 //!
 //! Flipping one input bit changes a CRC-32 by a fixed XOR pattern. The pattern depends only on the
-//! bit's distance from the end of the input. Each distance has its own pattern. So `stored_checksum
-//! ^ computed_checksum` identifies the bit. The search needs one table lookup per byte of the
-//! frame.
+//! bit's distance from the end of the input. Each distance has its own pattern. So
+//! `stored_checksum ^ computed_checksum` identifies the bit. The search needs one table lookup per
+//! byte of the frame.
 //!
 //! By chance, damage to several bits can look like one flipped bit. [`odds`] tells how often that
 //! happens.

@@ -13,8 +13,8 @@ use super::window::Window;
 use super::{MOST_PREFIXES, PROBE_BYTES, Source};
 use crate::format::frame;
 
-/// Lookup tables for `shifted`, which helps to combine checksums. The formula is `crc(concat(a, b))
-/// == shifted(crc(a), b.len()) ^ crc(b)`.
+/// Lookup tables for `shifted`, which helps to combine checksums. The formula is
+/// `crc(concat(a, b)) == shifted(crc(a), b.len()) ^ crc(b)`.
 ///
 /// Table `n` computes `shifted` for a length of 2^n bytes. `crc32fast` can also combine checksums,
 /// but its `combine` is ten times slower than these tables.

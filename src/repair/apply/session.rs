@@ -434,8 +434,8 @@ impl Session {
         let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
         for file in &journal.put_in {
             let (here, aside) = (self.directory.join(&file.name), new.join(&file.name));
-            // Do not mistake an old file for a new file with the same name. Until the old file is
-            // moved to `old/`, that name in the log directory refers to the old file.
+            // Do not mistake an old file for a new file with the same name. If that name is missing
+            // from `old/`, the log directory has the old file.
             let replaced = !out.contains(file.name.as_str()) || exists(disk, &old.join(&file.name))?;
             if replaced && !exists(disk, &aside)? && exists(disk, &here)? {
                 rename(disk, &here, &aside)?;

@@ -66,8 +66,7 @@ impl<'a> Reassembler<'a> {
         }
     }
 
-    /// Whether too many attempts (trials) to reassemble frames have failed. If so, each remaining
-    /// frame gets only `FEW_TRIALS` trials.
+    /// Whether too many trials have failed. If so, each remaining frame gets only `FEW_TRIALS`.
     pub(crate) fn is_limited(&self) -> bool {
         self.failed >= MOST_FAILED
     }
@@ -297,7 +296,7 @@ impl Attempt<'_> {
         let phase = |at: Cursor| self.fragments.to_boundary(at, SECTOR);
         others.retain(|other| *other != start && phase(*other) == phase(start));
         others.insert(0, start);
-        // Use at most a quarter of the allowed attempts. Leave the rest for the other reassembly
+        // Use at most a quarter of the allowed trials. Leave the rest for the other reassembly
         // methods.
         let limit = self.limit;
         self.limit /= 4;

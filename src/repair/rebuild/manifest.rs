@@ -3,9 +3,10 @@
 //!
 //! Each segment ends where the next segment begins. If a store has records beyond the end of its
 //! segment, the rebuild ignores them. A record counts as lost only if a later segment or a frame
-//! proves that the record existed. The rebuild also uses the intact edits of a damaged MANIFEST.
-//! It infers most of the missing edits from the stores. The exceptions are `put_meta` values and
-//! some truncations.
+//! proves that the record existed.
+//!
+//! The rebuild also uses the intact edits of a damaged MANIFEST. It infers most of the missing
+//! edits from the stores. The exceptions are `put_meta` values and some truncations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -201,7 +202,8 @@ impl Settled {
         self.unplaced.first().is_some_and(|id| first.is_none_or(|first| *id < first))
     }
 
-    /// Whether the newest store has an unknown first offset. If so, the end of the log is unknown.
+    /// Whether a store in `unplaced` comes after all stores in `places`. If so, the end of the log
+    /// is unknown.
     pub(crate) fn unplaced_behind(&self) -> bool {
         let last = self.places.last().map(|place| place.id);
         self.unplaced.last().is_some_and(|id| last.is_none_or(|last| *id > last))

@@ -143,8 +143,8 @@ impl Found {
 /// Maps each scanned store file to its intact frames. The search skips these frames.
 pub(crate) type Scanned<'a> = BTreeMap<FileAt, &'a [Run]>;
 
-/// Searches for parts of the log's stores. The search accepts an isolated frame only if its store
-/// is in the list `lacking`.
+/// Searches for parts of the log's stores. A frame far from other parts of its store is found only
+/// if the store is in `lacking`.
 pub(crate) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_>, state: &State) -> Found {
     /// The number of files per batch. The search keeps all results of a batch in memory. It applies
     /// the limit `MOST_PIECES` only after each batch.

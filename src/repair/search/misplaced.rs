@@ -143,11 +143,12 @@ impl Wanted<'_> {
 /// Chooses a file for each missing segment of the log `uuid`. If there are several copies, chooses
 /// the longest one, which is normally the newest.
 ///
-/// `held` lists the segments that already have a store. Two extra rules apply if there is no
-/// MANIFEST (`wanted` is `None`). First, a store from a subdirectory may be outdated, so it must
-/// not become the newest segment. The store's id must be below the highest id in `held`. Second, if
-/// a subdirectory contains a complete log, its stores are ignored. The user may have passed that
-/// log's parent directory by mistake.
+/// `held` lists the segments that already have a store.
+///
+/// Two extra rules apply if there is no MANIFEST (`wanted` is `None`). First, a store from a
+/// subdirectory may be outdated, so it must not become the newest segment. The store's id must be
+/// below the highest id in `held`. Second, if a subdirectory contains a complete log, its stores
+/// are ignored. The user may have passed that log's parent directory by mistake.
 pub(crate) fn choose<'a>(
     strays: &'a [Stray],
     uuid: &[u8; 16],

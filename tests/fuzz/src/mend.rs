@@ -4,10 +4,11 @@
 //! repair.
 //!
 //! If there is no unfinished repair, all promises must hold. The repaired log opens, and needs no
-//! second repair. Reading an offset returns a record or `Lost`. An undo restores every byte. To
-//! simulate an unfinished repair, the target forges a journal. Then fewer promises hold. A repair
-//! with a forged journal may move the log's own files in any way. But this repair must end, and it
-//! must not change any other file.
+//! second repair. Reading an offset returns a record or `Lost`. An undo restores every byte.
+//!
+//! To simulate an unfinished repair, the target forges a journal. Then fewer promises hold. A
+//! repair with a forged journal may move the log's own files in any way. But this repair must end,
+//! and it must not change any other file.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,9 +1,9 @@
 //! The benches of Stonelog's layers. Each layer has its own module:
 //!
 //! ```text
-//! cargo bench -p stonelog-benches --bench layers                    # all of them, under two minutes
-//! cargo bench -p stonelog-benches --bench layers -- '^frame|^scan'  # only those with matching names
-//! STONELOG_BENCH_DIR=DIR cargo bench ...             # files in DIR, not in the temporary directory
+//! cargo bench -p stonelog-benches --bench layers                    # all, in under two minutes
+//! cargo bench -p stonelog-benches --bench layers -- '^frame|^scan'  # only matching names
+//! STONELOG_BENCH_DIR=DIR cargo bench ...                            # puts the files in DIR
 //! ```
 //!
 //! Use these benches to compare two commits on one machine (`benches/compare`). To compare the

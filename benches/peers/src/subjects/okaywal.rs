@@ -2,8 +2,10 @@
 //!
 //! The documentation recommends `begin_entry`, `write_chunk`, and `commit`. A commit waits for a
 //! sync, and threads can share this sync. A batch is one entry with many chunks. There is no
-//! unsynced commit. A record can be read by its position. okaywal can iterate over all records only
-//! during recovery. So `scan` closes the log and opens it again.
+//! unsynced commit.
+//!
+//! A record can be read by its position. okaywal can iterate over all records only during recovery.
+//! So `scan` closes the log and opens it again.
 //!
 //! okaywal is made for a database that copies the records from the log. The database does this in
 //! `LogManager::checkpoint_to`, and then okaywal deletes the segment. This bench has no such

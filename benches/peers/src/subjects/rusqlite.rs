@@ -3,10 +3,10 @@
 //! The database uses WAL mode, which is the fastest mode for most programs. With `synchronous =
 //! FULL` each commit syncs. With `OFF`, commits do not sync, and a power cut may damage the
 //! database. `OFF` is the fastest mode for unsynced appends. A checkpoint with `FULL` makes
-//! everything durable. Each append is one transaction.
+//! everything durable.
 //!
-//! SQLite allows only one writer at a time. So all writers share one connection, which has a lock.
-//! Readers take connections from a pool.
+//! Each append is one transaction. SQLite allows only one writer at a time. So all writers share
+//! one connection, which has a lock. Readers take connections from a pool.
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};

@@ -189,8 +189,8 @@ impl World {
         leaders.max().map(|(_, id)| id)
     }
 
-    /// Whether all nodes are voters in every log. While this function returns `false`, the test
-    /// must not destroy a disk.
+    /// Whether all nodes are voters in every log, with their current Raft ids. While this function
+    /// returns `false`, the test must not destroy a disk.
     pub(super) fn all_vote(&self) -> bool {
         let nodes: Vec<Arc<Node>> = self.machines.iter().filter_map(Machine::node).collect();
         let wanted: BTreeSet<u64> = nodes.iter().map(|node| node.host.shared.peers.raft()).collect();

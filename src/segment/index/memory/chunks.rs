@@ -19,8 +19,7 @@ pub(super) fn place_of(record: u32) -> (usize, usize) {
     // `number` determines the chunk size.
     let number = u64::from(record) + (1 << (FIRST_CHUNK_BITS + CHUNKS_OF_A_LENGTH_BITS));
     let bits = number.ilog2() - CHUNKS_OF_A_LENGTH_BITS;
-    // There are four chunks of each size. In `number`, the leading 1 bit selects the size. The next
-    // two bits select the chunk.
+    // There are four chunks of each size. The two bits after the highest set bit select the chunk.
     let doublings = u64::from(bits - FIRST_CHUNK_BITS);
     let chunk = (doublings << CHUNKS_OF_A_LENGTH_BITS) + (number >> bits) - (1 << CHUNKS_OF_A_LENGTH_BITS);
     let place = number & ((1 << bits) - 1);
