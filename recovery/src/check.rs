@@ -19,6 +19,8 @@ use stonelog::internals::recovery::{Depth, Findings, SegmentFindings, inspect};
 use stonelog::internals::scan::Outcome;
 use stonelog::repair::{self as library, Places};
 
+use crate::arguments::{Directory, Search};
+use crate::exit::{Exit, Failure};
 use crate::findings::{self, Certainty, Code, Finding, OrphanStore, Seen, Severity};
 use crate::lock::{self, Holder};
 use crate::next_opening::NextOpening;
@@ -26,7 +28,6 @@ use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, SCHEMA_VERSION, STRONG,
 use crate::progress::Progress;
 use crate::read_only::ReadOnlyDisk;
 use crate::repair::{self, Outlook, RecoveredDocument};
-use crate::{Exit, Failure};
 
 /// The maximum number of attempts to check a log that keeps changing.
 const MOST_LOOKS: usize = 8;
@@ -38,9 +39,9 @@ const MOST_LOOKS: usize = 8;
 #[command(after_help = codes_help(), after_long_help = codes_help())]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    directory: crate::Directory,
+    directory: Directory,
     #[command(flatten)]
-    search: crate::Search,
+    search: Search,
     /// Prints JSON instead of text.
     #[arg(long)]
     json: bool,
@@ -60,7 +61,7 @@ fn codes_help() -> String {
         text += &format!("  {:<19} {}\n", code.text(), code.meaning());
     }
     text += CERTAINTY;
-    text + crate::EXIT_CODES
+    text + crate::exit::EXIT_CODES
 }
 
 pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
@@ -91,7 +92,7 @@ pub(crate) struct Report {
 
 /// Checks the log in `directory`. If records may be missing, looks for them in `directory` and in
 /// the `--search` paths.
-pub(crate) fn look(directory: &Path, search: &crate::Search, progress: bool) -> Result<Report, Failure> {
+pub(crate) fn look(directory: &Path, search: &Search, progress: bool) -> Result<Report, Failure> {
     repair::refuse_unfinished(&ReadOnlyDisk::of(directory), directory)?;
     library::refuse_occupied(&ReadOnlyDisk::of(directory), directory)?;
     let progress = Progress::of_directory(directory, 1, progress);
@@ -156,7 +157,7 @@ fn look_once(
     directory: &Path,
     disk: &ReadOnlyDisk,
     holder: Option<Holder>,
-    search: (&crate::Search, &Places),
+    search: (&Search, &Places),
 ) -> Result<Report, Failure> {
     let findings = inspect(disk, directory, Depth::Everything)?;
     if !findings.listing.exists {
@@ -199,7 +200,7 @@ fn look_once(
 fn elsewhere(
     disk: &dyn Disk,
     findings: &Findings,
-    (search, places): (&crate::Search, &Places),
+    (search, places): (&Search, &Places),
 ) -> Result<(), Failure> {
     let directory = &findings.directory;
     let shown = names::shell(directory);
@@ -387,7 +388,7 @@ impl Report {
         state.closed.is_some() || (assessment.loss_is_bounded && !unsealed.into_iter().any(gone))
     }
 
-    fn show(&self, search: &crate::Search, output: &mut Output) -> io::Result<()> {
+    fn show(&self, search: &Search, output: &mut Output) -> io::Result<()> {
         let style = match self.worst() {
             Some(Severity::Damage) => BAD,
             Some(Severity::Warning) => ODD,

@@ -3,11 +3,10 @@
 //! The completion scripts are generated from the `clap` definitions, so they always include every
 //! command and option.
 
-use clap::CommandFactory;
 use clap_complete::Shell;
 
+use crate::exit::{Exit, Failure};
 use crate::output::Output;
-use crate::{Cli, Exit, Failure};
 
 /// Prints a completion script for a shell.
 #[derive(Debug, clap::Args)]
@@ -24,8 +23,11 @@ Examples:
   zsh   log-repair completions zsh > ~/.zfunc/_log-repair        (with ~/.zfunc in fpath)
   fish  log-repair completions fish > ~/.config/fish/completions/log-repair.fish";
 
-pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
-    let mut command = Cli::command();
+pub(crate) fn run(
+    arguments: &Arguments,
+    mut command: clap::Command,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
     let name = command.get_name().to_string();
     let mut script = Vec::new();
     clap_complete::generate(arguments.shell, &mut command, name, &mut script);

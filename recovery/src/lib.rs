@@ -1,4 +1,4 @@
-//! The command line of `log-repair`, and its exit codes.
+//! Parses the command line of `log-repair`, and runs the command.
 //!
 //! Each command has a module of its own. A command gets its arguments and an `Output`, and returns
 //! an exit code or an error message. Only `repair` and `undo` change a log, and only with
@@ -21,11 +21,13 @@
     clippy::disallowed_methods
 )]
 
+mod arguments;
 mod backup;
 mod check;
 mod completions;
 mod demo;
 mod dump;
+mod exit;
 mod explain;
 mod findings;
 mod lock;
@@ -41,26 +43,14 @@ mod stat;
 mod time;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
-use std::sync::Arc;
 
-use clap::{Parser, Subcommand};
-use stonelog::disk::{Disk, OsDisk};
-use stonelog::internals::names;
-use stonelog::repair::Places;
+use clap::{CommandFactory, Parser, Subcommand};
 
+use crate::exit::{EXIT_CODES, Exit, Failure, OPERATIONAL, USAGE};
 use crate::output::Output;
 
+pub use crate::exit::CANCELLED;
 pub use crate::output::Streams;
-
-const EXIT_CODES: &str = "\
-Exit codes, as in fsck(8):
-   0  all acknowledged records are present
-   1  the log was repaired, or a repair was undone
-   4  the log is damaged, or a repair is unfinished
-   8  the command could not run. The message says why
-  16  usage error
-  32  cancelled";
 
 const HELP: &str = "\
 Only `repair --apply` and `undo --apply` change a log. The commands `backup`, `restore`, `salvage` and `demo` write into a separate directory. All other commands only read the log. They work even on a read-only disk, or while a program \
@@ -110,117 +100,6 @@ enum Verb {
     Man(man::Arguments),
 }
 
-/// The result of a command that did not fail.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Exit {
-    /// No acknowledged record is missing.
-    Clean,
-    /// Everything was repaired.
-    Corrected,
-    /// There is damage.
-    Damage,
-}
-
-impl Exit {
-    const fn code(self) -> u8 {
-        match self {
-            Exit::Clean => 0,
-            Exit::Corrected => 1,
-            Exit::Damage => 4,
-        }
-    }
-
-    const fn of(damaged: bool) -> Exit {
-        if damaged { Exit::Damage } else { Exit::Clean }
-    }
-}
-
-const OPERATIONAL: u8 = 8;
-const USAGE: u8 = 16;
-/// The exit code after the user pressed Ctrl-C.
-pub const CANCELLED: i32 = 32;
-
-/// Why a command failed.
-#[derive(Debug)]
-enum Failure {
-    /// An error message: what happened, and what to do next.
-    Said(String),
-    /// The log is so damaged that the command cannot show anything.
-    Damaged(String),
-    /// The command refused to continue. The log still has damage or an unfinished repair.
-    Left(String),
-    /// Invalid arguments.
-    Usage(String),
-    /// The result could not be written.
-    Output(std::io::Error),
-}
-
-impl From<std::io::Error> for Failure {
-    fn from(error: std::io::Error) -> Failure {
-        Failure::Output(error)
-    }
-}
-
-impl From<stonelog::Error> for Failure {
-    fn from(error: stonelog::Error) -> Failure {
-        match error {
-            stonelog::Error::Damaged(_) => Failure::Damaged(error.to_string()),
-            stonelog::Error::RepairUnfinished { .. } | stonelog::Error::BackupUnfinished { .. } => {
-                Failure::Left(error.to_string())
-            }
-            // Replace the library's message, which suggests `truncate_front`. An operator cannot
-            // call that method from the command line.
-            stonelog::Error::NoSpace { path, needed } => Failure::Said(format!(
-                "no space left: {} needs {needed} more bytes. Free some space, or enlarge the disk. Then run the \
-                 command again",
-                stonelog::internals::names::shell(&path)
-            )),
-            _ => Failure::Said(error.to_string()),
-        }
-    }
-}
-
-/// The argument that names a log.
-#[derive(Debug, clap::Args)]
-struct Directory {
-    /// The directory of the log. It contains the file MANIFEST.
-    #[arg(value_name = "DIR")]
-    path: PathBuf,
-}
-
-/// The `--search` option.
-#[derive(Debug, Default, clap::Args)]
-struct Search {
-    /// An extra place to search for missing records: a directory tree, a file or a disk image. The
-    /// command never changes PLACE. You can repeat this option.
-    #[arg(long, value_name = "PLACE")]
-    search: Vec<PathBuf>,
-}
-
-impl Search {
-    /// The `--search` options as text, for use in a suggested command.
-    fn options(&self) -> String {
-        self.search.iter().map(|place| format!(" --search {}", names::shell(place))).collect()
-    }
-
-    /// The files and directories to search. The progress bar counts the bytes that are read during
-    /// the search.
-    fn places(&self, progress: &progress::Progress) -> Result<Places, Failure> {
-        let mut places = Places::default();
-        for path in &self.search {
-            if !OsDisk.exists(path).unwrap_or(false) {
-                let path = names::shell(path);
-                return Err(Failure::Said(format!(
-                    "{path} does not exist. Choose another path for --search"
-                )));
-            }
-            progress.expect(path);
-            places.add(Arc::new(progress.read_only_disk(path)), path);
-        }
-        Ok(places)
-    }
-}
-
 /// Runs a command, and returns the exit code. The first item in `arguments` is the name of the
 /// program.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, streams: Streams) -> u8 {
@@ -254,8 +133,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, streams: Streams) -> u
         Verb::Explain(arguments) => explain::run(arguments, &mut output),
         Verb::Map(arguments) => map::run(arguments, &mut output),
         Verb::Demo(arguments) => demo::run(arguments, &mut output),
-        Verb::Completions(arguments) => completions::run(arguments, &mut output),
-        Verb::Man(arguments) => man::run(arguments, &mut output),
+        Verb::Completions(arguments) => completions::run(arguments, Cli::command(), &mut output),
+        Verb::Man(arguments) => man::run(arguments, Cli::command(), &mut output),
     };
     let outcome = outcome.and_then(|exit| output.flush().map(|()| exit).map_err(Failure::from));
     match outcome {

@@ -4,13 +4,13 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Command, CommandFactory};
+use clap::Command;
 use clap_mangen::Man;
 use stonelog::disk::{self, Disk, OpenMode, OsDisk};
 use stonelog::internals::names;
 
+use crate::exit::{EXIT_CODES, Exit, Failure};
 use crate::output::Output;
-use crate::{Cli, EXIT_CODES, Exit, Failure};
 
 /// Prints a manual page, or writes all manual pages to a directory.
 #[derive(Debug, clap::Args)]
@@ -25,8 +25,8 @@ pub(crate) struct Arguments {
     out: Option<PathBuf>,
 }
 
-pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
-    let pages = pages();
+pub(crate) fn run(arguments: &Arguments, tool: Command, output: &mut Output) -> Result<Exit, Failure> {
+    let pages = pages(tool);
     if let Some(directory) = &arguments.out {
         write_all(&pages, directory)?;
         output.remark(&format!(
@@ -48,8 +48,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
 }
 
 /// The name of each page, and the command that it describes.
-fn pages() -> Vec<(String, Command)> {
-    let mut tool = Cli::command();
+fn pages(mut tool: Command) -> Vec<(String, Command)> {
     // `build` gives each subcommand its full name and the global options.
     tool.build();
     let name = tool.get_name().to_string();

@@ -18,11 +18,12 @@ use stonelog::internals::recovery::verdict::{Assessment, Verdict};
 use stonelog::internals::recovery::{Depth, Findings, SegmentFindings, StoreFindings, inspect};
 use stonelog::internals::store::{FIRST_FRAME, Origin};
 
+use crate::arguments::Directory;
+use crate::exit::{Exit, Failure};
 use crate::lock;
 use crate::output::{self, BAD, Columns, GOOD, ODD, Output, SCHEMA_VERSION, STRONG, Span, styled};
 use crate::read_only::{ReadOnlyDisk, StoreSource};
 use crate::repair;
-use crate::{Exit, Failure};
 
 /// Shows a summary of a log, without reading its records.
 ///
@@ -30,7 +31,7 @@ use crate::{Exit, Failure};
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    directory: crate::Directory,
+    directory: Directory,
     /// Prints JSON instead of text.
     #[arg(long)]
     json: bool,

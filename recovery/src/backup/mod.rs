@@ -14,9 +14,10 @@ use serde::Serialize;
 use stonelog::internals::names;
 use stonelog::{Backup, Options};
 
+use crate::arguments::Directory;
+use crate::exit::{Exit, Failure};
 use crate::output::{self, GOOD, Output, SCHEMA_VERSION};
 use crate::progress::Progress;
-use crate::{Exit, Failure};
 
 const BACKUP_EXAMPLES: &str = "\
 Examples:
@@ -46,7 +47,7 @@ The backup is not changed. DIR must be new or empty. Before you restore, stop th
 #[command(after_help = BACKUP_EXAMPLES)]
 pub(crate) struct BackupArguments {
     #[command(flatten)]
-    directory: crate::Directory,
+    directory: Directory,
     /// The destination: a new directory, an earlier backup of the same log, or an object storage
     /// URL such as s3://bucket/orders.
     #[arg(value_name = "TO")]
@@ -108,7 +109,7 @@ mod objects {
 
     use stonelog::Backup;
 
-    use crate::Failure;
+    use crate::exit::Failure;
     use crate::output::Output;
 
     const HOW: &str = "this log-repair was built without object storage. To build it with S3, run: \

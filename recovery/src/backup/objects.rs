@@ -13,7 +13,7 @@ use stonelog::object_store::{self, path};
 use stonelog::{Backup, ObjectBackups, Options};
 use url::Url;
 
-use crate::Failure;
+use crate::exit::Failure;
 use crate::output::Output;
 use crate::progress::Progress;
 

@@ -17,7 +17,7 @@ use stonelog::internals::store::FIRST_FRAME;
 use stonelog::{DamagePolicy, Log, MIN_SEGMENT_BYTES, Options, ReadMode};
 
 use super::disk::DemoDisk;
-use crate::Failure;
+use crate::exit::Failure;
 use crate::read_only::StoreSource;
 
 /// A change that damages a file of the practice log.

@@ -9,7 +9,7 @@ use stonelog::internals::store::{BASE_POSITION, FIRST_FRAME};
 use stonelog::internals::{manifest, names};
 
 use super::builder::{Builder, payload};
-use crate::Failure;
+use crate::exit::Failure;
 
 /// The number of records in an ordinary practice log. These records fill three segments.
 const RECORDS: u64 = 72;

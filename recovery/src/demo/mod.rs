@@ -15,8 +15,8 @@ use stonelog::internals::names;
 
 use self::builder::{Builder, Change};
 use self::kinds::Kind;
+use crate::exit::{Exit, Failure};
 use crate::output::{self, BAD, Columns, FAINT, Output, SCHEMA_VERSION, STRONG, styled};
-use crate::{Exit, Failure};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -9,7 +9,7 @@ use std::time::Duration;
 use stonelog::{Error, Follower, Log};
 
 use super::Printer;
-use crate::Failure;
+use crate::exit::Failure;
 
 /// The timeout for `Follower::wait`. After a timeout, the command waits again.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);

@@ -17,9 +17,9 @@ use stonelog::internals::scan::{self, Defect, Extent, Frame};
 use stonelog::internals::store::FIRST_FRAME;
 
 use super::{Arguments, Format};
+use crate::exit::{Exit, Failure};
 use crate::output::{self, BAD, FAINT, ODD, Output, SCHEMA_VERSION, STRONG, styled};
 use crate::read_only::{ReadOnlyDisk, StoreSource};
-use crate::{Exit, Failure};
 
 pub(super) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
     let directory = &arguments.directory.path;

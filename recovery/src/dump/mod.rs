@@ -21,9 +21,11 @@ use serde::Serialize;
 use stonelog::internals::names;
 use stonelog::{DamagePolicy, Error, Log, Options, ReadMode};
 
+use crate::arguments::Directory;
+use crate::exit::{Exit, Failure};
 use crate::output::{self, BAD, ODD, Output, SCHEMA_VERSION, STRONG, styled};
 use crate::read_only::ReadOnlyDisk;
-use crate::{Exit, Failure, time};
+use crate::time;
 
 /// Prints records.
 ///
@@ -32,7 +34,7 @@ use crate::{Exit, Failure, time};
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    directory: crate::Directory,
+    directory: Directory,
     /// The offset of the first record to print.
     #[arg(long, default_value_t = 0, value_name = "OFFSET")]
     from: u64,

@@ -15,7 +15,7 @@ use stonelog::internals::recovery::{Depth, Findings, StoreFindings, inspect};
 use stonelog::internals::scan::{self, Extent, Frame, Outcome, Source};
 use stonelog::internals::store::FIRST_FRAME;
 
-use crate::Failure;
+use crate::exit::Failure;
 use crate::findings::{self, Finding, OrphanStore, Seen};
 use crate::lock::{self, Holder};
 use crate::next_opening::NextOpening;

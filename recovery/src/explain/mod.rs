@@ -24,11 +24,12 @@ use stonelog::internals::store::FIRST_FRAME;
 use self::context::{Context, Store, Wanted};
 use self::explained::{Explained, Fact, Field, Piece, Reason};
 use self::frame::Around;
+use crate::arguments::Directory;
 use crate::check::{self, JsonFinding};
+use crate::exit::{Exit, Failure};
 use crate::findings::{Code, Finding, Severity};
 use crate::output::{self, Output, SCHEMA_VERSION, Span};
 use crate::read_only::StoreSource;
-use crate::{Exit, Failure};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -49,7 +50,7 @@ The exit code is 4 if the data at PLACE is damaged.";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    directory: crate::Directory,
+    directory: Directory,
     /// The offset of a record, or FILE:POSITION.
     #[arg(value_name = "PLACE")]
     place: String,

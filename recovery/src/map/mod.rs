@@ -21,12 +21,13 @@ use stonelog::internals::names;
 use self::bars::{Bar, State};
 use self::extra::Extra;
 use self::page::PlannedAction;
+use crate::arguments::{Directory, Search};
 use crate::check::{self, JsonFinding, OutlookDocument, Report};
+use crate::exit::{Exit, Failure};
 use crate::findings::Severity;
 use crate::output::{self, Output, SCHEMA_VERSION, Span};
 use crate::read_only::ReadOnlyDisk;
 use crate::repair::ActionDocument;
-use crate::{Exit, Failure};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -44,9 +45,9 @@ The exit code is 4 if there is damage.";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    directory: crate::Directory,
+    directory: Directory,
     #[command(flatten)]
-    search: crate::Search,
+    search: Search,
     /// Writes a web page with the map and all findings. The page works offline. If FILE is `-`, the
     /// page goes to stdout.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "all", "width", "ascii"])]

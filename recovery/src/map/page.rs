@@ -242,7 +242,7 @@ mod tests {
 
     fn page(bars: &[Bar], plan: &[PlannedAction]) -> (String, serde_json::Value) {
         let golden = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/closed"));
-        let Ok(report) = check::look(golden, &crate::Search::default(), false) else {
+        let Ok(report) = check::look(golden, &crate::arguments::Search::default(), false) else {
             panic!("the golden log cannot be checked")
         };
         let html = render(&Map { report: &report, bars }, &ReadOnlyDisk::default(), plan);

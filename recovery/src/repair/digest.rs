@@ -12,7 +12,7 @@ use std::path::Path;
 use stonelog::disk::{self, Disk, DiskFile, OpenMode};
 use stonelog::internals::names;
 
-use crate::Failure;
+use crate::exit::Failure;
 
 /// The size of the read buffer.
 const PIECE_BYTES: usize = 1 << 20;

@@ -5,7 +5,7 @@ use std::path::Path;
 use stonelog::disk::{Disk, OpenMode, OsDisk};
 use stonelog::internals::names;
 
-use crate::Failure;
+use crate::exit::Failure;
 
 pub(super) fn check_directory(disk: &dyn Disk, directory: &Path) -> Result<(), Failure> {
     match disk.exists(directory) {

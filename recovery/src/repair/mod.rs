@@ -25,10 +25,11 @@ use stonelog::disk::Disk;
 use stonelog::internals::{manifest, names};
 use stonelog::repair::{self, Basis, Done, Pending, Plan, Session, Survey};
 
+use crate::arguments::{Directory, Search};
+use crate::exit::{Exit, Failure};
 use crate::lock;
 use crate::output::{GOOD, Output};
 use crate::progress::Progress;
-use crate::{Exit, Failure};
 
 use input::{check_directory, read_whole};
 pub(crate) use outlook::Outlook;
@@ -65,7 +66,7 @@ The exit code is 0 if the log needs no repair. It is 1 after a complete repair, 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Choices {
     #[command(flatten)]
-    directory: crate::Directory,
+    directory: Directory,
     /// Accepts the loss of records A..B (B is not included). Use the exact ranges that the plan
     /// shows. You can repeat this option.
     #[arg(long, value_name = "A..B")]
@@ -79,7 +80,7 @@ pub(crate) struct Choices {
     #[arg(long)]
     from_stores: bool,
     #[command(flatten)]
-    search: crate::Search,
+    search: Search,
     /// Prints every step of the plan, even if the plan is long.
     #[arg(long)]
     all: bool,

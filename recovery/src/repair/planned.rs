@@ -10,7 +10,7 @@ use stonelog::repair::{Action, Basis, Done, FileAt, How, Plan, Recovered, Survey
 
 use super::unsearched::{self, Unsearched};
 use super::words;
-use crate::Exit;
+use crate::exit::Exit;
 use crate::lock::Holder;
 use crate::output::{self, SCHEMA_VERSION, Span};
 

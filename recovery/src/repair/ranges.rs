@@ -10,7 +10,7 @@ use serde::Deserialize;
 use stonelog::internals::names;
 
 use super::input::read_whole;
-use crate::Failure;
+use crate::exit::Failure;
 
 /// The range `A..B` contains the offsets from A to B - 1.
 #[derive(Debug, Clone, PartialEq, Eq)]

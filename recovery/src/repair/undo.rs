@@ -11,9 +11,10 @@ use stonelog::repair::{self, Pending, Session, Undone};
 
 use super::input::check_directory;
 use super::text::MOST_SHOWN;
+use crate::arguments::Directory;
+use crate::exit::{Exit, Failure};
 use crate::output::{GOOD, Output, SCHEMA_VERSION, styled};
 use crate::read_only::ReadOnlyDisk;
-use crate::{Exit, Failure};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -31,7 +32,7 @@ The exit code is 1 if a repair was undone.";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    directory: crate::Directory,
+    directory: Directory,
     /// Undoes the repair.
     #[arg(long)]
     apply: bool,

@@ -20,7 +20,8 @@ use stonelog::internals::scan::{self, Extent, MOST_RUNS, Outcome, Source};
 use stonelog::internals::store::{FIRST_FRAME, FORMAT_VERSION, Head};
 
 use super::found::{Found, Loose, Manifest, OpenFile, Piece, Quarantined, Segment, SourceFile};
-use crate::{Failure, output};
+use crate::exit::Failure;
+use crate::output;
 
 /// A store file in the directory.
 struct StoreFile {

@@ -17,7 +17,7 @@ use stonelog::internals::scan::Source;
 use super::directory::{add_carved, is_likely_id};
 use super::found::{Found, Loose, Manifest, Piece, Segment};
 use super::records::Records;
-use crate::Failure;
+use crate::exit::Failure;
 
 /// The maximum directory depth of the search.
 const MOST_DEPTH: usize = 16;

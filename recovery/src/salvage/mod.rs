@@ -20,9 +20,10 @@ use stonelog::internals::names;
 
 use self::place::Wishes;
 use self::report::Report;
+use crate::exit::{Exit, Failure};
+use crate::lock;
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::{Exit, Failure, lock};
 
 // Keep each paragraph on one line, because `clap` wraps the text to the terminal width.
 const HELP: &str = "\

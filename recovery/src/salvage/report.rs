@@ -16,7 +16,7 @@ use super::Arguments;
 use super::found::{Found, Manifest};
 use super::place::Placement;
 use super::write::{self, Conflict, Unplaced, Written};
-use crate::Exit;
+use crate::exit::Exit;
 use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, SCHEMA_VERSION, Span, styled};
 
 /// The maximum number of printed items per list. The JSON output contains all items.

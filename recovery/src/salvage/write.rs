@@ -20,7 +20,7 @@ use stonelog::internals::{Imported, Importer};
 use super::found::{Found, Loose};
 use super::place::{Placed, Placement};
 use super::records::Records;
-use crate::Failure;
+use crate::exit::Failure;
 use crate::output::{self, SCHEMA_VERSION, Span};
 
 /// The maximum number of conflicts that the report lists. The report still counts all conflicts.
