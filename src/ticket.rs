@@ -1,9 +1,8 @@
 //! A ticket tells the caller when a disk operation has finished.
 //!
-//! To wait for a ticket, a caller can block, use `.await`, or set a callback. If a caller waits for
-//! a ticket, the log starts the pending operation, for example a commit. This happens in every
-//! durability mode. Polling a ticket never waits for the disk. Dropping a ticket does not cancel
-//! the operation.
+//! To wait for a ticket, a caller can block, use `.await`, or set a callback. If the operation has
+//! not started yet, waiting for the ticket starts it. This happens in every durability mode.
+//! Polling a ticket never waits for the disk. Dropping a ticket does not cancel the operation.
 
 use std::ops::Range;
 use std::pin::Pin;

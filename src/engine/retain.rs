@@ -76,9 +76,9 @@ impl Core {
         first
     }
 
-    /// Returns the first offset to keep. The result is normally `expired`. The result is lower if
-    /// `Consumer::hold` protects some expired records. `Retention::held` limits how many records a
-    /// consumer can keep.
+    /// Returns the first offset to keep. The result is normally `expired`. If `Consumer::hold`
+    /// protects records below `expired`, the result is an earlier offset. `Retention::held` limits
+    /// how many records a consumer can keep.
     fn held_back(&self, expired: u64) -> Result<u64> {
         let Some((position, consumer)) = self.holds().into_iter().min() else { return Ok(expired) };
         if position >= expired || mutant::on(Mutant::RetainPastHold) {

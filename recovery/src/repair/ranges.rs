@@ -36,8 +36,9 @@ impl FromStr for OffsetRange {
     }
 }
 
-/// Reads the ranges from the file at `path`. A JSON plan lists the ranges in `to_accept`. A plain
-/// text file must have one range on each line. Empty lines and lines that begin with # are ignored.
+/// Reads the ranges from the file at `path`. If the file is a JSON plan, the ranges come from its
+/// `to_accept` field. A plain text file must have one range on each line. Empty lines and lines
+/// that begin with # are ignored.
 pub(crate) fn named_by(path: &Path) -> Result<Vec<Range<u64>>, Failure> {
     let shown = names::shell(path);
     let bytes = read_whole(path).map_err(|error| {
