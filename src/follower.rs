@@ -164,7 +164,7 @@ impl Follower {
         }
     }
 
-    /// Returns the next record. If there is none yet, adds `waiter` to the list of waiting
+    /// Returns the next record. If no record is ready, adds `waiter` to the list of waiting
     /// followers.
     fn poll(&mut self, waiter: impl FnOnce() -> Waiter) -> Poll<Result<Record>> {
         if let Some(next) = self.step().transpose() {

@@ -67,7 +67,7 @@ impl Scrub {
         self.bytes
     }
 
-    /// Reads the next sealed segment, or returns `false` if there is none.
+    /// Reads the next sealed segment, or returns `false` after the last one.
     fn read_next(&mut self) -> Result<bool> {
         let core = self.core.check()?;
         let view = core.view.load_full();

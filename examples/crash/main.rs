@@ -167,7 +167,7 @@ fn kill_and_reopen(directory: &Path, input: &Input, screen: &mut Screen) -> Outc
     let log = options().open(directory)?;
     screen.step("reopen", "open the log again; the recovery reports:");
     for part in log.recovery().to_string().split("; ") {
-        screen.more(&format!("| {part}"));
+        screen.quote(part);
     }
     screen.check(
         tear.was_cut(log.recovery()),
@@ -211,9 +211,7 @@ fn flip_and_repair(
 
     let (found, said) = repair::run("check", directory, &[])?;
     screen.step("look", &format!("$ {}", repair::command_line("check", directory, &[])));
-    for line in said.lines() {
-        screen.more(&format!("| {line}"));
-    }
+    screen.output(&said);
     screen.check(found.found_damage(), &format!("log-repair reports damage: {found}"));
     screen.check(
         repair::names(&said, flip.offset),
@@ -235,9 +233,7 @@ fn repair_and_undo(
 ) -> Outcome<()> {
     let (done, said) = repair::run("repair", directory, &["--apply"])?;
     screen.step("repair", &format!("$ {}", repair::command_line("repair", directory, &["--apply"])));
-    for line in said.lines() {
-        screen.more(&format!("| {line}"));
-    }
+    screen.output(&said);
     screen.check(done.corrected(), &format!("the log is repaired: {done}"));
     let log = options().open_read_only(directory)?;
     let line = notes.acknowledged.get(&flip.offset).and_then(|line| input.line(*line));
@@ -263,7 +259,7 @@ fn check_all(log: &Log, input: &Input, notes: &Notes, screen: &mut Screen) -> us
     for (&offset, &line) in &notes.acknowledged {
         match log.read(offset) {
             Ok(record) if Some(&record[..]) == input.line(line) => there += 1,
-            Ok(_) => screen.check(false, &format!("offset {offset} does not hold line {}", line + 1)),
+            Ok(_) => screen.check(false, &format!("offset {offset} does not contain line {}", line + 1)),
             Err(error) => screen.check(false, &format!("offset {offset}: {error}")),
         }
     }

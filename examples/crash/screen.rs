@@ -4,6 +4,8 @@ use std::io::IsTerminal;
 
 /// The width of the labels.
 const LABEL_WIDTH: usize = 8;
+/// The width of the text after the labels.
+const TEXT_WIDTH: usize = 87;
 
 /// Prints the steps and the checks, and counts the failed checks.
 pub(crate) struct Screen {
@@ -26,12 +28,31 @@ impl Screen {
     pub(crate) fn step(&mut self, word: &str, text: &str) {
         self.steps += 1;
         let word = self.paint("1", &format!("{word:LABEL_WIDTH$}"));
-        println!("\n {}  {word} {text}", self.steps);
+        println!("\n{:>2}  {word} {text}", self.steps);
     }
 
     /// Prints one more line of the same step.
     pub(crate) fn more(&self, text: &str) {
         println!("    {:LABEL_WIDTH$} {}", "", self.paint("2", text));
+    }
+
+    /// Prints the output of another program. The output can be 100 columns wide, so it is not
+    /// indented.
+    pub(crate) fn output(&self, text: &str) {
+        println!("\n{}\n", self.paint("2", text.trim_end()));
+    }
+
+    /// Prints a quoted line, and wraps it to fit 100 columns.
+    pub(crate) fn quote(&self, text: &str) {
+        let mut line = String::from("|");
+        for word in text.split(' ') {
+            if line.len() + word.len() >= TEXT_WIDTH {
+                self.more(&line);
+                line = String::from("|  ");
+            }
+            line = format!("{line} {word}");
+        }
+        self.more(&line);
     }
 
     /// Prints the result of a check.

@@ -54,8 +54,8 @@ impl<T: Clone> PerProcess<T> {
         PerProcess(ArcSwapOption::const_empty())
     }
 
-    /// Returns the value that belongs to the current process. If there is none yet, calls `make` to
-    /// create it.
+    /// Returns the value that belongs to the current process. If that value is missing, calls
+    /// `make` to create it.
     pub(super) fn get(&self, make: impl Fn() -> T) -> T {
         let is_ours = |value: &Arc<(Origin, T)>| value.0.is_here();
         loop {

@@ -106,8 +106,8 @@ impl Segment {
     }
 
     /// Searches the ordinals `0..count`. Returns the first ordinal with a timestamp of `nanos` or
-    /// later, or `count` if there is none. Returns 0 if an unknown timestamp makes the result
-    /// uncertain.
+    /// later, or `count` if all records are older. Returns 0 if an unknown timestamp makes the
+    /// result uncertain.
     pub(crate) fn first_written_at(&self, nanos: u64, count: u32, verify: bool) -> Result<u32> {
         let (mut low, mut high) = (0, count);
         let mut is_known = true;

@@ -9,7 +9,7 @@
 //!
 //! - After a power loss, a renamed file has either its old name or its new name.
 //! - The cached version equals the durable version plus all pending changes, applied in order. This
-//!   rule does not hold after a failed sync, a lost write, or a misdirected write.
+//!   rule does not apply after a failed sync, a lost write, or a misdirected write.
 //! - A pending write contains whole sectors.
 //! - After a power loss, no change is pending.
 //!

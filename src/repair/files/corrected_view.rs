@@ -225,8 +225,8 @@ impl fmt::Debug for PatchedFile {
 }
 
 impl PatchedFile {
-    /// Returns the patch at `position`, or `Err` if there is none. `Err` contains the start of the
-    /// next patch, or the file's length if no patch follows.
+    /// Returns the patch at `position`, or `Err` if no patch covers it. `Err` contains the start of
+    /// the next patch, or the file's length if no patch follows.
     fn patch(&self, position: u64) -> Result<&Patch, u64> {
         let patches = &self.patched.patches;
         match patches.get(patches.partition_point(|patch| patch.at.end <= position)) {

@@ -1,4 +1,4 @@
-//! Restores missing records. Only records that cannot be restored count as lost.
+//! Restores missing records. A record counts as lost only after all attempts have failed.
 //!
 //! The first attempt uses only the file of the damaged store. If records are still missing after
 //! that, the second attempt searches all files. The third attempt reassembles frames from

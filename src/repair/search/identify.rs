@@ -111,7 +111,7 @@ struct Names {
 }
 
 impl Looker<'_> {
-    /// Looks for a MANIFEST that was renamed or moved. If there is none, identifies the log from
+    /// Looks for a MANIFEST that was renamed or moved. If the search fails, identifies the log from
     /// its stores alone.
     fn without_manifest(&self, strays: &Strays, mut known: Known) -> Result<Known> {
         let at_its_place = self.entries(known.entries_in.as_deref())?;
