@@ -44,7 +44,7 @@ impl Clock {
 fn play() -> Outcome<()> {
     let directory = std::env::temp_dir().join(format!("stonelog-cluster-{}", std::process::id()));
     println!(
-        "Three nodes in three processes. Six clients append orders, and wait until each order is on two disks.\n"
+        "Three nodes in three processes.\nSix clients append orders, and wait until each order is on two disks.\n"
     );
     let mut judge = Judge::default();
     let clock = Clock(Instant::now());
