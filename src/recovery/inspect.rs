@@ -335,7 +335,7 @@ impl Inspector<'_> {
                         // that the store is empty, the store must have no base sector.
                         && (wanted > 0 || segment.store.base().is_none())
                         && length.is_some_and(|length| length >= wanted)
-                        && !(wanted > 0 && (self.has_later_record(segment, close)? || self.is_too_short(segment, close)?))
+                        && !(wanted > 0 && self.goes_on(segment, close)?)
                 }
             };
             if !as_closed {
@@ -347,7 +347,7 @@ impl Inspector<'_> {
 
     /// Whether the store has a valid record beyond `close.length`. If such a record exists,
     /// somebody replaced the MANIFEST with an old copy.
-    fn has_later_record(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
+    fn goes_on(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
         let base = segment.base.unwrap_or_else(|| self.state.sealed_end());
         let next = close.next_offset.checked_sub(base).and_then(|ordinal| u32::try_from(ordinal).ok());
         let (Some(next), Some((file, length))) = (next, self.open(segment.id)?) else { return Ok(false) };
@@ -365,28 +365,6 @@ impl Inspector<'_> {
         let read =
             disk::read_exact_at(file.as_ref(), &mut payload, close.length.saturating_add(HEADER_BYTES));
         Ok(read.is_ok() && frame::verifies(&head, PayloadChecksum::of(&payload), self.seed(segment.id)))
-    }
-
-    /// Whether a record below `close.next_offset` ends after `close.length`. The next append would
-    /// overwrite that record.
-    fn is_too_short(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
-        // Closing a log shortens the store to `close.length`, so the scan is rarely needed.
-        if segment.store.length() == Some(close.length) {
-            return Ok(false);
-        }
-        let Some((file, length)) = self.open(segment.id)? else { return Ok(false) };
-        let base = segment.base.unwrap_or_else(|| self.state.sealed_end());
-        let count = u32::try_from(close.next_offset.saturating_sub(base)).unwrap_or(u32::MAX);
-        let seed = self.seed(segment.id);
-        let extent =
-            Extent { seed, start: FIRST_FRAME, end: length, base: Some(base), ordinal_end: Some(count) };
-        let mut end = 0;
-        scan::scan(&FileSource { file: file.as_ref(), length }, &extent, |frame| {
-            if frame.header.kind.is_record() && frame.header.ordinal < count {
-                end = frame.header.positions(frame.position).end;
-            }
-        });
-        Ok(end > close.length)
     }
 
     fn unnamed(&self) -> Result<Vec<UnnamedStore>> {

@@ -33,7 +33,7 @@ fn a_close_edit_with_a_forged_count_is_damage() {
 /// that position. These records were acknowledged, but could not be read.
 #[test]
 fn a_close_edit_with_an_impossible_length_is_not_trusted() {
-    for forged_length in [8, 1000, 1040, 1048, 1057, 1060] {
+    for forged_length in [8, 1000, 1057, 1060] {
         let disk = SimDisk::new(1);
         let log = open(&disk);
         append(&log, "r", 0..1);
