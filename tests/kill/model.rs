@@ -83,9 +83,11 @@ impl Model {
             // The truncation may have started before the disk stopped. In this case, records
             // appended after the truncation may also be on disk.
             Said::Back { end, step: Step::Tried | Step::Done } => {
-                // The end of the log before the truncation is unknown. So the model drops all
-                // records at offset `end` or higher.
-                self.cut_back((*end).min(self.end));
+                // The model ignores a late `Open`, so `self.end` may be lower than `end`. Keep the
+                // lower value, because the records between the two may not be durable.
+                let known_end = self.end.min(*end);
+                self.cut_back(*end);
+                self.end = known_end;
             }
             Said::Meta { key, value, step: Step::Tried } => {
                 let may = self.metas.entry(key.clone()).or_insert_with(|| vec![None]);
@@ -240,4 +242,36 @@ pub fn walk(log: &Log) -> Result<BTreeMap<u64, Name>, String> {
         records.insert(record.offset(), name);
     }
     Ok(records)
+}
+
+/// The child opens an empty log, and appends a batch of four records. Then the disk begins to stop,
+/// and the child announces `truncate_back(2)`. Checks a log that has `kept` of these records.
+fn check_after_a_late_truncation(kept: u64) -> Result<(), String> {
+    let directory = tempfile::tempdir().unwrap();
+    let log = Log::open(directory.path()).unwrap();
+    let names = (0..4).map(|index| Name { index, batch: 4, ..Name::alone(1, 0, index) });
+    let offsets = log.append_batch(names.clone().map(|name| name.bytes())).unwrap();
+    log.truncate_back(kept).unwrap();
+
+    let mut model = Model::default();
+    model.tries(1, 0, 4);
+    for (offset, name) in offsets.zip(names) {
+        model.hear(&Said::Acknowledged { offset, name })?;
+    }
+    model.hear_late(&Said::Open { front: 0, end: 4, copied: 0 });
+    model.hear_late(&Said::Back { end: 2, step: Step::Tried });
+    model.check(&log)
+}
+
+#[test]
+fn a_late_truncation_may_split_a_batch_or_have_no_effect() {
+    assert_eq!(check_after_a_late_truncation(2), Ok(()));
+    assert_eq!(check_after_a_late_truncation(4), Ok(()));
+}
+
+#[test]
+fn a_late_truncation_does_not_excuse_other_losses() {
+    for kept in [0, 1, 3] {
+        assert!(check_after_a_late_truncation(kept).is_err(), "{kept} records");
+    }
 }
