@@ -82,12 +82,13 @@ impl Model {
             }
             // The truncation may have started before the disk stopped. In this case, records
             // appended after the truncation may also be on disk.
-            Said::Back { end, step: Step::Tried | Step::Done } => {
-                // The model ignores a late `Open`, so `self.end` may be lower than `end`. Keep the
-                // lower value, because the records between the two may not be durable.
-                let known_end = self.end.min(*end);
-                self.cut_back(*end);
-                self.end = known_end;
+            Said::Back { end, step: Step::Tried | Step::Done } => self.allow_cut_back(*end),
+            // The previous child may have been killed during a truncation. Appends follow now, so
+            // the end of the log no longer shows whether that truncation happened.
+            Said::Open { .. } => {
+                if let Some(end) = self.back_tried {
+                    self.allow_cut_back(end);
+                }
             }
             Said::Meta { key, value, step: Step::Tried } => {
                 let may = self.metas.entry(key.clone()).or_insert_with(|| vec![None]);
@@ -109,6 +110,15 @@ impl Model {
         self.end = end;
         self.cuts.insert(end);
         self.back_tried = None;
+    }
+
+    /// Allows a truncation at `end`, but does not require it.
+    fn allow_cut_back(&mut self, end: u64) {
+        // A late `Open` does not update `self.end`, so `self.end` may be lower than `end`. Keep the
+        // lower value, because the records between the two may not be durable.
+        let known_end = self.end.min(end);
+        self.cut_back(end);
+        self.end = known_end;
     }
 
     /// Updates the model after the log was opened. The log has the records `front..end`.
@@ -274,4 +284,14 @@ fn a_late_truncation_does_not_excuse_other_losses() {
     for kept in [0, 1, 3] {
         assert!(check_after_a_late_truncation(kept).is_err(), "{kept} records");
     }
+}
+
+/// A child was killed during `truncate_back`. The next child appends while the disk stops.
+#[test]
+fn appends_may_follow_an_interrupted_truncation_after_a_late_opening() {
+    let mut model = Model::default();
+    model.hear(&Said::Open { front: 0, end: 4, copied: 0 }).unwrap();
+    model.hear(&Said::Back { end: 2, step: Step::Tried }).unwrap();
+    model.hear_late(&Said::Open { front: 0, end: 2, copied: 0 });
+    assert_eq!(model.opened(0, 3), Ok(()));
 }

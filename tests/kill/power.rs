@@ -104,12 +104,14 @@ fn inside() {
     if let Err(why) = Switch::ready(&place.directory).and_then(|mut switch| switch.stop(2)) {
         return tell(&format!("SKIPPED power::inside: {why}"));
     }
-    let seed = seed();
+    run_rounds(&place, seed(), variable(ROUNDS).unwrap_or(DEFAULT_ROUNDS));
+}
+
+fn run_rounds(place: &Place, seed: u64, rounds: u32) {
     let mut dice = Dice(seed);
-    let rounds = variable(ROUNDS).unwrap_or(DEFAULT_ROUNDS);
     let (mut habits, mut histogram, mut openings) =
         (Habits::default(), Histogram::default(), Openings::default());
-    remount(&place, "data=ordered").unwrap();
+    remount(place, "data=ordered").unwrap();
     let new_scratch = || Scratch::on(&place.directory, Some(place.keep.clone()), seed, REPLAY);
     let mut scratch = new_scratch();
     let mut model = Model::default();
@@ -149,16 +151,17 @@ fn inside() {
             Ok(())
         };
         let aim = Aim::at(phase, &mut Dice(u64::from(round) ^ seed));
+        let is_late = |when| stopping.get().is_some_and(|moment| when >= moment);
         let mut dead = false;
         let under_way = strike(&mut running, &aim, &mut habits, stopped, |when, said| match said {
             // After the disk has stopped, errors are expected.
-            Said::Failed(_) => {
+            Said::Failed(_) if is_late(when) => {
                 dead = true;
                 Ok(())
             }
             // The child sent this message after the disk had stopped. After a real power cut, the
             // child could not have sent this message.
-            said if stopping.get().is_some_and(|moment| when >= moment) => {
+            said if is_late(when) => {
                 model.hear_late(said);
                 Ok(())
             }
@@ -166,7 +169,7 @@ fn inside() {
         });
         histogram.add(&under_way.unwrap_or_else(|what| failed(what)));
         drop((running, switch));
-        remount(&place, ["data=ordered", "data=writeback", "data=journal"][dice.below(3) as usize])
+        remount(place, ["data=ordered", "data=writeback", "data=journal"][dice.below(3) as usize])
             .unwrap_or_else(|what| failed(what));
         scratch.copy_evidence();
         let log = open_and_check(&mut model, &scratch, &mut dice, &mut openings)
