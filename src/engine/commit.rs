@@ -273,10 +273,17 @@ impl Core {
             drop(tail);
             return self.poison(stage, error, wakes);
         }
+        let waiting = match tail.rewind(chunk) {
+            Ok(group) => group,
+            Err(error) => {
+                drop(tail);
+                return self.poison(stage, error, wakes);
+            }
+        };
         tracing::warn!(file = %chunk.store.path().display(), %error,
             "a write failed, and its records were removed from the log");
         let mut groups = std::mem::take(&mut stage.written_groups);
-        groups.push(tail.rewind(chunk));
+        groups.push(waiting);
         self.next_offset.store(tail.next_offset(), Ordering::Release);
         // Report the rollback as a truncation, because readers may already have seen the removed
         // records.

@@ -130,8 +130,8 @@ impl Files {
     }
 
     /// Marks the records below `end` as durable, so that readers see them.
-    pub(crate) fn prove(&mut self, end: u64) {
-        self.growing.iter_mut().for_each(|growing| growing.prove(end));
+    pub(crate) fn prove(&mut self, end: u64) -> Result<()> {
+        self.growing.iter_mut().try_for_each(|growing| growing.prove(end))
     }
 
     /// Returns the segments for readers. Reuses unchanged segments from the old list (`before`).

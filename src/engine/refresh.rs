@@ -62,14 +62,14 @@ impl Core {
             before => Files::read(&self.place, before)?,
         };
         let has_grown = files.read_records(&self.place)?;
-        self.publish(&mut files, has_grown || !is_current, wakes);
+        files.prove(files.durable_end())?;
+        self.publish(&files, has_grown || !is_current, wakes);
         *known = Some(files);
         Ok(())
     }
 
-    fn publish(&self, files: &mut Files, changed: bool, wakes: &mut Wakes<'_>) {
+    fn publish(&self, files: &Files, changed: bool, wakes: &mut Wakes<'_>) {
         let (before, end) = (self.durable_end(), files.durable_end());
-        files.prove(end);
         let cut = Some(self.cut_by(files, end)).filter(|cut| *cut < before && !mutant::on(Mutant::CutUntold));
         if let Some(cut) = cut {
             // Decrease the three offsets before calling `truncations.note`. The writer uses the

@@ -511,24 +511,24 @@ impl Tail {
     }
 
     /// Rolls back a failed write. Removes the records in the chunk `failed`, and all records after
-    /// them.
-    pub(crate) fn rewind(&mut self, failed: &Chunk) -> Arc<Group> {
-        let first_frame = failed.position.max(FIRST_FRAME);
-        if let Some(active) = &mut self.active {
-            active.position = first_frame;
-            let kept = failed.first_offset - active.segment.base;
-            if let Some(memory) = active.segment.memory_index() {
-                memory.truncate(u32::try_from(kept).unwrap_or(u32::MAX));
-            }
-        }
+    /// them. On an error, nothing is changed.
+    pub(crate) fn rewind(&mut self, failed: &Chunk) -> Result<Arc<Group>> {
+        let internal = |what| Error::internal(&self.place.directory, what);
+        let active = self.active.as_mut().ok_or_else(|| internal("there is no active segment"))?;
+        let memory =
+            active.segment.memory_index().ok_or_else(|| internal("the active segment has no index"))?;
+        let kept = failed.first_offset.checked_sub(active.segment.base).and_then(|kept| kept.try_into().ok());
+        let kept = kept.ok_or_else(|| internal("the failed write is outside the active segment"))?;
+        let hold = (failed.position == store::BASE_POSITION).then(|| active.store.hold()).transpose()?;
+        memory.truncate(kept);
+        active.position = failed.position.max(FIRST_FRAME);
         self.next_offset = failed.first_offset;
         let group = self.give_up();
-        if failed.position == store::BASE_POSITION
+        if let Some(hold) = hold
             && let Some(active) = &self.active
         {
-            // The failed write included the base sector, so queue that sector again. `hold` cannot
-            // fail, because the store is still open.
-            self.holds.extend(active.store.hold().ok());
+            // The failed write included the base sector, so queue that sector again.
+            self.holds.push(hold);
             let base = Base { offset: active.segment.base, epoch: self.epoch };
             self.chunks.push(Chunk {
                 segment: active.segment.clone(),
@@ -540,7 +540,7 @@ impl Tail {
                 last: None,
             });
         }
-        group
+        Ok(group)
     }
 
     /// Treats the active segment as full, so that the next record starts a new segment. If the

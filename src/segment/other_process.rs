@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{Place, Segment, record_count, reopen_active_index};
 use crate::disk::OpenMode;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::frame::{self, HEADER_LENGTH, Header, Kind};
 use crate::format::scan::{self, Extent, Source};
 use crate::segment::index::MemoryIndex;
@@ -145,15 +145,16 @@ impl Growing {
     }
 
     /// Marks the records below `end` as durable, so that readers see them.
-    pub(crate) fn prove(&mut self, end: u64) {
-        let Some(index) = self.segment.memory_index() else { return };
+    pub(crate) fn prove(&mut self, end: u64) -> Result<()> {
+        let no_index = || Error::internal(&self.segment.place.directory, "an unsealed segment has no index");
+        let index = self.segment.memory_index().ok_or_else(no_index)?;
         while self.segment.base.saturating_add(u64::from(index.len())) < end {
             let Some(record) = self.unproven.pop_front() else { break };
-            if index.push(record.position).is_none() {
-                break;
-            }
+            let misplaced = || self.segment.damage(Some(record.position), None, "invalid record position");
+            index.push(record.position).ok_or_else(misplaced)?;
         }
         self.store.publish(self.unproven.front().map_or(self.position, |record| record.position));
+        Ok(())
     }
 
     /// Reads the header of the frame at `position`, but does not verify the checksum. Returns
