@@ -181,9 +181,7 @@ pub enum Error {
     },
 
     /// Nothing was appended, because the call would have to wait for the disk.
-    #[error(
-        "too much data is waiting for the disk, so nothing was appended. Try again later, or use submit, which waits"
-    )]
+    #[error("the log must wait for the disk, so nothing was appended. Try again later, or use submit")]
     WouldBlock,
 
     /// A failure left the log's files in an unknown state. You can still read the durable records.

@@ -340,9 +340,7 @@ fn read_only(
     for placed in assessment.placed.iter().filter(|placed| placed.base < end) {
         // The writer may resize the file at any time. So take the length from the scan, not from
         // the file.
-        let length = placed.runs.last().map_or(FIRST_FRAME, |run| {
-            if run.has_unfinished_batch() { run.positions.end } else { run.whole_position }
-        });
+        let length = placed.runs.last().map_or(FIRST_FRAME, |run| run.records_end());
         add(placed.id, placed.base, placed.limit.unwrap_or(end).min(end), length)?;
     }
     for lost in assessment.damage.iter().filter_map(|found| found.offsets.clone()) {

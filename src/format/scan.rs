@@ -125,6 +125,11 @@ impl Run {
     pub fn has_unfinished_batch(&self) -> bool {
         self.whole_ordinal != self.ordinals.end
     }
+
+    /// The position after the last record. A mark after a complete batch does not count.
+    pub(crate) fn records_end(&self) -> u64 {
+        if self.has_unfinished_batch() { self.positions.end } else { self.whole_position }
+    }
 }
 
 /// A frame's header can say: "all records below offset N were already durable". The watermark is

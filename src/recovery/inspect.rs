@@ -20,7 +20,7 @@ use crate::format::names;
 use crate::format::scan::{self, Extent, Outcome, Run};
 use crate::manifest::{self, Close, Reading, State};
 use crate::segment::store::{self, FIRST_FRAME, FileSource, Head};
-use crate::segment::{IndexCheck, record_count};
+use crate::segment::{IndexCheck, index_matches, record_count};
 
 /// How much of the log is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -335,7 +335,8 @@ impl Inspector<'_> {
                         // that the store is empty, the store must have no base sector.
                         && (wanted > 0 || segment.store.base().is_none())
                         && length.is_some_and(|length| length >= wanted)
-                        && !(wanted > 0 && self.goes_on(segment, close)?)
+                        && !(wanted > 0 && self.has_later_record(segment, close)?)
+                        && !(wanted > 0 && self.has_other_length(segment, close)?)
                 }
             };
             if !as_closed {
@@ -347,7 +348,7 @@ impl Inspector<'_> {
 
     /// Whether the store has a valid record beyond `close.length`. If such a record exists,
     /// somebody replaced the MANIFEST with an old copy.
-    fn goes_on(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
+    fn has_later_record(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
         let base = segment.base.unwrap_or_else(|| self.state.sealed_end());
         let next = close.next_offset.checked_sub(base).and_then(|ordinal| u32::try_from(ordinal).ok());
         let (Some(next), Some((file, length))) = (next, self.open(segment.id)?) else { return Ok(false) };
@@ -365,6 +366,34 @@ impl Inspector<'_> {
         let read =
             disk::read_exact_at(file.as_ref(), &mut payload, close.length.saturating_add(HEADER_BYTES));
         Ok(read.is_ok() && frame::verifies(&head, PayloadChecksum::of(&payload), self.seed(segment.id)))
+    }
+
+    /// Whether the intact records show that `close.length` is wrong. An append at a wrong position
+    /// would overwrite a record, or leave a gap.
+    fn has_other_length(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
+        // A full inspection scans every store anyway.
+        if self.depth == Depth::Everything {
+            return Ok(false);
+        }
+        let base = segment.base.unwrap_or_else(|| self.state.sealed_end());
+        let Ok(count) = u32::try_from(close.next_offset.saturating_sub(base)) else { return Ok(true) };
+        // Closing a log also saves the length in the index. So the scan below is rarely needed.
+        if index_matches(self.disk, self.directory, &self.state.uuid, segment.id, count, close.length) {
+            return Ok(false);
+        }
+        let Some((file, length)) = self.open(segment.id)? else { return Ok(false) };
+        let seed = self.seed(segment.id);
+        let extent =
+            Extent { seed, start: FIRST_FRAME, end: length, base: Some(base), ordinal_end: Some(count) };
+        let mut is_wrong = count == 0 && close.length != FIRST_FRAME;
+        scan::scan(&FileSource { file: file.as_ref(), length }, &extent, |frame| {
+            if frame.header.kind.is_record() {
+                let end = frame.header.positions(frame.position).end;
+                let is_last = Some(frame.header.ordinal) == count.checked_sub(1);
+                is_wrong |= if is_last { end != close.length } else { end > close.length };
+            }
+        });
+        Ok(is_wrong)
     }
 
     fn unnamed(&self) -> Result<Vec<UnnamedStore>> {

@@ -471,9 +471,7 @@ impl Planner<'_> {
         let before = place.runs.iter().rfind(|run| {
             place.base.saturating_add(u64::from(run.ordinals.end)) <= end && !run.ordinals.is_empty()
         });
-        before.map_or(FIRST_FRAME.min(file), |run| {
-            if run.has_unfinished_batch() { run.positions.end } else { run.whole_position }
-        })
+        before.map_or(FIRST_FRAME.min(file), |run| run.records_end())
     }
 
     /// Finds the frames of the records in `from..end`.

@@ -304,12 +304,12 @@ impl Planner<'_> {
         let long_enough = self.segment(id).and_then(|s| s.store.length()).is_some_and(|l| l >= close.length);
         let chain = self.segment(id).and_then(|segment| segment.scan.as_ref()).and_then(|scan| scan.chain());
         let held = chain.map_or(0, |run| u64::from(run.ordinals.end));
-        let ends = chain.map_or(FIRST_FRAME, |run| run.positions.end);
+        let ends = chain.map_or(FIRST_FRAME, Run::records_end);
         let only = self.runs(id).len() <= 1;
         let ours = self.segment(id).is_some_and(|segment| self.is_own(segment));
         // Check that the store's record count matches the `Close` edit exactly. Extra records would
         // mean that the MANIFEST is outdated.
-        ours && close.length >= FIRST_FRAME && long_enough && held == wanted && ends >= close.length && only
+        ours && long_enough && held == wanted && ends == close.length && only
     }
 
     /// Plans the repair of a closed log whose last records are intact. The next offset stays the
@@ -375,8 +375,8 @@ impl Planner<'_> {
         gone
     }
 
-    /// Finds stores that are shorter than the length in their `Seal` edit. Reduces that length, so
-    /// that the segment ends after its last intact frame.
+    /// Finds stores that are shorter than the length in their `Seal` edit. Sets the length in the
+    /// `Seal` edit to the end of the last intact frame.
     fn seal_short(&self, core: &mut Core) {
         let ids: Vec<u64> = core.state.segments.keys().copied().collect();
         for id in ids {

@@ -525,9 +525,9 @@ impl<S: Source + ?Sized> Carver<'_, S> {
 }
 
 impl Active {
-    /// Whether `position` is a plausible place for this segment's record number `ordinal`. The
-    /// records `self.next..ordinal` must fit between `self.position` and `position`. Each record
-    /// needs at least 16 bytes.
+    /// Whether the record with this `ordinal` could start at `position`. The records
+    /// `self.next..ordinal` must fit between `self.position` and `position`. Each record needs at
+    /// least 16 bytes.
     fn may_have(&self, ordinal: u32, position: u64) -> bool {
         let room = position.checked_sub(self.position).map(|bytes| bytes / HEADER_BYTES);
         match (ordinal.checked_sub(self.next), room) {

@@ -67,6 +67,19 @@ impl IndexCheck {
     }
 }
 
+/// Whether segment `id` has an index file with this record count and this store length. Reads only
+/// the header of the index.
+pub(crate) fn index_matches(
+    disk: &dyn Disk,
+    directory: &Path,
+    uuid: &[u8; 16],
+    id: u64,
+    count: u32,
+    store_length: u64,
+) -> bool {
+    open_index(disk, directory, uuid, id, count, store_length, true).is_ok()
+}
+
 impl Open {
     /// Loads the part of the index that covers record `ordinal`. Returns the record's position in
     /// the store.

@@ -27,7 +27,7 @@ use crate::segment::index::MemoryIndex;
 use crate::segment::store::{FIRST_FRAME, Payload, ReadFailure, Store};
 use crate::sync::{Mutex, PoisonError};
 
-pub(crate) use index_check::IndexCheck;
+pub(crate) use index_check::{IndexCheck, index_matches};
 #[cfg(feature = "object-store")]
 pub(crate) use index_file::count_absent;
 use index_file::{FileIndex, Unusable, open_index, write_index_bytes};

@@ -29,35 +29,95 @@ fn a_close_edit_with_a_forged_count_is_damage() {
     assert!(matches!(options(&disk).open(DIRECTORY), Err(Error::Damaged(_))));
 }
 
-/// A Close edit had a store length at which no frame can start. An old version appended records at
-/// that position. These records were acknowledged, but could not be read.
-#[test]
-fn a_close_edit_with_an_impossible_length_is_not_trusted() {
-    for forged_length in [8, 1000, 1057, 1060] {
-        let disk = SimDisk::new(1);
-        let log = open(&disk);
-        append(&log, "r", 0..1);
-        log.close().unwrap();
-        drop(log);
-        let found = manifest::read(&disk, Path::new(DIRECTORY)).unwrap();
-        let Reading::Whole { mut state, .. } = found else { panic!("{found:?}") };
-        state.closed.as_mut().unwrap().length = forged_length;
-        let forged = fuzz::mutate::forge_manifest(&state.uuid, 9, &state.edits(), None);
-        disk.write_file(path("MANIFEST"), forged).unwrap();
-        let mut store = disk.read_file(path(FIRST_STORE)).unwrap();
-        store.extend([0; 64]);
-        disk.write_file(path(FIRST_STORE), store).unwrap();
+/// Creates a closed log with one record, whose frame ends at byte 1112. Then replaces the
+/// Close edit. The record consists of zeros, so it looks like reserved space.
+fn closed_with(close: Close) -> SimDisk {
+    let disk = SimDisk::new(1);
+    let log = open(&disk);
+    log.append([0; 64]).unwrap();
+    log.close().unwrap();
+    drop(log);
+    let found = manifest::read(&disk, Path::new(DIRECTORY)).unwrap();
+    let Reading::Whole { mut state, .. } = found else { panic!("{found:?}") };
+    assert_eq!(state.closed.replace(close), Some(Close { length: 1112, next_offset: 1 }));
+    let forged = fuzz::mutate::forge_manifest(&state.uuid, 9, &state.edits(), None);
+    disk.write_file(path("MANIFEST"), forged).unwrap();
+    let mut store = disk.read_file(path(FIRST_STORE)).unwrap();
+    store.extend([0; 64]);
+    disk.write_file(path(FIRST_STORE), store).unwrap();
+    disk
+}
 
-        if forged_length < 1024 {
-            // A store of this length cannot contain the record.
-            assert!(is_damage(options(&disk).open(DIRECTORY)));
-            continue;
-        }
-        let log = open(&disk);
-        append(&log, "r", 1..3);
-        check(&log, "r", 0..3);
-        drop(log);
-        check(&open(&disk), "r", 0..3);
+fn closed_with_length(length: u64) -> SimDisk {
+    closed_with(Close { length, next_offset: 1 })
+}
+
+fn keeps_old_and_new_records(disk: &SimDisk) {
+    let check_all = |log: &Log| {
+        assert_eq!(log.read(0).unwrap()[..], [0; 64]);
+        assert_eq!(&log.read(2).unwrap()[..], b"r2");
+        assert_eq!(log.records(..).map(Result::unwrap).count(), 3);
+    };
+    let log = open(disk);
+    append(&log, "r", 1..3);
+    check_all(&log);
+    kill(disk, log);
+    check_all(&open(disk));
+}
+
+/// The store length in a Close edit is not the end of the last record. An old version appended at
+/// that position. Then either the old records or the new records could not be read.
+#[test]
+fn a_close_edit_with_a_wrong_length_is_not_trusted() {
+    // A store of these lengths cannot contain the record.
+    for length in [8, 1000] {
+        assert!(is_damage(options(&closed_with_length(length)).open(DIRECTORY)));
+    }
+    for length in 1040..1200 {
+        println!("length {length}");
+        keeps_old_and_new_records(&closed_with_length(length));
+    }
+}
+
+#[test]
+fn a_close_edit_without_room_for_its_records_hides_no_record() {
+    for length in (1000..1040).step_by(8) {
+        let log = serve_or_not(&closed_with_length(length)).unwrap();
+        assert_eq!(log.read(0).unwrap()[..], [0; 64], "length {length}");
+    }
+}
+
+#[test]
+fn a_too_short_close_edit_is_not_trusted_if_its_last_record_is_missing() {
+    let disk = closed_with(Close { length: 1056, next_offset: 2 });
+    assert!(is_damage(options(&disk).open(DIRECTORY)));
+}
+
+/// The MANIFEST points to valid frames at a position that is not a multiple of 8.
+#[test]
+fn a_refresh_reports_misaligned_frames_as_damage() {
+    let disk = SimDisk::new(1);
+    let uuid = killed_after(&disk, 0..3);
+    let log = options(&disk).open_read_only(DIRECTORY).unwrap();
+    let mut store = disk.read_file(path(FIRST_STORE)).unwrap();
+    store.splice(1024..1024, [0; 4]);
+    disk.write_file(path(FIRST_STORE), store).unwrap();
+    let born = Some(manifest::Born { durable_end: 0, length: 1028 });
+    let edits = [init_of(uuid), Edit::Create { id: 1, base: Some(0), born }];
+    disk.write_file(path("MANIFEST"), fuzz::mutate::forge_manifest(&uuid, 9, &edits, None)).unwrap();
+    assert!(is_damage(log.refresh()));
+}
+
+#[test]
+fn a_repair_of_a_close_edit_with_a_wrong_length_loses_no_record() {
+    for length in (1000..1200).step_by(4) {
+        println!("length {length}");
+        let disk = closed_with_length(length);
+        let session = Session::lock(Arc::new(disk.clone()), Path::new(DIRECTORY)).unwrap();
+        let plan = repair::plan(&session.survey(Basis::Manifest).unwrap(), None).unwrap();
+        session.apply(&plan, &[]).unwrap();
+        drop(session);
+        keeps_old_and_new_records(&disk);
     }
 }
 

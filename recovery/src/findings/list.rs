@@ -563,8 +563,8 @@ impl<'a> Lister<'a> {
                 .push(Finding::new(Code::Quarantine, what, next).in_file(format!("{}/", names::QUARANTINE)));
         }
         if !listing.repairs.is_empty() {
-            let count = output::count(listing.repairs.len() as u64, "repair");
-            let what = format!("the log has had {count}. The original files are saved in repair/");
+            let count = output::count(listing.repairs.len() as u64, "time");
+            let what = format!("the log was repaired {count}. The original files are saved in repair/");
             let next = format!(
                 "nothing. Delete the repair/ directory when you no longer need the saved files. To undo the last repair, \
                  run: log-repair undo {}",

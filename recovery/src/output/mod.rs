@@ -1,7 +1,7 @@
 //! Prints all output of this tool. Handles streams, colours, line wrapping, and value formatting.
 //!
-//! Only this module writes to stdout and stderr. For safety, the module escapes a log's bytes
-//! before it prints them as text.
+//! Only this module writes to stdout and stderr. For safety, the module escapes special characters
+//! when it prints log data as text.
 
 mod layout;
 mod values;
