@@ -336,7 +336,7 @@ impl Inspector<'_> {
                         && (wanted > 0 || segment.store.base().is_none())
                         && length.is_some_and(|length| length >= wanted)
                         && !(wanted > 0 && self.has_later_record(segment, close)?)
-                        && !(wanted > 0 && self.has_other_length(segment, close)?)
+                        && !(wanted > 0 && self.is_close_length_wrong(segment, close)?)
                 }
             };
             if !as_closed {
@@ -370,7 +370,7 @@ impl Inspector<'_> {
 
     /// Whether the intact records show that `close.length` is wrong. An append at a wrong position
     /// would overwrite a record, or leave a gap.
-    fn has_other_length(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
+    fn is_close_length_wrong(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
         // A full inspection scans every store anyway.
         if self.depth == Depth::Everything {
             return Ok(false);

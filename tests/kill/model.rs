@@ -114,8 +114,7 @@ impl Model {
 
     /// Allows a truncation at `end`, but does not require it.
     fn allow_cut_back(&mut self, end: u64) {
-        // A late `Open` does not update `self.end`, so `self.end` may be lower than `end`. Keep the
-        // lower value, because the records between the two may not be durable.
+        // Never increase `self.end` here. The records after it may not be durable.
         let known_end = self.end.min(end);
         self.cut_back(end);
         self.end = known_end;
