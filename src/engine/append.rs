@@ -137,6 +137,7 @@ impl Core {
 
     /// Removes the `Obstacle` that blocks an append, or waits until the obstacle is gone.
     pub(crate) fn clear(&self, obstacle: Obstacle) -> Result<()> {
+        let before = self.removal.finished();
         match obstacle {
             Obstacle::Paused => self.manifest().map(drop),
             Obstacle::Unwritten(bytes) => self.relieve(bytes),
@@ -145,19 +146,20 @@ impl Core {
                 // The disk is too full for that reservation. So commit now. After a commit,
                 // recovery has fewer records to copy and needs less space.
                 Err(error) if error.is_no_space() && space.or_commit => self.commit_now(),
-                reserved => self.or_remove_files(reserved),
+                reserved => self.or_remove_files(reserved, before),
             },
-            Obstacle::NoSpares(needed) => self.or_remove_files(self.keep(Some(needed))),
+            Obstacle::NoSpares(needed) => self.or_remove_files(self.keep(Some(needed)), before),
         }
     }
 
     /// Tries to free disk space if `outcome` is `NoSpace`. Deletes the segment files that are
     /// queued for removal. If the queue is empty, removes expired records instead. If anything was
     /// deleted, returns `Ok` to make the caller retry its operation.
-    fn or_remove_files(&self, outcome: Result<()>) -> Result<()> {
+    fn or_remove_files(&self, outcome: Result<()>, before: u64) -> Result<()> {
         match outcome {
             Err(error)
-                if error.is_no_space() && (self.removal.remove_all(&self.place) || self.remove_expired()) =>
+                if error.is_no_space()
+                    && (self.removal.free_space(&self.place, before) || self.remove_expired(before)) =>
             {
                 Ok(())
             }

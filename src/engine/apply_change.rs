@@ -12,6 +12,7 @@ use crate::change::{Change, Truncation};
 use crate::disk::Background;
 use crate::engine::core::{Core, lock};
 use crate::engine::group::{Group, Work};
+use crate::engine::named_values::Batch;
 use crate::engine::wakes::Holding;
 use crate::error::Result;
 use crate::mutant::{self, Mutant};
@@ -57,11 +58,11 @@ impl Core {
                 return Err(error);
             }
         };
-        let mut values = self.values.take();
+        let Batch { edits: mut values, needs_sync } = self.values.take();
         if mutant::on(Mutant::ValuesApart) {
             self.edit(&mut manifest, std::mem::take(&mut values))?;
         }
-        let records = if values.is_empty() { Ok(()) } else { self.sync_records() };
+        let records = if needs_sync { self.sync_records() } else { Ok(()) };
         let outcome = records.and_then(|()| match truncation {
             Truncation::Front(offset) => self.truncate_front(&mut manifest, offset, values),
             Truncation::Back(end) => self.truncate_back(&mut manifest, end, values),
@@ -77,7 +78,10 @@ impl Core {
     /// Syncs all records and values that were added before this call.
     pub(crate) fn sync(&self) -> Result<()> {
         self.values.take_lost().map_or(Ok(()), Err)?;
-        if self.values.is_idle() { self.sync_records() } else { self.wait_for_values(&self.values.group()) }
+        match self.values.request_sync() {
+            Some(group) => self.wait_for_values(&group),
+            None => self.sync_records(),
+        }
     }
 
     /// Starts a sync of all records and values that were added before this call. The returned
@@ -85,8 +89,8 @@ impl Core {
     /// for named values.
     pub(crate) fn start_sync(&self) -> Result<(Arc<Group>, Work)> {
         self.values.take_lost().map_or(Ok(()), Err)?;
-        if !self.values.is_idle() {
-            return Ok((self.values.group(), Work::Values));
+        if let Some(group) = self.values.request_sync() {
+            return Ok((group, Work::Values));
         }
         let group = self.records_to_sync()?;
         Ok((group.unwrap_or_else(Group::settled), Work::Commit))
@@ -144,7 +148,7 @@ impl Core {
     /// Writes all queued values in one batch.
     fn store_values(&self, stage: MutexGuard<'_, ()>) {
         let writing = Writing { core: self, stage: Some(stage), done: false, _holding: self.holders.hold() };
-        let edits = self.values.take();
+        let edits = self.values.take().edits;
         let arrivals = self.values.arrivals.take();
         let records = if mutant::on(Mutant::ValueBeforeRecords) { Ok(()) } else { self.sync_records() };
         let stored = records

@@ -43,8 +43,11 @@ impl Core {
     /// Appends edits to the manifest. If the disk is full, this function deletes the files of
     /// dropped segments and retries.
     pub(crate) fn append_edits(&self, manifest: &mut ManifestFile, edits: Vec<Edit>) -> Result<(), Failure> {
+        let before = self.removal.finished();
         match manifest.append(edits.clone()) {
-            Err(Failure::Refused(error)) if error.is_no_space() && self.removal.remove_all(&self.place) => {
+            Err(Failure::Refused(error))
+                if error.is_no_space() && self.removal.free_space(&self.place, before) =>
+            {
                 manifest.append(edits)
             }
             outcome => outcome,
@@ -291,7 +294,7 @@ impl Core {
         let mut manifest = self.holders.guard(lock(manifest));
         // Reject new appends from now on, even if closing fails.
         lock(&self.tail).gate = Gate::Closed;
-        let mut values = self.values.take();
+        let mut values = self.values.take().edits;
         if mutant::on(Mutant::LazyForgotten) {
             values.clear();
         }

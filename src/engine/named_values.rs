@@ -38,6 +38,8 @@ struct Queue {
     waiting: Changed,
     /// Tells the callers whether the changes in `waiting` were written successfully.
     group: Arc<Group>,
+    /// Whether a call of `sync` waits for `group`.
+    has_sync: bool,
     writing: Option<(Changed, Arc<Group>)>,
     /// Whether the queue contains a lazy change. "Lazy" means that the caller does not wait for the
     /// write.
@@ -46,6 +48,14 @@ struct Queue {
     lost: Option<Error>,
     /// The total size of all names and values. This size already reflects the queued changes.
     total: usize,
+}
+
+/// The changes that one thread writes together.
+pub(crate) struct Batch {
+    pub(crate) edits: Vec<Edit>,
+    /// Whether all earlier records must become durable first. This is true if the batch has edits,
+    /// or if a call of `sync` waits for the batch.
+    pub(crate) needs_sync: bool,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -127,10 +137,15 @@ impl Values {
         Ok(queue.group.clone())
     }
 
-    /// Whether all changes are durable.
-    pub(crate) fn is_idle(&self) -> bool {
-        let queue = lock(&self.queue);
-        queue.waiting.is_empty() && queue.writing.is_none()
+    /// Makes the next batch sync all records, and returns the `Group` of that batch. Returns `None`
+    /// if all changes are durable. In that case, the caller must sync the records.
+    pub(crate) fn request_sync(&self) -> Option<Arc<Group>> {
+        let mut queue = lock(&self.queue);
+        if queue.waiting.is_empty() && queue.writing.is_none() {
+            return None;
+        }
+        queue.has_sync = true;
+        Some(queue.group.clone())
     }
 
     /// Returns and clears the error saved in the queue's `lost` field.
@@ -145,7 +160,7 @@ impl Values {
 
     /// Removes the changes from the queue, and returns them as edits. The caller must hold the lock
     /// `stage`, write the edits, and pass the result to [`Values::finish`].
-    pub(crate) fn take(&self) -> Vec<Edit> {
+    pub(crate) fn take(&self) -> Batch {
         let mut queue = lock(&self.queue);
         let (changed, group) = (std::mem::take(&mut queue.waiting), std::mem::take(&mut queue.group));
         let edit = |(key, value): (&String, &Option<Bytes>)| Edit::Meta {
@@ -153,8 +168,9 @@ impl Values {
             value: value.as_ref().map(|value| value.to_vec()),
         };
         let edits = changed.iter().map(edit).collect();
+        let needs_sync = std::mem::take(&mut queue.has_sync) || !changed.is_empty();
         queue.writing = Some((changed, group));
-        edits
+        Batch { edits, needs_sync }
     }
 
     /// Makes the changes visible if the write succeeded. Otherwise, discards them. Returns the

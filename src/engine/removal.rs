@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::disk::DiskFile;
 use crate::segment::Place;
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::{Mutex, PoisonError, TryLockError};
 
 /// The queue of files to delete or close. See the module's documentation.
@@ -17,6 +18,8 @@ pub(crate) struct Removal {
     waiting: Mutex<Waiting>,
     /// The thread that deletes and closes files holds this lock.
     removing: Mutex<()>,
+    /// The number of finished deletions. One deletion can include many files.
+    finished: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -50,11 +53,25 @@ impl Removal {
         let Waiting { ids, unlinked } =
             std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
         place.remove_files(&ids);
-        let any = waited || !ids.is_empty() || !unlinked.is_empty();
+        let any = !ids.is_empty() || !unlinked.is_empty();
         // Close the files now to free their disk space. The caller expects that space to be
         // available.
         drop(unlinked);
-        any
+        self.finished.fetch_add(u64::from(any), Ordering::AcqRel);
+        waited || any
+    }
+
+    /// The number of finished deletions. See [`Removal::free_space`].
+    pub(crate) fn finished(&self) -> u64 {
+        self.finished.load(Ordering::Acquire)
+    }
+
+    /// Deletes all queued files after a `NoSpace` error. Returns whether a retry may succeed. Read
+    /// `before` from [`Removal::finished`] before the operation starts. The queue alone is not
+    /// enough, because the background task can empty it just after the error.
+    pub(crate) fn free_space(&self, place: &Place, before: u64) -> bool {
+        self.remove_all(place);
+        self.finished() != before
     }
 
     /// Whether there is anything to delete or close.

@@ -95,11 +95,11 @@ impl Core {
     }
 
     /// Deletes expired records immediately, to free space on a full disk. Returns whether any space
-    /// was freed.
-    pub(crate) fn remove_expired(&self) -> bool {
-        let removed =
-            self.options.retention.usual.any() && self.retain().is_ok_and(|removed| !removed.is_empty());
-        removed && self.removal.remove_all(&self.place)
+    /// was freed. For `before`, see `Removal::free_space`.
+    pub(crate) fn remove_expired(&self, before: u64) -> bool {
+        self.options.retention.usual.any()
+            && self.retain().is_ok()
+            && self.removal.free_space(&self.place, before)
     }
 
     /// Reports the lag of each consumer: the number of records after its committed position.

@@ -8,9 +8,9 @@
 //! Without `--cfg shuttle`, this test binary is empty.
 //!
 //! `scheduler` chooses the next thread, and can repeat a failed run. `protocols` tests commit
-//! groups and the thread pool, without a log. `cases` and `ahead` contain small tests with a
-//! complete log. `worlds` contains larger tests with random operations. Each of these tests ends
-//! with a crash.
+//! groups and the thread pool, without a log. `cases`, `ahead` and `syncing` contain small tests
+//! with a complete log. `worlds` contains larger tests with random operations. Each of these tests
+//! ends with a crash.
 //!
 //! Most bugs need only one or two preemptions. So each small test first tries all schedules with
 //! few preemptions. Then the test runs random schedules with any number of preemptions.
@@ -25,6 +25,7 @@ mod dice;
 mod protocols;
 mod scheduler;
 mod stage;
+mod syncing;
 mod worlds;
 
 // `protocols` tests these two modules without the other modules of the engine. So this test binary

@@ -28,7 +28,16 @@ pub(crate) const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "engine::apply_change",
-        &["change", "disk", "engine::core", "engine::group", "engine::wakes", "error", "sync"],
+        &[
+            "change",
+            "disk",
+            "engine::core",
+            "engine::group",
+            "engine::named_values",
+            "engine::wakes",
+            "error",
+            "sync",
+        ],
     ),
     ("engine::commit_delay", &["sync"]),
     (
