@@ -62,7 +62,7 @@ impl Core {
         if mutant::on(Mutant::ValuesApart) {
             self.edit(&mut manifest, std::mem::take(&mut values))?;
         }
-        let records = if needs_sync { self.sync_records() } else { Ok(()) };
+        let records = if needs_sync { self.sync_for_batch() } else { Ok(()) };
         let outcome = records.and_then(|()| match truncation {
             Truncation::Front(offset) => self.truncate_front(&mut manifest, offset, values),
             Truncation::Back(end) => self.truncate_back(&mut manifest, end, values),
@@ -77,8 +77,7 @@ impl Core {
 
     /// Syncs all records and values that were added before this call.
     pub(crate) fn sync(&self) -> Result<()> {
-        self.values.take_lost().map_or(Ok(()), Err)?;
-        match self.values.request_sync() {
+        match self.values.request_sync()? {
             Some(group) => self.wait_for_values(&group),
             None => self.sync_records(),
         }
@@ -88,8 +87,7 @@ impl Core {
     /// `Group` reports the result. The returned `Work` says whether the group waits for records or
     /// for named values.
     pub(crate) fn start_sync(&self) -> Result<(Arc<Group>, Work)> {
-        self.values.take_lost().map_or(Ok(()), Err)?;
-        if let Some(group) = self.values.request_sync() {
+        if let Some(group) = self.values.request_sync()? {
             return Ok((group, Work::Values));
         }
         let group = self.records_to_sync()?;
@@ -102,6 +100,16 @@ impl Core {
             Some(group) => self.wait(&group),
             None => Ok(()),
         }
+    }
+
+    /// Syncs the records before a batch of values is written. Fails if a rollback has removed some
+    /// of these records.
+    fn sync_for_batch(&self) -> Result<()> {
+        self.sync_records()?;
+        // A rollback removes the records first, and then discards the batch. It holds `write_stage`
+        // for both steps. So wait for that lock before the check.
+        drop(lock(&self.write_stage));
+        self.values.check_batch()
     }
 
     /// Returns the `Group` of the next commit, or `None` if all records are durable.
@@ -150,7 +158,7 @@ impl Core {
         let writing = Writing { core: self, stage: Some(stage), done: false, _holding: self.holders.hold() };
         let edits = self.values.take().edits;
         let arrivals = self.values.arrivals.take();
-        let records = if mutant::on(Mutant::ValueBeforeRecords) { Ok(()) } else { self.sync_records() };
+        let records = if mutant::on(Mutant::ValueBeforeRecords) { Ok(()) } else { self.sync_for_batch() };
         let stored = records
             .and_then(|()| if edits.is_empty() { Ok(()) } else { self.edit(&mut *self.changing()?, edits) });
         self.values.arrivals.finish(&arrivals);

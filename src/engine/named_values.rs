@@ -41,6 +41,8 @@ struct Queue {
     /// Whether a call of `sync` waits for `group`.
     has_sync: bool,
     writing: Option<(Changed, Arc<Group>)>,
+    /// The error that caused the log to discard the batch in `writing`.
+    discarded: Option<Error>,
     /// Whether the queue contains a lazy change. "Lazy" means that the caller does not wait for the
     /// write.
     lazy: bool,
@@ -138,19 +140,21 @@ impl Values {
     }
 
     /// Makes the next batch sync all records, and returns the `Group` of that batch. Returns `None`
-    /// if all changes are durable. In that case, the caller must sync the records.
-    pub(crate) fn request_sync(&self) -> Option<Arc<Group>> {
+    /// if all changes are durable. In that case, the caller must sync the records. Returns an error
+    /// once after the log has discarded a lazy change.
+    pub(crate) fn request_sync(&self) -> Result<Option<Arc<Group>>> {
         let mut queue = lock(&self.queue);
+        queue.lost.take().map_or(Ok(()), Err)?;
         if queue.waiting.is_empty() && queue.writing.is_none() {
-            return None;
+            return Ok(None);
         }
         queue.has_sync = true;
-        Some(queue.group.clone())
+        Ok(Some(queue.group.clone()))
     }
 
-    /// Returns and clears the error saved in the queue's `lost` field.
-    pub(crate) fn take_lost(&self) -> Option<Error> {
-        lock(&self.queue).lost.take()
+    /// Returns an error if the log discarded the current batch after [`Values::take`].
+    pub(crate) fn check_batch(&self) -> Result<()> {
+        lock(&self.queue).discarded.clone().map_or(Ok(()), Err)
     }
 
     /// Returns the `Group` that will report the result of the queued changes.
@@ -170,6 +174,7 @@ impl Values {
         let edits = changed.iter().map(edit).collect();
         let needs_sync = std::mem::take(&mut queue.has_sync) || !changed.is_empty();
         queue.writing = Some((changed, group));
+        queue.discarded = None;
         Batch { edits, needs_sync }
     }
 
@@ -212,6 +217,7 @@ impl Queue {
         if std::mem::take(&mut self.lazy) {
             self.lost = Some(error.clone());
         }
+        self.discarded = Some(error.clone());
         self.waiting.clear();
         self.total = total(durable);
         let writing = self.writing.take().map(|(_, group)| group);
