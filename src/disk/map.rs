@@ -80,6 +80,13 @@ impl Map {
         raw::map_bytes(&self.raw, start..end)
     }
 
+    /// Asks the CPU to load `length` bytes at `position` into its cache. They need not exist.
+    #[inline(always)]
+    pub(crate) fn prefetch(&self, position: u64, length: usize) {
+        let start = usize::try_from(position).unwrap_or(0);
+        raw::prefetch(&self.raw, start..start.wrapping_add(length));
+    }
+
     /// Tells the kernel to expect sequential access. The kernel then increases read-ahead.
     pub fn advise_sequential(&self) {
         #[cfg(unix)]

@@ -25,6 +25,22 @@ pub(super) fn map_bytes(map: &MmapRaw, range: Range<usize>) -> Option<&[u8]> {
     Some(unsafe { std::slice::from_raw_parts(map.as_ptr().add(range.start), range.len()) })
 }
 
+/// Asks the CPU to load `range` of `map` into its cache. Does nothing on other CPUs than x86-64.
+#[inline(always)]
+pub(super) fn prefetch(map: &MmapRaw, range: Range<usize>) {
+    #[cfg(target_arch = "x86_64")]
+    for at in range.step_by(64) {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        // SAFETY: a prefetch is a hint. It reads nothing into the program, and never faults.
+        #[allow(unused_unsafe, reason = "newer compilers declare the function safe")]
+        unsafe {
+            _mm_prefetch::<_MM_HINT_T0>(map.as_ptr().wrapping_add(at).cast());
+        }
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = (map, range);
+}
+
 /// A byte slice, stored together with the value that owns the bytes.
 pub(super) struct Slice<Owner> {
     owner: Arc<Owner>,

@@ -291,7 +291,7 @@ pub(crate) fn encode_into(buffer: &mut Vec<u8>, header: &Header, payload: &[u8],
 }
 
 /// Appends a whole frame to `buffer`. The caller has already computed the checksum of the payload.
-#[inline]
+#[inline(always)]
 pub(crate) fn push_frame(
     buffer: &mut Vec<u8>,
     header: &Header,
@@ -371,7 +371,7 @@ fn word_at(bytes: &[u8; HEADER_LENGTH], at: usize) -> u32 {
 }
 
 /// Whether a frame's checksum matches its header and payload.
-#[inline]
+#[inline(always)]
 pub fn verifies(bytes: &[u8; HEADER_LENGTH], payload: PayloadChecksum, seed: Seed) -> bool {
     let fields = [word_at(bytes, 4), word_at(bytes, 8), word_at(bytes, 12)];
     word_at(bytes, 0) == payload.seal(fields, seed)

@@ -23,9 +23,7 @@ impl Log {
     /// [`Error::Io`]. [`Error::NoSpace`] means that nothing was appended. You can free some disk
     /// space and retry.
     pub fn append(&self, record: impl AsRef<[u8]>) -> Result<u64> {
-        let record = record.as_ref();
-        let bytes = batch_bytes(std::iter::once(record), self.core()?.shared.options.max_record_bytes)?;
-        Ok(self.core()?.append(&[(record, PayloadChecksum::of(record))], bytes, None)?.start)
+        self.core()?.append_one(record.as_ref())
     }
 
     /// Appends several records and returns their offsets. After a crash, the log contains either
@@ -80,12 +78,7 @@ impl Log {
     /// # Errors
     /// The `Submit` can fail with the same errors as [`Log::append`].
     pub fn submit(&self, record: impl AsRef<[u8]>) -> Submit {
-        let (record, core) = (record.as_ref(), &self.handle.core);
-        let most = core.check().map(|core| core.shared.options.max_record_bytes);
-        match most.and_then(|most| batch_bytes(std::iter::once(record), most)) {
-            Ok(bytes) => Submit::new(core, &[(record, PayloadChecksum::of(record))], bytes, None),
-            Err(error) => Submit::failed(core, error),
-        }
+        Submit::of_one(&self.handle.core, record.as_ref())
     }
 
     /// Submits several records without waiting for the disk. See [`Log::submit`].
@@ -115,7 +108,7 @@ impl Log {
         let records: Vec<R> = records.into_iter().collect();
         match self.hash(&records) {
             Ok((hashed, bytes)) => Submit::new(&self.handle.core, &hashed, bytes, expected),
-            Err(error) => Submit::failed(&self.handle.core, error),
+            Err(error) => Submit::failed(error),
         }
     }
 

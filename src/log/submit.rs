@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
 
-use crate::engine::{Accepted, Core, CoreRef, Delays, Group, Hashed, Work};
+use crate::engine::{Accepted, Core, CoreRef, Delays, Group, Hashed, Work, batch_bytes};
 use crate::error::{Error, Result};
 use crate::format::frame::PayloadChecksum;
 use crate::log::ticket::{Ticket, poll_group};
@@ -23,14 +23,13 @@ use crate::log::ticket::{Ticket, poll_group};
 #[derive(Debug)]
 #[must_use = "dropping a `Submit` withdraws the records, unless the log has already accepted them"]
 pub struct Submit {
-    core: CoreRef,
     state: State,
 }
 
 #[derive(Debug)]
 enum State {
     Done(Option<Result<Ticket>>),
-    Queued { request: Arc<Request>, turn: Arc<Group>, polled: bool },
+    Queued { core: CoreRef, request: Arc<Request>, turn: Arc<Group>, polled: bool },
 }
 
 /// A batch that the log could not accept immediately. Only its `Submit` owns the request. So the
@@ -44,38 +43,59 @@ struct Request {
 }
 
 impl Submit {
-    pub(crate) fn failed(core: &CoreRef, error: Error) -> Submit {
-        Submit { core: core.clone(), state: State::Done(Some(Err(error))) }
+    pub(crate) fn failed(error: Error) -> Submit {
+        Submit { state: State::Done(Some(Err(error))) }
+    }
+
+    /// [`Submit::new`], compiled for exactly one record.
+    pub(crate) fn of_one(core: &CoreRef, record: &[u8]) -> Submit {
+        let most = core.check().map(|core| core.shared.options.max_record_bytes);
+        match most.and_then(|most| batch_bytes(std::iter::once(record), most)) {
+            Ok(bytes) => Submit::inlined(core, &[(record, PayloadChecksum::of(record))], bytes, None),
+            Err(error) => Submit::failed(error),
+        }
     }
 
     pub(crate) fn new(core: &CoreRef, batch: &[Hashed<'_>], bytes: u64, expected: Option<u64>) -> Submit {
+        Submit::inlined(core, batch, bytes, expected)
+    }
+
+    #[inline(always)]
+    fn inlined(core: &CoreRef, batch: &[Hashed<'_>], bytes: u64, expected: Option<u64>) -> Submit {
         if !core.must_queue_appends() {
             match core.try_submit(batch, bytes, expected) {
                 Ok(Accepted::Yes { offsets, group, .. }) => {
                     let ticket = Ticket::new(core.clone(), group, Work::Commit, offsets);
-                    return Submit { core: core.clone(), state: State::Done(Some(Ok(ticket))) };
+                    return Submit { state: State::Done(Some(Ok(ticket))) };
                 }
-                Err(error) => return Submit::failed(core, error),
+                Err(error) => return Submit::failed(error),
                 Ok(Accepted::NotBefore(_)) => {}
             }
         }
+        Submit::queued(core, batch, bytes, expected)
+    }
+
+    #[cold]
+    fn queued(core: &CoreRef, batch: &[Hashed<'_>], bytes: u64, expected: Option<u64>) -> Submit {
         let records = batch.iter().map(|(payload, checksum)| (payload.to_vec(), *checksum)).collect();
         let request = Arc::new(Request { records, bytes, expected, accepted: OnceLock::new() });
         let queued = Arc::downgrade(&request);
         let turn = core.queue_turn(Delays::Everything, move |core| accept(core, &queued).map(|()| None));
-        Submit { core: core.clone(), state: State::Queued { request, turn, polled: false } }
+        Submit { state: State::Queued { core: core.clone(), request, turn, polled: false } }
     }
 
     /// Blocks until the log has accepted the records. The records may not be durable yet.
     ///
     /// # Errors
     /// See [`Log::append`](crate::Log::append).
+    #[inline]
     pub fn wait(self) -> Result<Ticket> {
         match self.state {
-            State::Done(outcome) => outcome.unwrap_or(Err(Error::Closed)),
-            State::Queued { request, turn, .. } => {
-                self.core.check()?.wait_for_turn(&turn)?;
-                request.ticket(&self.core)
+            State::Done(Some(outcome)) => outcome,
+            State::Done(None) => Err(Error::Closed),
+            State::Queued { core, request, turn, .. } => {
+                core.check()?.wait_for_turn(&turn)?;
+                request.ticket(&core)
             }
         }
     }
@@ -112,10 +132,10 @@ impl Future for Submit {
     type Output = Result<Ticket>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<Ticket>> {
-        let Submit { core, state } = &mut *self;
+        let state = &mut self.state;
         match state {
             State::Done(outcome) => Poll::Ready(outcome.take().unwrap_or(Err(Error::Closed))),
-            State::Queued { request, turn, polled } => {
+            State::Queued { core, request, turn, polled } => {
                 let accepted =
                     std::task::ready!(poll_group(core.check()?, turn, Work::Turn, polled, context));
                 let ticket = accepted.and_then(|()| request.ticket(core));

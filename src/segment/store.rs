@@ -39,6 +39,9 @@ pub const FORMAT_VERSION: u32 = 1;
 /// The number of bytes to preallocate for a new store.
 pub(crate) const FIRST_RESERVE: u64 = 64 << 10;
 const LARGEST_RESERVE: u64 = 16 << 20;
+/// Frames of this size or more are read faster if the CPU is told to prefetch them.
+pub(super) const LARGE_FRAME: u64 = 512;
+const FIRST_PREFETCH: usize = 1088;
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
 /// The bytes of a record: either a slice of a memory map, or an owned copy.
@@ -412,6 +415,10 @@ impl Store {
         let published = self.published();
         let verify = verify && !mutant::on(Mutant::ReadUnverified);
         if use_map && let Some(map) = self.mapped(published) {
+            // If the earlier frames are large, load the payload together with the header.
+            if position >= u64::from(ordinal) * LARGE_FRAME {
+                map.prefetch(position, FIRST_PREFETCH);
+            }
             let (start, header) = check_frame(
                 |range| map.bytes(range),
                 position,
@@ -541,7 +548,7 @@ pub(crate) fn check_frame<'a>(
     Ok((start, header))
 }
 
-#[inline]
+#[inline(always)]
 pub(crate) fn check_header(
     head: &[u8; HEADER_LENGTH],
     position: u64,

@@ -105,7 +105,10 @@ impl Walk {
                     ahead.ask(self.position);
                 }
                 let bytes = |range| ahead.map.bytes(range);
-                store::check_frame(bytes, self.position, self.ordinal, u64::MAX, self.seed).ok()?
+                let found =
+                    store::check_frame(bytes, self.position, self.ordinal, u64::MAX, self.seed).ok()?;
+                ahead.prefetch(self.position, found.1.frame_bytes());
+                found
             }
             Source::Window(window) => {
                 let found = store::check_frame(
@@ -162,6 +165,17 @@ impl Walk {
 }
 
 impl Ahead {
+    /// Loads the frames one page further on into the CPU's cache. The CPU's own prefetcher stops at
+    /// the end of each page.
+    #[inline]
+    fn prefetch(&self, position: u64, frame_bytes: u64) {
+        const PAGE: u16 = 4096;
+        if frame_bytes >= store::LARGE_FRAME {
+            let length = u16::try_from(frame_bytes).unwrap_or(PAGE).min(PAGE / 2);
+            self.map.prefetch(position.saturating_add(PAGE.into()), length.into());
+        }
+    }
+
     #[cold]
     fn ask(&mut self, position: u64) {
         // After a large record, `position` can be far beyond the prefetched range. Do not prefetch

@@ -13,16 +13,28 @@ use crate::engine::tail::{self, Hashed};
 use crate::engine::wait::group::Group;
 use crate::engine::write::accept::{Accepted, Obstacle};
 use crate::error::Result;
+use crate::format::frame::PayloadChecksum;
 use crate::options::Durability;
 use crate::support::sync::lock;
 
 impl Core {
+    /// [`Core::append`], compiled for exactly one record.
+    pub(crate) fn append_one(&self, record: &[u8]) -> Result<u64> {
+        let bytes = tail::batch_bytes(std::iter::once(record), self.shared.options.max_record_bytes)?;
+        Ok(self.append_inlined(&[(record, PayloadChecksum::of(record))], bytes, None)?.start)
+    }
+
     pub(crate) fn append(
         &self,
         batch: &[Hashed<'_>],
         bytes: u64,
         expected: Option<u64>,
     ) -> Result<Range<u64>> {
+        self.append_inlined(batch, bytes, expected)
+    }
+
+    #[inline(always)]
+    fn append_inlined(&self, batch: &[Hashed<'_>], bytes: u64, expected: Option<u64>) -> Result<Range<u64>> {
         self.await_turn_to_append();
         if batch.is_empty() {
             return self.writer.accept_nothing(expected);
@@ -44,6 +56,7 @@ impl Core {
     /// The callback `take` receives the `Group` that will report the commit's result. Clone the
     /// group only if you need to wait for the commit. Cloning the group is as slow as locking the
     /// `tail` mutex.
+    #[inline(always)]
     fn accept<G>(
         &self,
         batch: &[Hashed<'_>],
@@ -103,6 +116,7 @@ impl Core {
 
     /// Like `Writer::try_accept`, for a caller that takes a ticket. Also asks the background tasks
     /// to write and to commit the records.
+    #[inline(always)]
     pub(crate) fn try_submit(
         &self,
         batch: &[Hashed<'_>],
@@ -122,7 +136,9 @@ impl Core {
             if self.shared.options.durability == Durability::Always {
                 self.shared.tasks.commit.demand();
             }
-            self.run_background();
+            if self.shared.background == Background::Inline {
+                self.run_background();
+            }
         }
         Ok(accepted)
     }

@@ -59,18 +59,13 @@ pub(super) fn make_capacity(buffer: &mut Vec<u8>, more: u64) {
     }
 }
 
-/// Writes zeros to the next part of the buffer. The write brings that part into this CPU's cache. A
-/// reused buffer may still be in the cache of the CPU that last used it. Loading many cache lines
-/// at once is faster than loading them one by one. This step makes appending a small record twice
-/// as fast.
-#[inline]
+/// Writes to each cache line in the next `more` bytes of the buffer. A reused buffer may still be in
+/// the cache of the CPU that last used it. Loading many cache lines at once is faster than loading
+/// them one by one: on some CPUs, this makes appending a small record twice as fast.
 pub(super) fn touch_ahead(buffer: &mut Vec<u8>, more: u64) {
-    const STEP: usize = 16 << 10;
-    let length = buffer.len();
-    let end = length.saturating_add(usize::try_from(more).unwrap_or(usize::MAX));
-    let may_be_recycled = buffer.capacity() <= MOST_RECYCLED_BYTES;
-    if may_be_recycled && (length == 0 || length / STEP != end / STEP) {
-        buffer.resize(end.saturating_add(STEP).min(buffer.capacity()), 0);
-        buffer.truncate(length);
+    const LINE: usize = 64;
+    if buffer.capacity() <= MOST_RECYCLED_BYTES {
+        let ahead = buffer.spare_capacity_mut().iter_mut().take(usize::try_from(more).unwrap_or(0));
+        ahead.step_by(LINE).for_each(|byte| _ = byte.write(0));
     }
 }

@@ -22,6 +22,8 @@ pub(crate) struct Chunk {
     /// The last frame of the chunk. Just before the chunk is written, `finish_frames` updates this
     /// frame's header with the current `durable_end`.
     pub(crate) last: Option<FrameAt>,
+    /// This many more bytes are known to fit. See the module `encode`.
+    pub(super) leeway: u64,
 }
 
 /// A frame in a chunk.

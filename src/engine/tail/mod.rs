@@ -10,15 +10,15 @@
 
 mod buffers;
 mod chunk;
+mod encode;
 
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::sync::Arc;
 
 use crate::disk::Hold;
 use crate::engine::wait::group::Group;
 use crate::error::{Error, Result};
-use crate::format::frame::{self, Header, Kind, Lag, PayloadChecksum};
+use crate::format::frame::{self, PayloadChecksum};
 use crate::format::names::LARGEST_END;
 use crate::manifest::Epoch;
 use crate::options::MAX_BATCH_BYTES;
@@ -29,9 +29,7 @@ use crate::support::mutant::{self, Mutant};
 use crate::support::sync::EXPLORED;
 
 pub(crate) use buffers::Buffers;
-use buffers::{make_capacity, touch_ahead};
 pub(crate) use chunk::Chunk;
-use chunk::FrameAt;
 
 /// When this many encoded bytes are buffered, the log writes them without waiting for a commit.
 const WRITE_EVERY_BYTES: u64 = if EXPLORED { 128 } else { 1 << 20 };
@@ -260,11 +258,13 @@ impl Tail {
 
     /// Adds spare segments. The manifest must already list them.
     pub(crate) fn add_spares(&mut self, stores: Vec<Arc<Store>>) {
+        self.forget_leeway();
         self.spares.extend(stores);
     }
 
     /// Removes all spare segments, and returns their ids.
     pub(crate) fn take_spares(&mut self) -> Vec<u64> {
+        self.forget_leeway();
         self.spares.drain(..).map(|spare| spare.id()).collect()
     }
 
@@ -279,6 +279,7 @@ impl Tail {
     }
 
     pub(crate) fn set_ballast(&mut self, has_ballast: bool) {
+        self.forget_leeway();
         self.has_ballast = has_ballast;
     }
 
@@ -327,6 +328,7 @@ impl Tail {
     }
 
     /// Returns an error if the log does not accept appends.
+    #[inline]
     pub(crate) fn check_gate(&self) -> Result<()> {
         match self.gate {
             Gate::Open => Ok(()),
@@ -341,7 +343,6 @@ impl Tail {
     ///
     /// # Errors
     /// Returns [`Error::InvalidOption`] if the log has reached the largest possible offset.
-    #[inline]
     pub(crate) fn make_room(
         &mut self,
         bytes: u64,
@@ -420,7 +421,7 @@ impl Tail {
     #[inline]
     fn lacks_for_recovery(&self, bytes: u64) -> Option<Space> {
         let spare = self.spares.back()?;
-        let needed = self.exposed_bytes + self.last_group_bytes + bytes + FIRST_FRAME;
+        let needed = self.bytes_to_copy() + bytes;
         if needed <= spare.reserved() || mutant::on(Mutant::NoSpareKept) {
             return None;
         }
@@ -428,6 +429,11 @@ impl Tail {
         const LEAST_STEP: u64 = 256 << 10;
         let most = needed + needed.max(LEAST_STEP);
         Some(Space { store: spare.clone(), end: needed, most, or_commit: self.appended })
+    }
+
+    /// The size of the store that a recovery would need now for its copy of the newest records.
+    fn bytes_to_copy(&self) -> u64 {
+        self.exposed_bytes + self.last_group_bytes + FIRST_FRAME
     }
 
     /// Activates a spare segment. Its base sector, which contains the segment's first offset, is
@@ -458,86 +464,11 @@ impl Tail {
             first_offset: base,
             timed: Vec::new(),
             last: None,
+            leeway: 0,
         });
         tracing::debug!(segment = store.id(), base, "began a new segment");
         on_roll(&segment);
         self.active = Some(Active { segment, store, position: FIRST_FRAME });
-    }
-
-    /// Encodes a batch. `bytes` is the total size of its frames. Call `make_room` first. All checks
-    /// run before the first frame is encoded, so an error never leaves an incomplete batch.
-    #[inline]
-    pub(crate) fn encode(
-        &mut self,
-        batch: &[Hashed<'_>],
-        bytes: u64,
-        durable_end: u64,
-    ) -> Result<Range<u64>> {
-        let internal = |what| Error::internal(&self.place.directory, what);
-        let first = self.next_offset;
-        let active = self.active.as_mut().ok_or_else(|| internal("there is no active segment"))?;
-        let memory =
-            active.segment.memory_index().ok_or_else(|| internal("the active segment has no index"))?;
-        let most_bytes = bytes + most_time_bytes(batch.len());
-        if !memory.has_room(active.position..active.position + most_bytes, batch.len()) {
-            return Err(self.place.index_overflow());
-        }
-        let continues = self.chunks.last().is_some_and(|chunk| Arc::ptr_eq(&chunk.store, &active.store));
-        if !continues {
-            self.chunks.push(Chunk {
-                segment: active.segment.clone(),
-                store: active.store.clone(),
-                position: active.position,
-                bytes: self.recycled.get(),
-                first_offset: first,
-                timed: Vec::new(),
-                last: None,
-            });
-        }
-        let chunk = self.chunks.last_mut().ok_or_else(|| internal("there is no write buffer"))?;
-        let seed = active.store.seed();
-        let before = chunk.bytes.len();
-        make_capacity(&mut chunk.bytes, most_bytes);
-        if !are_large(bytes, batch.len()) {
-            touch_ahead(&mut chunk.bytes, bytes);
-        }
-        for (index, (payload, checksum)) in batch.iter().enumerate() {
-            let offset = self.next_offset;
-            // These conversions cannot fail: `batch_bytes` has checked the length, and `make_room`
-            // has checked the ordinal.
-            let length = u32::try_from(payload.len()).unwrap_or(frame::MAX_PAYLOAD_BYTES);
-            let ordinal = u32::try_from(offset - active.segment.base).unwrap_or(u32::MAX);
-            // Omit the timestamp if it would make the payload exceed `MAX_PAYLOAD_BYTES`. In that
-            // case, the record uses the previous record's timestamp.
-            let timed = (chunk.last.is_none() || ordinal.is_multiple_of(frame::TIMED_EVERY))
-                && length <= frame::MAX_PAYLOAD_BYTES - frame::TIME_BYTES;
-            let header = Header {
-                kind: if index + 1 == batch.len() { Kind::Record } else { Kind::RecordMore },
-                timed,
-                length: if timed { length + frame::TIME_BYTES } else { length },
-                ordinal,
-                lag: Lag::between(offset, durable_end),
-            };
-            let indexed = memory.push(active.position);
-            debug_assert!(indexed.is_some(), "`has_room` accepted the batch");
-            let (at, checksum) = (chunk.bytes.len(), *checksum);
-            if timed {
-                frame::push_untimed(&mut chunk.bytes, payload);
-                chunk.timed.push(FrameAt { at, header, checksum });
-            } else {
-                frame::push_frame(&mut chunk.bytes, &header, payload, checksum, seed);
-            }
-            chunk.last = Some(FrameAt { at, header, checksum });
-            active.position += header.frame_bytes();
-            self.accepted_bytes += u64::from(length);
-            self.next_offset += 1;
-        }
-        let added = (chunk.bytes.len() - before) as u64;
-        self.pending_bytes += added;
-        self.exposed_bytes += added;
-        self.accepted_records += self.next_offset - first;
-        self.appended = true;
-        Ok(first..self.next_offset)
     }
 
     /// Removes and returns all encoded records. The caller passes its empty buffers in `emptied`,
@@ -606,6 +537,7 @@ impl Tail {
                 first_offset: active.segment.base,
                 timed: Vec::new(),
                 last: None,
+                leeway: 0,
             });
         }
         Ok(group)

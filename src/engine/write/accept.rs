@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::engine::tail::{Hashed, Room, Space};
+use crate::engine::tail::{Hashed, Room, Space, Tail};
 use crate::engine::wait::group::Group;
 use crate::engine::write::Writer;
 use crate::error::{Error, Result};
@@ -39,7 +39,7 @@ pub(crate) enum Obstacle {
 
 impl Writer {
     /// Tries to accept a batch without I/O. Returns an `Obstacle` if the batch must wait.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn try_accept<G>(
         &self,
         batch: &[Hashed<'_>],
@@ -54,7 +54,27 @@ impl Writer {
             return Ok(Accepted::NotBefore(Obstacle::Paused));
         }
         check_expected(expected, tail.next_offset())?;
-        let room = tail.make_room(bytes, batch.len(), |segment| {
+        let durable_end = self.shared.ends.durable_relaxed();
+        let offsets = if tail.has_leeway(bytes, batch.len()) {
+            tail.push(batch, durable_end)?
+        } else if let Some(obstacle) = self.make_room(&mut tail, bytes, batch.len())? {
+            return Ok(Accepted::NotBefore(obstacle));
+        } else {
+            tail.encode(batch, bytes, durable_end)?
+        };
+        let group = take(tail.group());
+        let has_piece = tail.has_piece() && self.shared.options.durability != Durability::Always;
+        self.shared.ends.set_next(offsets.end);
+        drop(tail);
+        if let Durability::Interval(interval) = self.shared.options.durability {
+            self.shared.tasks.commit.demand_within(interval);
+        }
+        Ok(Accepted::Yes { offsets, group, has_piece })
+    }
+
+    #[inline(never)]
+    fn make_room(&self, tail: &mut Tail, bytes: u64, records: usize) -> Result<Option<Obstacle>> {
+        let room = tail.make_room(bytes, records, |segment| {
             self.shared.change_view(|view| {
                 let mut view = view.clone();
                 view.segments.push(segment.clone());
@@ -62,26 +82,16 @@ impl Writer {
             });
             self.shared.tasks.keep.demand();
         })?;
-        let obstacle = match room {
-            Room::Ready | Room::ReserveAhead => {
-                if matches!(room, Room::ReserveAhead) {
-                    self.shared.tasks.keep.demand();
-                }
-                let offsets = tail.encode(batch, bytes, self.shared.ends.durable_relaxed())?;
-                let group = take(tail.group());
-                let has_piece = tail.has_piece() && self.shared.options.durability != Durability::Always;
-                self.shared.ends.set_next(offsets.end);
-                drop(tail);
-                if let Durability::Interval(interval) = self.shared.options.durability {
-                    self.shared.tasks.commit.demand_within(interval);
-                }
-                return Ok(Accepted::Yes { offsets, group, has_piece });
+        Ok(match room {
+            Room::Ready => None,
+            Room::ReserveAhead => {
+                self.shared.tasks.keep.demand();
+                None
             }
-            Room::NeedsRelief(bytes) => Obstacle::Unwritten(bytes),
-            Room::NeedsSpace(space) => Obstacle::NoSpaceReserved(space),
-            Room::NeedsSpares(needed) => Obstacle::NoSpares(needed),
-        };
-        Ok(Accepted::NotBefore(obstacle))
+            Room::NeedsRelief(bytes) => Some(Obstacle::Unwritten(bytes)),
+            Room::NeedsSpace(space) => Some(Obstacle::NoSpaceReserved(space)),
+            Room::NeedsSpares(needed) => Some(Obstacle::NoSpares(needed)),
+        })
     }
 
     /// Checks an empty batch, and returns its empty range of offsets.
@@ -93,6 +103,7 @@ impl Writer {
     }
 }
 
+#[inline]
 fn check_expected(expected: Option<u64>, next: u64) -> Result<()> {
     match expected {
         Some(expected) if expected != next => Err(Error::UnexpectedOffset { expected, next }),

@@ -98,7 +98,7 @@ impl MemoryIndex {
     /// time.
     ///
     /// If the position is invalid or the index is full, appends nothing and returns `None`.
-    #[inline]
+    #[inline(always)]
     #[must_use = "if a position is not added, all later records get wrong ordinals"]
     pub(crate) fn push(&self, position: u64) -> Option<u32> {
         let unit = unit_of(position)?;
@@ -148,7 +148,7 @@ impl MemoryIndex {
         Some(())
     }
 
-    #[inline]
+    #[inline(never)]
     fn push_wide(&self, record: u32, unit: u32) -> Option<()> {
         self.wide.get_or_grow(record)?.0.store(unit, Ordering::Relaxed);
         Some(())
