@@ -124,6 +124,45 @@ pub enum Error {
         log: String,
     },
 
+    /// This node does not lead the log. Nothing was changed.
+    #[error("this node does not lead log {log}, so nothing was changed. Call again on the leader")]
+    NotLeader {
+        /// The name of the log.
+        log: String,
+    },
+
+    /// A call that makes one attempt got no answer. It may or may not have taken effect.
+    #[error(
+        "the leader of log {log} changed or got no answer, so the outcome is unknown. Call again on the leader"
+    )]
+    Interrupted {
+        /// The name of the log.
+        log: String,
+    },
+
+    /// A numbered batch does not follow the last one of its producer. Nothing was appended.
+    #[error(
+        "the batch does not follow the last one of its producer in log {log}. Send the earlier ones first"
+    )]
+    OutOfOrder {
+        /// The name of the log.
+        log: String,
+    },
+
+    /// The log does not know the producer, and the batch is not its first. Nothing was appended.
+    #[error("log {log} does not know this producer. Send its first batch, or resume with Messages::resumed")]
+    UnknownProducer {
+        /// The name of the log.
+        log: String,
+    },
+
+    /// The producer has appended in a later epoch. Nothing was appended.
+    #[error("this producer has appended to log {log} in a later epoch. Stop using the old epoch")]
+    OldEpoch {
+        /// The name of the log.
+        log: String,
+    },
+
     /// The node was shut down.
     #[error("this node was shut down")]
     Closed,

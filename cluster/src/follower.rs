@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::error::{Error, Result};
 use crate::io::damaged;
 use crate::log::ReplicatedLog;
-use crate::record::{Record, records};
+use crate::record::{Record, each_record};
 use crate::replica::group::Group;
 use crate::replica::machine::Progress;
 use crate::replica::store::Store;
@@ -138,13 +138,20 @@ impl Position {
                 None => store.find(next, now.end)?,
             };
             let entries = store.entries(first..now.end, PIECE_BYTES)?;
-            let mut ready = VecDeque::new();
+            let (mut ready, mut taken, mut after) = (VecDeque::new(), 0, first);
+            // Compressed entries can hold far more than their own size.
             for entry in &entries {
-                ready.extend(
-                    records(entry).map_err(damaged)?.into_iter().filter(|record| record.offset >= next),
-                );
+                let take = |record: Record| {
+                    taken += record.size();
+                    ready.push_back(record);
+                    true
+                };
+                each_record(entry, next, take).map_err(damaged)?;
+                after = entry.log_id.index().saturating_add(1);
+                if taken >= 2 * PIECE_BYTES {
+                    break;
+                }
             }
-            let after = entries.last().map_or(first, |last| last.log_id.index().saturating_add(1));
             let is_end = entries.is_empty() || after >= now.end;
             if ready.front().map_or(is_end, |record| record.offset != next) {
                 return Err(damaged(format!("the record at offset {next} is missing")));

@@ -32,7 +32,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `node`, `log`, `follower`, `consumer`, `status` | the API |
+//! | `node`, `log`, `reading`, `follower`, `consumer`, `messages`, `values`, `status` | the API |
 //! | `host` | runs the logs of one node, joins a cluster, and finds the leader of each log |
 //! | `heal` | notices lost and damaged data, and fetches it from the other nodes |
 //! | `replica` | one log on this node: storage, state machine, consensus, and proposer |
@@ -69,25 +69,30 @@ mod heal;
 mod host;
 mod io;
 mod log;
+mod messages;
 mod net;
 mod node;
 pub mod offline;
+mod reading;
 mod record;
 mod replica;
 mod retention;
 mod rules;
 mod runtime;
 mod status;
+mod values;
 
 pub use config::Config;
 pub use consumer::Consumer;
 pub use error::{Error, Result, Unresolved};
 pub use follower::Follower;
 pub use log::{AppendOptions, MAX_APPEND_BYTES, Position, ReplicatedLog};
+pub use messages::Messages;
 pub use node::Node;
 pub use record::Record;
 pub use retention::Retention;
 pub use status::{FollowerStatus, Health, LogStatus, Role, Status};
+pub use values::Change;
 
 #[cfg(test)]
 mod tests;

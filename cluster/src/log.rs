@@ -11,7 +11,6 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -19,12 +18,11 @@ use tokio::time::Instant;
 use crate::error::{Error, Result, Retry, Unresolved};
 use crate::format::names::split;
 use crate::format::operation::Operation;
+use crate::format::payloads::Payloads;
 use crate::format::state::{MAX_UNCONFIRMED, Outcome};
 use crate::format::wire::Proposed;
 use crate::host::core::Host;
 use crate::host::router::{Failure, unexpected};
-use crate::io::damaged;
-use crate::record::{Record, record};
 use crate::replica::group::Group;
 use crate::replica::machine::Progress;
 use crate::retention::Retention;
@@ -123,7 +121,7 @@ struct Session {
 struct Write {
     producer: u64,
     number: u64,
-    records: Vec<Bytes>,
+    records: Payloads,
     expected: Option<u64>,
     wait: bool,
 }
@@ -151,7 +149,11 @@ impl ReplicatedLog {
         split(self.key()).0
     }
 
-    fn key(&self) -> &str {
+    pub(crate) fn host(&self) -> &Host {
+        &self.shared.node
+    }
+
+    pub(crate) fn key(&self) -> &str {
         &self.shared.key
     }
 
@@ -199,13 +201,8 @@ impl ReplicatedLog {
         records: impl IntoIterator<Item = R>,
         options: AppendOptions,
     ) -> Result<Range<u64>> {
-        let records: Vec<Bytes> =
-            records.into_iter().map(|record| Bytes::copy_from_slice(record.as_ref())).collect();
-        let bytes = records.iter().map(|record| record.len() + 4).sum();
-        if bytes > MAX_APPEND_BYTES {
-            return Err(Error::TooLarge { bytes, limit: MAX_APPEND_BYTES });
-        }
-        if records.is_empty() {
+        let records = pack(records)?;
+        if records.count() == 0 {
             let next = self.end().await?;
             return match options.expected {
                 Some(expected) if expected != next => Err(Error::UnexpectedOffset { expected, next }),
@@ -270,7 +267,7 @@ impl ReplicatedLog {
 
     /// Creates a `Write` with the next sequence number of `producer`. Returns `None` if the handle
     /// no longer uses `producer`.
-    fn number(&self, producer: u64, records: &[Bytes], options: &AppendOptions) -> Option<Write> {
+    fn number(&self, producer: u64, records: &Payloads, options: &AppendOptions) -> Option<Write> {
         let mut session = lock(&self.shared.session);
         if session.producer != Some(producer) {
             return None;
@@ -279,7 +276,7 @@ impl ReplicatedLog {
         session.next += 1;
         session.open.insert(number);
         let (expected, wait) = (options.expected, !options.fail_when_busy);
-        Some(Write { producer, number, records: records.to_vec(), expected, wait })
+        Some(Write { producer, number, records: records.clone(), expected, wait })
     }
 
     /// Sends a write to the leader. `uncertain` means that an earlier attempt may have appended the
@@ -297,12 +294,12 @@ impl ReplicatedLog {
                 false => 0,
             }
         };
-        let records = u32::try_from(write.records.len()).unwrap_or(u32::MAX);
+        let records = write.records.count();
         let Write { producer, number, .. } = *write;
         let operation = Operation::Write { producer, number, confirmed: confirmed.min(number), records };
-        let records_of = write.records.clone();
+        let (expected, wait) = (write.expected, write.wait);
         let proposed =
-            Proposed { operation, records: records_of, expected: write.expected, wait: write.wait };
+            Proposed { records: write.records.clone(), expected, wait, ..Proposed::alone(operation) };
         let log = || self.name().to_string();
         let error = match self.shared.node.propose(self.key(), proposed, deadline, uncertain).await {
             Ok(Outcome::Written(first)) => {
@@ -344,7 +341,7 @@ impl ReplicatedLog {
     }
 
     /// Waits until the local log has reached the offsets in `seen`.
-    async fn caught_up(&self) -> Result<(Arc<Group>, Progress)> {
+    pub(crate) async fn caught_up(&self) -> Result<(Arc<Group>, Progress)> {
         let seen = lock(&self.shared.seen).clone();
         let reached = |now: &Progress| now.first_offset >= seen.start && now.next_offset >= seen.end;
         let (group, now) = self.shared.node.reach(self.key(), self.deadline(), reached).await?;
@@ -421,42 +418,6 @@ impl ReplicatedLog {
         Ok(())
     }
 
-    /// Reads the committed record at `offset` from this node's disk. If the record is damaged
-    /// there, fetches it from another node.
-    ///
-    /// # Errors
-    /// Returns [`Error::OutOfRange`] if there is no record at `offset`. Returns [`Error::Io`] if
-    /// the record cannot be read. For other errors, see [`ReplicatedLog::offsets`].
-    pub async fn read(&self, offset: u64) -> Result<Record> {
-        let (group, now) = self.caught_up().await?;
-        self.read_from(group, now, offset).await
-    }
-
-    /// Like [`ReplicatedLog::read`], but linearizable. The read waits until this node has all
-    /// records that the cluster acknowledged before this call.
-    ///
-    /// # Errors
-    /// Returns [`Error::TimedOut`] if no leader answers. For other errors, see
-    /// [`ReplicatedLog::read`].
-    pub async fn read_latest(&self, offset: u64) -> Result<Record> {
-        let (group, now) = self.up_to_date().await?;
-        self.read_from(group, now, offset).await
-    }
-
-    /// Reads a record. Goes on if the log restarts meanwhile, for example to mend its files.
-    async fn read_from(&self, mut group: Arc<Group>, mut now: Progress, offset: u64) -> Result<Record> {
-        let deadline = self.deadline();
-        loop {
-            match read(&group, now, offset, deadline).await {
-                Err(Error::Io { .. }) if group.store.holes.is_stopped() && Instant::now() < deadline => {
-                    tokio::time::sleep(Duration::from_millis(5)).await;
-                    (group, now) = self.caught_up().await?;
-                }
-                read => return read,
-            }
-        }
-    }
-
     /// The offsets of the records in the log. The range includes every record that any node
     /// acknowledged before this call.
     ///
@@ -488,6 +449,15 @@ impl ReplicatedLog {
         Ok(self.up_to_date().await?.0.applied.state().retention)
     }
 
+    /// Like [`Node::delete_log`](crate::Node::delete_log), but never deletes a log that was created
+    /// under the same name after this one. Succeeds if the log is deleted already.
+    ///
+    /// # Errors
+    /// See [`Node::delete_log`](crate::Node::delete_log).
+    pub async fn delete(&self) -> Result<()> {
+        self.host().delete_key(self.key().to_string(), self.deadline()).await
+    }
+
     /// Removes the records below `offset` on all nodes. Disk space is freed only when a whole
     /// segment is removed.
     ///
@@ -505,23 +475,14 @@ impl ReplicatedLog {
     }
 }
 
-/// Reads the record at `offset`. Returns an error if `offset` is outside `now.offsets()`.
-async fn read(group: &Group, now: Progress, offset: u64, deadline: Instant) -> Result<Record> {
-    if !now.offsets().contains(&offset) {
-        return Err(Error::OutOfRange { offset, first: now.first_offset, next: now.next_offset });
+/// Copies the records of an append, unless they are too large.
+fn pack<R: AsRef<[u8]>>(records: impl IntoIterator<Item = R>) -> Result<Payloads> {
+    let records: Vec<R> = records.into_iter().collect();
+    let records: Vec<&[u8]> = records.iter().map(AsRef::as_ref).collect();
+    match records.iter().map(|record| record.len() + 4).sum() {
+        bytes if bytes > MAX_APPEND_BYTES => Err(Error::TooLarge { bytes, limit: MAX_APPEND_BYTES }),
+        _ => Ok(Payloads::of(&records)),
     }
-    let read = group.read(deadline, move |store| {
-        let record = record(&store.entry_with(offset, now.end)?, offset).map_err(damaged)?;
-        record.ok_or_else(|| damaged(format!("the record at offset {offset} is missing")))
-    });
-    read.await.map_err(|error| {
-        let now = *group.applied.progress().borrow();
-        match offset < now.first_offset {
-            // The record was removed before it could be read.
-            true => Error::OutOfRange { offset, first: now.first_offset, next: now.next_offset },
-            false => Error::io("reading a record")(error),
-        }
-    })
 }
 
 enum Refused {
@@ -578,6 +539,6 @@ impl Retry for Unanswered {
 
 impl fmt::Debug for Unanswered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} records for log {}", self.write.records.len(), self.log.name())
+        write!(f, "{} records for log {}", self.write.records.count(), self.log.name())
     }
 }

@@ -61,7 +61,16 @@ fn dump(disk: Arc<dyn Disk>, directory: &str, log: &str) -> Done {
     for dumped in offline::dump(disk, directory, log)? {
         let dumped = dumped?;
         let state = if dumped.committed { "committed" } else { "unproven" };
-        writeln!(output, "{} {state} {}", dumped.record.offset, dumped.record.bytes.escape_ascii())?;
+        let record = dumped.record;
+        write!(output, "{} {state} {}", record.offset, record.bytes.escape_ascii())?;
+        // A tab separates the attributes. Within the bytes, tabs are escaped.
+        record.timestamp().map_or(Ok(()), |millis| write!(output, "\ttime={millis}"))?;
+        record.key().map_or(Ok(()), |key| write!(output, "\tkey={}", key.escape_ascii()))?;
+        for (name, value) in record.headers() {
+            write!(output, "\theader={}", name.escape_ascii())?;
+            value.map_or(Ok(()), |value| write!(output, "={}", value.escape_ascii()))?;
+        }
+        writeln!(output, "{}", if record.value().is_none() { "\tnull" } else { "" })?;
     }
     output.flush()?;
     Ok(())

@@ -25,6 +25,7 @@ use crate::format::entry::{Batch, Entry};
 use crate::format::ids::{LeaderId, LogId, Membership, Vote};
 use crate::format::names;
 use crate::format::operation::Operation;
+use crate::format::payloads::Payloads;
 use crate::format::state::{CATALOGUE, State};
 use crate::heal::inspect::{Found, Need, Usable, accept_loss, inspect};
 use crate::io::damaged;
@@ -270,7 +271,7 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> std::
         let catalogue = everything(&found, &store)?.catalogue;
         names.extend(catalogue.logs.keys().cloned());
         let mut batch = Batch::default();
-        batch.push(&Operation::Found { size: 1 }, &[]);
+        batch.push(&Operation::Found { size: 1 }, Payloads::default());
         for (member, known) in &catalogue.members {
             if *member == identity.member {
                 let join = Operation::Join {
@@ -280,13 +281,13 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> std::
                     level: known.level,
                     replaces: Some(if known.raft == old { old } else { known.raft }),
                 };
-                batch.push(&join, &[]);
+                batch.push(&join, Payloads::default());
             }
         }
         for member in
             catalogue.members.iter().filter(|(id, _)| **id != identity.member).map(|(_, member)| member)
         {
-            batch.push(&Operation::Leave { raft: member.raft }, &[]);
+            batch.push(&Operation::Leave { raft: member.raft }, Payloads::default());
         }
         entries.push(entry(EntryPayload::Normal(batch.finish())));
     }

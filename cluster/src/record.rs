@@ -7,15 +7,55 @@ use openraft::EntryPayload;
 
 use crate::format::codec::Malformed;
 use crate::format::entry::Entry;
+use crate::format::operation::Operation;
+use crate::format::payloads::Attributes;
 
-/// A record of a replicated log.
+/// A record of a replicated log. Only a record from [`ReplicatedLog::send`](crate::ReplicatedLog::send)
+/// has a key, headers and a timestamp.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Record {
     /// The offset, which is the same on every node.
     pub offset: u64,
-    /// The bytes.
+    /// The bytes. They are empty if the [value](Record::value) is null.
     pub bytes: Bytes,
+    attributes: Bytes,
+}
+
+impl Record {
+    #[inline]
+    fn attributes(&self) -> Attributes<'_> {
+        Attributes::decode(&self.attributes).unwrap_or_default().0
+    }
+
+    /// The key.
+    #[inline]
+    pub fn key(&self) -> Option<&[u8]> {
+        self.attributes().key
+    }
+
+    /// The bytes, or `None` if the value is null.
+    #[inline]
+    pub fn value(&self) -> Option<&[u8]> {
+        (!self.attributes().is_null).then_some(&self.bytes)
+    }
+
+    /// The name and the value of each header, in their order.
+    #[inline]
+    pub fn headers(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> + Clone {
+        self.attributes().headers()
+    }
+
+    /// The producer's timestamp, in milliseconds since the Unix epoch.
+    #[inline]
+    pub fn timestamp(&self) -> Option<i64> {
+        self.attributes().timestamp
+    }
+
+    /// What the record costs in a read that is limited by bytes.
+    pub(crate) fn size(&self) -> usize {
+        32 + self.attributes.len() + self.bytes.len()
+    }
 }
 
 impl fmt::Debug for Record {
@@ -30,26 +70,49 @@ impl AsRef<[u8]> for Record {
     }
 }
 
+/// Passes the records of an entry to `take`, from the offset `from` on, until it returns `false`.
+pub(crate) fn each_record(
+    entry: &Entry,
+    from: u64,
+    mut take: impl FnMut(Record) -> bool,
+) -> Result<(), Malformed> {
+    let EntryPayload::Normal(operations) = &entry.payload else { return Ok(()) };
+    let (operations, payloads) = operations.unpack()?;
+    let (mut all, mut offsets) = (payloads.iter(), entry.first_offset..entry.first_offset);
+    for operation in operations {
+        offsets = offsets.end..offsets.end.saturating_add(operation.records().into());
+        let has_attributes = matches!(operation, Operation::Send { .. });
+        for offset in offsets.clone() {
+            let payload = all.next().ok_or(Malformed("entry: it has too few records"))?;
+            if offset < from {
+                continue;
+            }
+            let (mut bytes, mut attributes) = (payloads.data.slice_ref(payload), Bytes::new());
+            if has_attributes {
+                let (_, value) = Attributes::decode(payload).ok_or(Malformed("attributes of a record"))?;
+                attributes = bytes.split_to(payload.len() - value.len());
+            }
+            if !take(Record { offset, bytes, attributes }) {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
 /// The records of an entry, with their offsets.
 pub(crate) fn records(entry: &Entry) -> Result<Vec<Record>, Malformed> {
-    let EntryPayload::Normal(operations) = &entry.payload else {
-        return Ok(Vec::new());
-    };
-    let payloads = operations.payloads()?;
-    Ok(payloads
-        .into_iter()
-        .zip(entry.first_offset..)
-        .map(|(bytes, offset)| Record { offset, bytes })
-        .collect())
+    let mut records = Vec::new();
+    each_record(entry, 0, |record| {
+        records.push(record);
+        true
+    })?;
+    Ok(records)
 }
 
 /// The record at `offset`, if the entry contains it.
 pub(crate) fn record(entry: &Entry, offset: u64) -> Result<Option<Record>, Malformed> {
-    let number = offset.checked_sub(entry.first_offset).and_then(|number| usize::try_from(number).ok());
-    match (&entry.payload, number.filter(|_| offset < entry.offsets().end)) {
-        (EntryPayload::Normal(operations), Some(number)) => {
-            Ok(Some(Record { offset, bytes: operations.payload(number)? }))
-        }
-        _ => Ok(None),
-    }
+    let mut found = None;
+    each_record(entry, offset, |record| found.replace(record).is_some())?;
+    Ok(found.filter(|record| record.offset == offset))
 }

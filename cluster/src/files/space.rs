@@ -28,14 +28,21 @@ pub(crate) struct Space {
     /// Whether the file `reserve` exists and has its full size.
     held: AtomicBool,
     full: AtomicBool,
+    low: AtomicBool,
 }
 
 impl Space {
     /// Creates the file `reserve` if there is enough space.
     pub(crate) fn new(disk: Arc<dyn Disk>, directory: &Path, bytes: u64) -> Space {
         let held = AtomicBool::new(false);
-        let space =
-            Space { disk, directory: directory.to_path_buf(), bytes, held, full: AtomicBool::new(false) };
+        let space = Space {
+            disk,
+            directory: directory.to_path_buf(),
+            bytes,
+            held,
+            full: AtomicBool::new(false),
+            low: AtomicBool::new(false),
+        };
         let length =
             retry_interrupted(|| space.disk.open(&space.file(), OpenMode::Read)).and_then(|f| f.length());
         space.held.store(length.is_ok_and(|length| length >= bytes), Ordering::Relaxed);
@@ -50,6 +57,11 @@ impl Space {
     /// Whether the node rejects records because the disk is full.
     pub(crate) fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
+    }
+
+    /// Whether only half of one reserve is left.
+    pub(crate) fn is_low(&self) -> bool {
+        self.low.load(Ordering::Relaxed)
     }
 
     /// Deletes the file `reserve` after a "disk full" error. This makes room for `TruncateFront`
@@ -86,6 +98,7 @@ impl Space {
         // Once `is_full` is true, it stays true until the free space reaches 125% of `self.bytes`.
         // Without this margin, `is_full` could change with every record.
         let wanted = if self.is_full() { self.bytes.saturating_add(self.bytes / 4) } else { self.bytes };
+        self.low.store(!held && free < self.bytes / 2, Ordering::Relaxed);
         self.set_full(!held || free < wanted);
     }
 

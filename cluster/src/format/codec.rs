@@ -81,7 +81,7 @@ impl Reader {
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let (array, _) = self.rest.split_first_chunk::<N>().ok_or(Malformed("message: it ends early"))?;
         let array = *array;
-        self.rest = self.rest.slice(N..);
+        bytes::Buf::advance(&mut self.rest, N);
         Ok(array)
     }
 

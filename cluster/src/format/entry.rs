@@ -11,6 +11,7 @@
 //! ```text
 //! entry:      version u8 | kind u8 | term u64 | leader u64 | first offset u64 | records u32 | body
 //! operations: count u32 | operations | length u32 for each record | the records' bytes
+//! compressed: count u32 | operations | size u32 | the lengths and bytes as one LZ4 block
 //! ```
 
 use std::fmt;
@@ -23,6 +24,7 @@ use openraft::{EmptyNode, EntryPayload};
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::ids::{LeaderId, LogId, Membership, leader, membership, put_leader, put_membership};
 use crate::format::operation::Operation;
+use crate::format::payloads::Payloads;
 
 /// The format version of entries. This build reads and writes only this version.
 pub(crate) const VERSION: u8 = 1;
@@ -33,6 +35,11 @@ pub(crate) const HEADER_BYTES: usize = 30;
 const BLANK: u8 = 0;
 const OPERATIONS: u8 = 1;
 const MEMBERSHIP: u8 = 2;
+/// Only an entry with an operation of level 3 has this kind.
+const COMPRESSED: u8 = 3;
+
+/// No leader puts more bytes of records into one entry.
+const MOST_UNPACKED: usize = 64 << 20;
 
 type Payload = EntryPayload<Operations, u64, EmptyNode>;
 
@@ -74,23 +81,46 @@ impl Entry {
         }
     }
 
+    /// The highest timestamp of the log up to this entry. `None` if the entry does not say it.
+    pub(crate) fn latest(&self) -> Result<Option<i64>, Malformed> {
+        let EntryPayload::Normal(operations) = &self.payload else { return Ok(None) };
+        let latest = |operation| if let Operation::Send { latest, .. } = operation { latest } else { None };
+        Ok(operations.operations()?.into_iter().filter_map(latest).max())
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.bytes());
+        self.encode_into(&mut bytes);
+        bytes
+    }
+
+    /// Appends the entry and its length, without a second copy of the records.
+    pub(crate) fn put(&self, bytes: &mut Vec<u8>) {
+        match &self.payload {
+            EntryPayload::Normal(_) => {
+                bytes.put_u32(length(self.bytes()));
+                self.encode_into(bytes);
+            }
+            _ => bytes.put_bytes(&self.encode()),
+        }
+    }
+
+    fn encode_into(&self, bytes: &mut Vec<u8>) {
         bytes.put_u8(VERSION);
         bytes.put_u8(match &self.payload {
             EntryPayload::Blank => BLANK,
+            EntryPayload::Normal(operations) if operations.is_compressed => COMPRESSED,
             EntryPayload::Normal(_) => OPERATIONS,
             EntryPayload::Membership(_) => MEMBERSHIP,
         });
-        put_leader(&mut bytes, self.log_id.committed_leader_id());
+        put_leader(bytes, self.log_id.committed_leader_id());
         bytes.put_u64(self.first_offset);
         bytes.put_u32(self.records());
         match &self.payload {
             EntryPayload::Blank => {}
             EntryPayload::Normal(operations) => bytes.extend_from_slice(&operations.body),
-            EntryPayload::Membership(membership) => put_membership(&mut bytes, membership),
+            EntryPayload::Membership(membership) => put_membership(bytes, membership),
         }
-        bytes
     }
 
     /// Decodes the entry with this index.
@@ -105,7 +135,11 @@ impl Entry {
         let records = reader.u32()?;
         let payload = match kind {
             BLANK => EntryPayload::Blank,
-            OPERATIONS => EntryPayload::Normal(Operations { records, body: reader.rest() }),
+            OPERATIONS | COMPRESSED => EntryPayload::Normal(Operations {
+                records,
+                body: reader.rest(),
+                is_compressed: kind == COMPRESSED,
+            }),
             MEMBERSHIP => EntryPayload::Membership(membership(&mut reader)?),
             _ => return Err(Malformed("entry: its kind is unknown")),
         };
@@ -118,6 +152,7 @@ impl Entry {
 pub(crate) struct Operations {
     pub(crate) records: u32,
     pub(crate) body: Bytes,
+    is_compressed: bool,
 }
 
 impl Operations {
@@ -126,26 +161,19 @@ impl Operations {
         Ok(self.split()?.0)
     }
 
-    /// Extracts the user records from these operations.
-    pub(crate) fn payloads(&self) -> Result<Vec<Bytes>, Malformed> {
-        let (_, mut reader) = self.split()?;
-        let count = self.records as usize;
-        let mut lengths = Reader::new(reader.take(count.saturating_mul(4))?);
-        (0..count)
-            .map(|_| {
-                let length = lengths.u32()?;
-                reader.take(length as usize)
-            })
-            .collect()
-    }
-
-    /// Extracts the user record with this number.
-    pub(crate) fn payload(&self, number: usize) -> Result<Bytes, Malformed> {
-        let (_, mut reader) = self.split()?;
+    /// Decodes the operations and their records.
+    pub(crate) fn unpack(&self) -> Result<(Vec<Operation>, Payloads), Malformed> {
+        let (operations, mut reader) = self.split()?;
+        if self.is_compressed {
+            let (size, block) = (reader.u32()? as usize, reader.rest());
+            // One byte of LZ4 never stands for more than 255.
+            let is_possible = size <= MOST_UNPACKED.min(block.len().saturating_mul(255));
+            let unpacked = is_possible.then(|| lz4_flex::decompress(&block, size).ok()).flatten();
+            reader =
+                Reader::new(unpacked.ok_or(Malformed("entry: its records cannot be decompressed"))?.into());
+        }
         let lengths = reader.take((self.records as usize).saturating_mul(4))?;
-        let mut lengths = lengths.as_chunks().0.iter().map(|length| u32::from_le_bytes(*length) as usize);
-        reader.take(lengths.by_ref().take(number).fold(0, usize::saturating_add))?;
-        reader.take(lengths.next().ok_or(Malformed("entry: it has too few records"))?)
+        Ok((operations, Payloads { lengths, data: reader.rest() }))
     }
 
     fn split(&self) -> Result<(Vec<Operation>, Reader), Malformed> {
@@ -171,24 +199,20 @@ pub(crate) struct Batch {
     count: u32,
     records: u32,
     operations: Vec<u8>,
-    lengths: Vec<u8>,
-    data: Vec<u8>,
+    payloads: Vec<Payloads>,
+    /// Whether to compress the records, if that makes them clearly smaller.
+    pub(crate) compress: bool,
 }
 
 impl Batch {
-    pub(crate) fn push(&mut self, operation: &Operation, records: &[Bytes]) {
-        debug_assert_eq!(operation.records() as usize, records.len());
+    /// Adds an operation, and returns its index.
+    pub(crate) fn push(&mut self, operation: &Operation, records: Payloads) -> usize {
+        debug_assert_eq!(operation.records(), records.count());
         self.count += 1;
         self.records += operation.records();
         operation.encode(&mut self.operations);
-        for record in records {
-            self.lengths.put_u32(length(record.len()));
-            self.data.extend_from_slice(record);
-        }
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.operations.len() + self.lengths.len() + self.data.len()
+        self.payloads.push(records);
+        self.payloads.len() - 1
     }
 
     pub(crate) fn records(&self) -> u32 {
@@ -196,12 +220,22 @@ impl Batch {
     }
 
     pub(crate) fn finish(self) -> Operations {
-        let mut body = Vec::with_capacity(4 + self.bytes());
+        let (start, size) =
+            (4 + self.operations.len(), self.payloads.iter().map(Payloads::bytes).sum::<usize>());
+        let mut body = Vec::with_capacity(start + size);
         body.put_u32(self.count);
         body.extend_from_slice(&self.operations);
-        body.extend_from_slice(&self.lengths);
-        body.extend_from_slice(&self.data);
-        Operations { records: self.records, body: body.into() }
+        self.payloads.iter().for_each(|payloads| body.extend_from_slice(&payloads.lengths));
+        self.payloads.iter().for_each(|payloads| body.extend_from_slice(&payloads.data));
+        let block = self.compress.then(|| lz4_flex::compress(body.get(start..).unwrap_or_default()));
+        let block = block.filter(|block| block.len() < size - size / 8);
+        if let Some(block) = &block {
+            body.truncate(start);
+            body.put_u32(length(size));
+            body.extend_from_slice(block);
+            body.shrink_to_fit();
+        }
+        Operations { records: self.records, body: body.into(), is_compressed: block.is_some() }
     }
 }
 

@@ -4,7 +4,8 @@
 //! bytes. `operation` and `entry` define the replicated data, and `state` defines the Raft state
 //! machine. `wire` defines the messages between nodes. `types` declares the types for openraft, and
 //! `ids` encodes openraft's ids. `health` defines the messages that healing needs, and `pulse` those
-//! of parked logs. `names` defines the key of a log.
+//! of parked logs. `names` defines the key of a log. `payloads` defines the bytes of records.
+//! `senders` and `values` are parts of the state.
 
 pub(crate) mod codec;
 pub(crate) mod entry;
@@ -12,7 +13,10 @@ pub(crate) mod health;
 pub(crate) mod ids;
 pub(crate) mod names;
 pub(crate) mod operation;
+pub(crate) mod payloads;
 pub(crate) mod pulse;
+pub(crate) mod senders;
 pub(crate) mod state;
 pub(crate) mod types;
+pub(crate) mod values;
 pub(crate) mod wire;

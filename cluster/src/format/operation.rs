@@ -7,12 +7,14 @@
 use std::time::Duration;
 
 use crate::format::codec::{Malformed, Put, Reader};
+use crate::format::senders::Sequence;
+use crate::format::values::{Pair, pairs, put_pairs};
 use crate::retention::{Limits, Retention};
 
 /// The highest encoding level (format version) that this build can read. Raise the level when you
 /// add a kind of operation or change the entry format. The catalogue stores each member's level, so
 /// that leaders write only what all members can read.
-pub(crate) const LEVEL: u32 = 2;
+pub(crate) const LEVEL: u32 = 3;
 
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +45,11 @@ pub(crate) enum Operation {
     Delete { log: String },
     /// Sets the log's own retention limits, or removes them.
     Retain { retention: Option<Retention> },
+    /// Appends records with attributes. In an entry, `latest` is the highest timestamp of the log up
+    /// to these records. In a proposal, it is the highest of these records.
+    Send { sequence: Option<Sequence>, records: u32, latest: Option<i64> },
+    /// Changes named values, if each of the `conditions` is a current value.
+    Put { conditions: Vec<Pair>, changes: Vec<Pair> },
 }
 
 const WRITE: u8 = 1;
@@ -56,11 +63,17 @@ const LEAVE: u8 = 8;
 const CREATE: u8 = 9;
 const DELETE: u8 = 10;
 const RETAIN: u8 = 11;
+const SEND: u8 = 12;
+const PUT: u8 = 13;
 
 impl Operation {
     /// The number of records that the operation appends.
     pub(crate) fn records(&self) -> u32 {
-        if let Operation::Write { records, .. } = self { *records } else { 0 }
+        if let Operation::Write { records, .. } | Operation::Send { records, .. } = self {
+            *records
+        } else {
+            0
+        }
     }
 
     /// The format version that a node must support to read this operation. See [`LEVEL`].
@@ -76,12 +89,18 @@ impl Operation {
             | Operation::Leave { .. }
             | Operation::Create { .. } => 1,
             Operation::Delete { .. } | Operation::Retain { .. } => 2,
+            Operation::Send { .. } | Operation::Put { .. } => 3,
         }
     }
 
     /// Whether the operation may use the reserved space when the disk is full. Only operations that
-    /// free disk space or change the membership may use it.
-    pub(crate) fn may_use_reserve(&self) -> bool {
+    /// free disk space or change the membership may use all of it. Named values may use a part, until
+    /// the reserve `is_low`.
+    pub(crate) fn may_use_reserve(&self, is_low: bool) -> bool {
+        if let Operation::Put { conditions, changes } = self {
+            // A conditional change may be the first step of a deletion.
+            return !is_low || !conditions.is_empty() || changes.iter().all(|(_, value)| value.is_none());
+        }
         matches!(
             self,
             Operation::TruncateFront { .. }
@@ -154,6 +173,13 @@ impl Operation {
                 bytes.put_u8(RETAIN);
                 put_retention(bytes, *retention);
             }
+            Operation::Send { sequence, records, latest } => put_send(bytes, *sequence, *records, *latest),
+            Operation::Put { conditions, changes } => {
+                bytes.put_u8(PUT);
+                for all in [conditions, changes] {
+                    put_pairs(bytes, all.iter().map(|(name, value)| (name, value.as_ref())));
+                }
+            }
         }
     }
 
@@ -185,8 +211,28 @@ impl Operation {
             CREATE => Operation::Create { log: reader.string()? },
             DELETE => Operation::Delete { log: reader.string()? },
             RETAIN => Operation::Retain { retention: retention(reader)? },
+            SEND => Operation::Send {
+                records: reader.u32()?,
+                latest: reader.option()?.map(u64::cast_signed),
+                sequence: match reader.option()? {
+                    Some(sender) => Some(Sequence { sender, epoch: reader.u32()?, first: reader.u32()? }),
+                    None => None,
+                },
+            },
+            PUT => Operation::Put { conditions: pairs(reader)?, changes: pairs(reader)? },
             _ => return Err(Malformed("operation: a newer version of Stonelog wrote it. Upgrade this node")),
         })
+    }
+}
+
+fn put_send(bytes: &mut Vec<u8>, sequence: Option<Sequence>, records: u32, latest: Option<i64>) {
+    bytes.put_u8(SEND);
+    bytes.put_u32(records);
+    bytes.put_option(latest.map(i64::cast_unsigned));
+    bytes.put_option(sequence.map(|sequence| sequence.sender));
+    if let Some(sequence) = sequence {
+        bytes.put_u32(sequence.epoch);
+        bytes.put_u32(sequence.first);
     }
 }
 

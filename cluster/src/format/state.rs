@@ -16,6 +16,8 @@ use crate::format::entry::Entry;
 use crate::format::ids::{LogId, StoredMembership, log_id, membership, put_log_id, put_membership};
 use crate::format::names::{self, Deletions};
 use crate::format::operation::{Operation, put_retention, retention};
+use crate::format::senders::Senders;
+use crate::format::values::{self, Pair, Values};
 use crate::retention::Retention;
 
 /// The maximum number of producers that `State` tracks. Above this limit, the least recently used
@@ -29,8 +31,9 @@ pub(crate) const CATALOGUE: &str = "_catalogue";
 /// The most logs that a cluster can have.
 pub(crate) const MAX_LOGS: usize = 1024;
 /// The newest format version of an encoded `State`. Version 2 appends the retention and the
-/// deletions. A state without them keeps version 1, because older members must read its snapshot.
-const VERSION: u8 = 2;
+/// deletions, and version 3 the senders, the latest timestamp and the values. A state has the lowest
+/// version that fits, because older members must read its snapshot.
+const VERSION: u8 = 3;
 
 /// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +44,8 @@ pub(crate) enum Outcome {
     Registered(u64),
     /// The operation was done.
     Done,
-    /// The consumer is not at the expected position. The value is its actual position.
+    /// The consumer is not at the expected position. The value is its actual position. For
+    /// `Put`: a condition does not hold.
     Moved(Option<u64>),
     /// The operation cannot be done.
     Refused(String),
@@ -96,6 +100,10 @@ pub(crate) struct State {
     pub(crate) catalogue: Catalogue,
     /// The log's own limits. They replace those of the leader's `Config`.
     pub(crate) retention: Option<Retention>,
+    pub(crate) senders: Senders,
+    /// The highest timestamp that a record has ever had.
+    pub(crate) latest: Option<i64>,
+    pub(crate) values: Values,
     next_producer: u64,
     producers: BTreeMap<u64, Producer>,
 }
@@ -159,16 +167,7 @@ impl State {
                 }
                 Outcome::Written(first)
             }
-            Operation::Register => {
-                while self.producers.len() >= MAX_PRODUCERS {
-                    let oldest = self.producers.iter().min_by_key(|(id, producer)| (producer.used, **id));
-                    let Some(oldest) = oldest.map(|(id, _)| *id) else { break };
-                    self.producers.remove(&oldest);
-                }
-                self.next_producer += 1;
-                self.producers.insert(self.next_producer, Producer { used: index, ..Producer::default() });
-                Outcome::Registered(self.next_producer)
-            }
+            Operation::Register => self.register(index),
             Operation::Commit { consumer, expected, position } => {
                 let current = self.consumers.get(&consumer).copied();
                 // Succeed if the consumer is already at `position`. The client may be retrying,
@@ -196,7 +195,37 @@ impl State {
                 self.retention = retention;
                 Outcome::Done
             }
+            Operation::Send { sequence, records, latest } => {
+                let first = self.next_offset;
+                self.next_offset = first.saturating_add(u64::from(records));
+                self.latest = self.latest.max(latest);
+                sequence.into_iter().for_each(|sequence| self.senders.note(sequence, records, first));
+                Outcome::Written(first)
+            }
+            Operation::Put { conditions, changes } => self.put(&conditions, changes),
             operation => self.catalogue.perform(operation),
+        }
+    }
+
+    fn register(&mut self, index: u64) -> Outcome {
+        while self.producers.len() >= MAX_PRODUCERS {
+            let oldest = self.producers.iter().min_by_key(|(id, producer)| (producer.used, **id));
+            let Some(oldest) = oldest.map(|(id, _)| *id) else { break };
+            self.producers.remove(&oldest);
+        }
+        self.next_producer += 1;
+        self.producers.insert(self.next_producer, Producer { used: index, ..Producer::default() });
+        Outcome::Registered(self.next_producer)
+    }
+
+    fn put(&mut self, conditions: &[Pair], changes: Vec<Pair>) -> Outcome {
+        if conditions.iter().any(|(name, value)| self.values.get(name) != value.as_ref()) {
+            Outcome::Moved(None)
+        } else if self.values.change(changes) {
+            Outcome::Done
+        } else {
+            let most = values::MOST_BYTES >> 20;
+            Outcome::Refused(format!("the named values of the log would exceed {most} MiB. Remove some"))
         }
     }
 
@@ -225,8 +254,12 @@ impl State {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let is_extended = self.retention.is_some() || !self.catalogue.deletions.is_empty();
-        let mut bytes = vec![if is_extended { VERSION } else { 1 }];
+        let version = if !self.senders.is_empty() || self.latest.is_some() || !self.values.is_empty() {
+            VERSION
+        } else {
+            1 + u8::from(self.retention.is_some() || !self.catalogue.deletions.is_empty())
+        };
+        let mut bytes = vec![version];
         put_log_id(&mut bytes, self.applied.as_ref());
         put_log_id(&mut bytes, self.membership.log_id().as_ref());
         put_membership(&mut bytes, self.membership.membership());
@@ -250,13 +283,18 @@ impl State {
             bytes.put_u64(*position);
         }
         self.catalogue.encode(&mut bytes);
-        if is_extended {
+        if version > 1 {
             put_retention(&mut bytes, self.retention);
             bytes.put_u32(length(self.catalogue.deletions.len()));
             for (name, count) in self.catalogue.deletions.iter() {
                 bytes.put_bytes(name.as_bytes());
                 bytes.put_u64(*count);
             }
+        }
+        if version > 2 {
+            self.senders.encode(&mut bytes);
+            bytes.put_option(self.latest.map(i64::cast_unsigned));
+            self.values.encode(&mut bytes);
         }
         bytes
     }
@@ -295,6 +333,11 @@ impl State {
             for _ in 0..reader.count(12)? {
                 Arc::make_mut(&mut state.catalogue.deletions).insert(reader.string()?, reader.u64()?);
             }
+        }
+        if version > 2 {
+            state.senders = Senders::decode(&mut reader)?;
+            state.latest = reader.option()?.map(u64::cast_signed);
+            state.values = Values::decode(&mut reader)?;
         }
         reader.end()?;
         Ok(state)

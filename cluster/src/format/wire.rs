@@ -14,7 +14,9 @@ use crate::format::entry::Entry;
 use crate::format::health::{HEALING, Question, Remembered, Told};
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
 use crate::format::operation::Operation;
+use crate::format::payloads::Payloads;
 use crate::format::pulse::{Mark, Pulse};
+use crate::format::senders::Misfit;
 use crate::format::state::Outcome;
 use crate::format::types::Types;
 
@@ -132,17 +134,32 @@ pub(crate) enum Request {
 #[derive(Debug, Clone)]
 pub(crate) struct Proposed {
     pub(crate) operation: Operation,
-    pub(crate) records: Vec<Bytes>,
+    pub(crate) records: Payloads,
     /// The records are appended only if the log's next offset equals this value.
     pub(crate) expected: Option<u64>,
     /// What to do if the leader's queue is full: wait (`true`), or answer `Busy` (`false`).
     pub(crate) wait: bool,
+    /// Only the leader of this term may append the operation. This field and the next ones are for
+    /// attempts on the leader itself, and are never sent.
+    pub(crate) term: Option<u64>,
+    /// Whether an unknown sender may begin with any number.
+    pub(crate) resumes: bool,
+    pub(crate) compress: bool,
 }
 
 impl Proposed {
     /// Creates a proposal that contains an operation but no records.
     pub(crate) fn alone(operation: Operation) -> Proposed {
-        Proposed { operation, records: Vec::new(), expected: None, wait: true }
+        let records = Payloads::default();
+        Proposed {
+            operation,
+            records,
+            expected: None,
+            wait: true,
+            term: None,
+            resumes: false,
+            compress: false,
+        }
     }
 }
 
@@ -185,6 +202,8 @@ pub(crate) enum Answer {
     Busy,
     /// Nothing was appended, because a member's disk is full.
     NoSpace,
+    /// Nothing was appended, because of the numbers of the records. No other node gets this answer.
+    Misfit(Misfit),
     /// The operation may have been appended.
     Lost,
 }
@@ -248,7 +267,7 @@ impl Request {
                     bytes.put_u64(first.log_id.index());
                 }
                 for entry in &request.entries {
-                    bytes.put_bytes(&entry.encode());
+                    entry.put(&mut bytes);
                 }
             }
             Request::Snapshot { vote, state, .. } => {
@@ -263,12 +282,13 @@ impl Request {
                 put_log_id(&mut bytes, request.last_log_id());
             }
             Request::Propose { proposal, .. } => {
+                bytes.reserve(128 + proposal.records.bytes());
                 start(&mut bytes, PROPOSE);
                 proposal.operation.encode(&mut bytes);
                 bytes.put_option(proposal.expected);
                 bytes.put_u8(u8::from(proposal.wait));
-                bytes.put_u32(length(proposal.records.len()));
-                for record in &proposal.records {
+                bytes.put_u32(proposal.records.count());
+                for record in proposal.records.iter() {
                     bytes.put_bytes(record);
                 }
             }
@@ -324,7 +344,11 @@ impl Request {
                 if operation.records() as usize != records.len() {
                     return Err(Malformed("proposal: the number of records does not match the operation"));
                 }
-                Request::Propose { log, proposal: Proposed { operation, records, expected, wait } }
+                let records = Payloads::of(&records);
+                Request::Propose {
+                    log,
+                    proposal: Proposed { records, expected, wait, ..Proposed::alone(operation) },
+                }
             }
             READ_INDEX => Request::ReadIndex { log },
             ASK => Request::Ask { log, question: Question::decode(&mut reader)? },
@@ -468,7 +492,7 @@ impl Answer {
             Answer::UnknownProducer => bytes.put_u8(3),
             Answer::Busy => bytes.put_u8(4),
             Answer::NoSpace => bytes.put_u8(5),
-            Answer::Lost => bytes.put_u8(6),
+            Answer::Lost | Answer::Misfit(_) => bytes.put_u8(6),
         }
     }
 

@@ -82,7 +82,10 @@ impl Host {
     pub(crate) async fn delete_log(&self, name: &str) -> Result<()> {
         check_name(name)?;
         let deadline = Instant::now() + self.timeout();
-        let log = self.latest_key(name, deadline).await?;
+        self.delete_key(self.latest_key(name, deadline).await?, deadline).await
+    }
+
+    pub(crate) async fn delete_key(&self, log: String, deadline: Instant) -> Result<()> {
         match self.operate(CATALOGUE, Operation::Delete { log }, deadline).await? {
             // From now on, this node's calls must see the deletion.
             Outcome::Done => self.latest_catalogue(deadline).await.map(|it| self.note_deletions(&it)),

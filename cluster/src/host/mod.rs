@@ -4,13 +4,14 @@
 //! `service` answers other nodes. `router` finds the leader of a log. `joining` makes this node a
 //! member of a cluster, and `members` updates the members of each log. `lifecycle` heals and runs
 //! one log. `catalogue` creates and deletes logs, and `deletion` removes their files. `parking` lets
-//! idle logs rest, and `balance` spreads their leaders.
+//! idle logs rest, and `balance` spreads their leaders. `leading` makes single attempts on this node.
 
 pub(crate) mod balance;
 pub(crate) mod catalogue;
 pub(crate) mod core;
 pub(crate) mod deletion;
 pub(crate) mod joining;
+pub(crate) mod leading;
 pub(crate) mod lifecycle;
 pub(crate) mod members;
 pub(crate) mod parking;

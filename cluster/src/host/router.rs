@@ -86,7 +86,7 @@ impl Host {
                     None
                 }
                 Attempt::Missed => None,
-                Attempt::Silence | Attempt::Answer(Answer::Lost) => {
+                Attempt::Silence | Attempt::Answer(Answer::Lost | Answer::Misfit(_)) => {
                     uncertain = true;
                     None
                 }
@@ -247,8 +247,7 @@ impl Host {
 
 /// How long to wait for the leader's answer before the operation is sent again.
 fn patience(proposed: &Proposed) -> Duration {
-    let bytes: u64 = proposed.records.iter().map(|record| record.len() as u64).sum();
-    ATTEMPT + Duration::from_secs(bytes / SLOW_LINK)
+    ATTEMPT + Duration::from_secs(proposed.records.data.len() as u64 / SLOW_LINK)
 }
 
 /// Converts a refusal or an unexpected outcome to an error.

@@ -1,8 +1,8 @@
 //! Reads and writes network frames. A frame contains the length of one message (32 bits), a request
 //! id (64 bits), and the message. An answer repeats the id of its request.
 //!
-//! Invariant: the read buffer grows only as bytes arrive. So a peer cannot exhaust this node's
-//! memory by announcing a huge length.
+//! Invariant: beyond 2 MiB, the read buffer grows only as bytes arrive. So a peer cannot exhaust
+//! this node's memory by announcing a huge length.
 
 use std::io;
 
@@ -48,9 +48,13 @@ where
         ));
     }
     let number = stream.read_u64_le().await?;
-    let mut message = BytesMut::with_capacity(length.min(256 << 10));
+    let mut message = BytesMut::with_capacity(if length <= 2 << 20 { length } else { 256 << 10 });
     let mut rest = stream.take(length as u64);
     while message.len() < length {
+        if message.len() == message.capacity() {
+            // Few large steps, because each of them copies the message.
+            message.reserve((length - message.len()).min(message.len() * 31));
+        }
         match rest.read_buf(&mut message).await? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             count => arrived(number, count),

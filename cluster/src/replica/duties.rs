@@ -10,7 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::files::ledger::Ledger;
-use crate::replica::machine::{Applied, Raft};
+use crate::replica::machine::{Applied, Progress, Raft};
 use crate::replica::rest::Rest;
 use crate::replica::store::Store;
 
@@ -18,6 +18,9 @@ use crate::replica::store::Store;
 const WITNESS_SYNC: Duration = Duration::from_secs(1);
 /// The shortest pause between two writes of the commit position.
 const COMMIT_PAUSE: Duration = Duration::from_millis(20);
+
+/// A log of named values without records drops its old entries after this many new ones.
+const COMPACT_ENTRIES: u64 = if cfg!(test) { 40 } else { 4096 };
 
 /// Writes new commit positions to the witness, and syncs it regularly.
 pub(crate) async fn keep_witness(store: Arc<Store>, ledger: Arc<Ledger>, rest: Arc<Rest>) {
@@ -54,18 +57,19 @@ pub(crate) async fn keep_witness(store: Arc<Store>, ledger: Arc<Ledger>, rest: A
 /// a follower, it purges nothing. So this function retries the purge.
 pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) {
     let mut progress = applied.progress();
-    let mut done = 0;
+    let (mut done, mut compacted) = (0, store.indexes().start);
     let mut pause = Duration::from_millis(50);
     loop {
-        let Ok(now) = progress
-            .wait_for(|progress| progress.first_offset > done || progress.stopped)
-            .await
-            .map(|now| *now)
-        else {
-            return;
-        };
-        if now.stopped {
-            return;
+        let is_due = |now: &Progress| now.offsets().is_empty() && now.end >= compacted + COMPACT_ENTRIES;
+        let changed = progress.wait_for(|now| now.first_offset > done || is_due(now) || now.stopped);
+        let Some(mut now) = changed.await.ok().map(|now| *now).filter(|now| !now.stopped) else { return };
+        if now.first_offset <= done {
+            if applied.state().values.is_empty() {
+                compacted = now.end;
+                continue;
+            }
+            // The goal must stand still, or a busy log would never reach it.
+            now.end = compacted + COMPACT_ENTRIES / 2;
         }
         let reading = store.clone();
         let cut = match store.io.run(move || reading.cut(now.first_offset, now.end)).await {
@@ -77,7 +81,7 @@ pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) 
             }
         };
         let Some(last) = cut.checked_sub(1).filter(|_| cut > store.indexes().start) else {
-            done = now.first_offset;
+            (done, compacted) = (now.first_offset, now.end.max(store.indexes().start));
             pause = Duration::from_millis(50);
             continue;
         };

@@ -14,7 +14,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
-use openraft::{EmptyNode, LogIdOptionExt, RaftMetrics, ReadPolicy, ServerState, Snapshot, SnapshotMeta};
+use openraft::{EmptyNode, RaftMetrics, ReadPolicy, Snapshot, SnapshotMeta};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -27,9 +27,10 @@ use crate::format::types::Types;
 use crate::format::wire::{Answer, Proposed, Reply, Request};
 use crate::io::{Io, damaged};
 use crate::net::peers::Peers;
+use crate::replica::admission::Proposal;
 use crate::replica::machine::{Applied, Closer, Files, Machine, Raft};
 use crate::replica::network::Network;
-use crate::replica::proposer::{Proposal, Proposer, QUEUE};
+use crate::replica::proposer::{Proposer, QUEUE};
 use crate::replica::recent::Budget;
 use crate::replica::rest::{self, Rest};
 use crate::replica::store::Store;
@@ -39,8 +40,6 @@ use crate::runtime::watch;
 
 /// A node whose disk is full takes records only if the leader has committed nothing for this long.
 const STUCK: Duration = Duration::from_secs(1);
-/// The time limit for a transfer of the leadership.
-const TRANSFER: Duration = Duration::from_secs(2);
 
 /// A running log.
 #[derive(Debug)]
@@ -203,23 +202,29 @@ impl Group {
     /// `NotLeader`. Sets `sent` to `true` when the operation enters the queue. From that moment,
     /// the caller must assume that the operation might reach the log.
     pub(crate) async fn propose(&self, proposed: Proposed, sent: &AtomicBool) -> Answer {
-        let (answer, outcome) = oneshot::channel();
-        let wait = proposed.wait;
-        let proposal = Proposal { proposed, answer };
-        let queued = if wait {
-            self.proposals.send(proposal).await.map_err(|_| Answer::NotLeader(None))
+        let queued = if proposed.wait {
+            let (answer, outcome) = oneshot::channel();
+            let queued = self.proposals.send(Proposal { proposed, answer }).await;
+            queued.map(|()| outcome).map_err(|_| Answer::NotLeader(None))
         } else {
-            self.proposals.try_send(proposal).map_err(|error| match error {
-                mpsc::error::TrySendError::Full(_) => Answer::Busy,
-                mpsc::error::TrySendError::Closed(_) => Answer::NotLeader(None),
-            })
+            self.enqueue(proposed)
         };
         match queued {
-            Ok(()) => {
+            Ok(outcome) => {
                 sent.store(true, Ordering::Relaxed);
                 outcome.await.unwrap_or(Answer::Lost)
             }
             Err(answer) => answer,
+        }
+    }
+
+    /// Queues an operation, if the queue has room now.
+    pub(crate) fn enqueue(&self, proposed: Proposed) -> Result<oneshot::Receiver<Answer>, Answer> {
+        let (answer, outcome) = oneshot::channel();
+        match self.proposals.try_send(Proposal { proposed, answer }) {
+            Ok(()) => Ok(outcome),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(Answer::Busy),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(Answer::NotLeader(None)),
         }
     }
 
@@ -311,82 +316,6 @@ impl Group {
         Ok(Reply::Transferred)
     }
 
-    /// The other voters that have answered this leader just now, each with the index after its last
-    /// entry. For a parked log, only pings can show that.
-    pub(crate) fn lively_voters(&self, metrics: &RaftMetrics<Types>, trusts_pings: bool) -> Vec<(u64, u64)> {
-        let is_lively = |id: &u64| {
-            if trusts_pings
-                && self.rest.is_agreed.load(Ordering::Relaxed)
-                && self.rest.was_parked_within(self.shared.config.election)
-            {
-                return self.shared.peers.pulses.is_up(*id);
-            }
-            let heard = metrics.heartbeat.as_ref().and_then(|heard| *heard.get(id)?);
-            heard.is_some_and(|heard| openraft::Instant::elapsed(&*heard) < self.shared.config.election * 2)
-        };
-        let end = |id: u64| metrics.replication.as_ref().and_then(|all| *all.get(&id)?).next_index();
-        let voters = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id && is_lively(id));
-        voters.map(|id| (id, end(id))).collect()
-    }
-
-    /// Chooses the most up-to-date voter that answers. `None` if there is none, or if this node is
-    /// not the leader.
-    async fn successor(&self) -> Option<u64> {
-        let deadline = Instant::now() + TRANSFER;
-        loop {
-            let metrics = self.metrics();
-            let members = &metrics.membership_config;
-            if metrics.state != ServerState::Leader || members.voter_ids().all(|id| id == metrics.id) {
-                return None;
-            }
-            self.rest.wake();
-            let has_space = |id: u64| self.shared.peers.is_full(id) != Some(true);
-            let best = self
-                .lively_voters(&metrics, false)
-                .into_iter()
-                .max_by_key(|(id, end)| (*end, has_space(*id)));
-            // A change of members may still need this node's vote, so let it finish.
-            let is_settled = members.membership().get_joint_config().len() == 1
-                && members.log_id() == metrics.committed_membership_config.log_id();
-            if (is_settled && best.is_some()) || Instant::now() >= deadline {
-                return best.map(|(id, _)| id);
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
-
-    /// Transfers the leadership to the most up-to-date follower that answers. If this node is not
-    /// the leader, does nothing. Waits at most two seconds for such a follower, and two more for
-    /// the transfer.
-    ///
-    /// Returns `false` if the transfer got stuck. It cannot be cancelled, so the log takes no more
-    /// appends until it is closed.
-    pub(crate) async fn hand_over(&self) -> bool {
-        let Some(best) = self.successor().await else { return true };
-        self.transfer_to(best).await
-    }
-
-    /// Hands the leadership to each `heir`, if it is up to date. Returns if a transfer gets stuck.
-    pub(crate) async fn yield_to_heirs(&self) {
-        let mut heirs = self.heir.subscribe();
-        while let Ok(Some(heir)) = heirs.wait_for(Option::is_some).await.map(|heir| *heir) {
-            self.rest.wake();
-            for _ in 0..10 {
-                let metrics = self.metrics();
-                let is_ready =
-                    |(id, end): &(u64, u64)| *id == heir && *end >= metrics.last_applied.next_index();
-                if self.lively_voters(&metrics, false).iter().any(is_ready) {
-                    if !self.transfer_to(heir).await {
-                        return;
-                    }
-                    break;
-                }
-                tokio::time::sleep(self.shared.config.election / 20).await;
-            }
-            let _ = self.heir.send_replace(None);
-        }
-    }
-
     /// Lets a leader try at once to reach a node that was down.
     pub(crate) fn retry_soon(&self, node: u64) {
         if self.raft.as_leader().is_ok() {
@@ -399,22 +328,6 @@ impl Group {
     pub(crate) async fn save_checkpoint(&self) -> io::Result<bool> {
         let closer = self.closer.clone();
         self.io.run(move || closer.save()).await
-    }
-
-    async fn transfer_to(&self, best: u64) -> bool {
-        let own = self.shared.peers.raft();
-        let mut changes = self.raft.server_metrics();
-        let moved = async {
-            if self.raft.trigger().transfer_leader(best).await.is_err() {
-                return;
-            }
-            while changes.borrow_watched().current_leader == Some(own) {
-                if changes.changed().await.is_err() {
-                    break;
-                }
-            }
-        };
-        tokio::time::timeout(TRANSFER, moved).await.is_ok()
     }
 
     /// Stops the log, and closes its directory. Some tasks of openraft can outlive this call. These

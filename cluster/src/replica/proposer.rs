@@ -5,7 +5,7 @@
 //! retries and to check expected offsets. Invariant: if the leader changes after these checks but
 //! before the append, openraft's `with_leader` check rejects the entry.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::files::space::Space;
-use crate::format::entry::Batch;
 use crate::format::ids::LeaderId;
 use crate::format::operation::Operation;
-use crate::format::state::{Known, MAX_LOGS, Outcome, State};
+use crate::format::values::cost;
 use crate::format::wire::{Answer, Proposed};
 use crate::net::peers::Peers;
+use crate::replica::admission::{Gathered, Limits, Proposal, gather};
 use crate::replica::expiry::Expired;
 use crate::replica::machine::{Applied, Raft};
 use crate::replica::rest::Rest;
@@ -41,13 +41,6 @@ const SLOW: Duration = Duration::from_millis(250);
 /// The timeout for a new leader to apply its first entry. After the timeout, callers look for
 /// another leader.
 const SETTLING: Duration = Duration::from_millis(500);
-
-/// A queued operation, together with the channel for its answer.
-#[derive(Debug)]
-pub(crate) struct Proposal {
-    pub(crate) proposed: Proposed,
-    pub(crate) answer: oneshot::Sender<Answer>,
-}
 
 /// Turns proposals into entries while this node is the leader.
 #[derive(Debug)]
@@ -159,9 +152,11 @@ impl Proposer {
     }
 
     async fn propose(&self, leader: LeaderId, proposals: Vec<Proposal>) {
-        let limits = Limits { full: self.disk_is_full(), level: self.peers.level() };
-        let (batch, writers, refusals) = gather(&self.applied.state(), proposals, limits);
-        if writers.is_empty() {
+        let (full, low) = (self.disk_is_full(), self.space.is_low());
+        let limits = Limits { full, low, level: self.peers.level(), term: leader.term };
+        let Gathered { batch, writers, held, .. } = gather(&self.applied.state(), proposals, limits);
+        // Without writers, the entry is empty. Its commit proves that this node still leads.
+        if writers.is_empty() && held.is_empty() {
             return;
         }
         let (responder, outcome) = ProgressResponder::complete_only();
@@ -174,8 +169,8 @@ impl Proposer {
                         let outcome = response.data.get(operation).cloned();
                         let _ = answer.send(outcome.map_or(Answer::Lost, Answer::Outcome));
                     }
-                    for (next, answer) in refusals {
-                        let _ = answer.send(Answer::Unexpected(next));
+                    for (known, answer) in held {
+                        let _ = answer.send(known);
                     }
                     return;
                 }
@@ -189,8 +184,9 @@ impl Proposer {
         for (_, waiting) in writers {
             let _ = waiting.send(answer.clone());
         }
-        for (_, waiting) in refusals {
-            let _ = waiting.send(Answer::NotLeader(None));
+        for (known, waiting) in held {
+            let is_repetition = matches!(known, Answer::Outcome(_));
+            let _ = waiting.send(if is_repetition { answer.clone() } else { Answer::NotLeader(None) });
         }
     }
 
@@ -248,159 +244,20 @@ fn next_size(bytes: usize, took: Duration, round_trip: Duration) -> usize {
 }
 
 fn size(proposal: &Proposal) -> usize {
-    32 + proposal.proposed.records.iter().map(|record| record.len() + 4).sum::<usize>()
-}
-
-/// One pair per waiting caller. The first element is the operation's index within the entry. The
-/// second is the caller's reply channel.
-type Writers = Vec<(usize, oneshot::Sender<Answer>)>;
-
-/// The callers whose expected offset is wrong if the entry gets committed, each with the offset
-/// that it would have got. Until then, an earlier attempt of such a caller can still succeed.
-type Refusals = Vec<(u64, oneshot::Sender<Answer>)>;
-
-/// Restrictions on what the leader may append. They depend on the members' disk space and format
-/// versions.
-#[derive(Debug, Clone, Copy)]
-struct Limits {
-    /// Whether the cluster has no space for records.
-    full: bool,
-    /// The highest format version that all members can read.
-    level: u32,
-}
-
-/// Builds one entry from the proposals that the leader accepts. Answers all other proposals
-/// immediately, unless the answer depends on that entry.
-fn gather(state: &State, proposals: Vec<Proposal>, limits: Limits) -> (Batch, Writers, Refusals) {
-    let mut batch = Batch::default();
-    let mut writers = Writers::new();
-    let mut refusals = Refusals::new();
-    let mut numbers = HashMap::new();
-    let mut count = 0;
-    let mut created = BTreeSet::new();
-    for Proposal { proposed, answer } in proposals {
-        let next = state.next_offset.saturating_add(u64::from(batch.records()));
-        match check(state, &numbers, &proposed, next, limits) {
-            Check::Answer(Answer::Unexpected(next)) if next > state.next_offset => {
-                refusals.push((next, answer))
-            }
-            Check::Answer(known) => {
-                let _ = answer.send(known);
-            }
-            Check::Same(operation) => writers.push((operation, answer)),
-            Check::Append if is_one_too_many(state, &mut created, &proposed.operation) => {
-                let why = format!("the cluster has {MAX_LOGS} logs, which is the limit. Delete a log first");
-                let _ = answer.send(Answer::Outcome(Outcome::Refused(why)));
-            }
-            Check::Append => {
-                if let Operation::Write { producer, number, .. } = proposed.operation {
-                    numbers.insert((producer, number), count);
-                }
-                batch.push(&proposed.operation, &proposed.records);
-                writers.push((count, answer));
-                count += 1;
-            }
-        }
-    }
-    (batch, writers, refusals)
-}
-
-/// Whether `operation` would create a log above the limit. `created` collects the new logs of this
-/// entry. The leader checks this, because older members would apply the entry without a limit.
-fn is_one_too_many(state: &State, created: &mut BTreeSet<String>, operation: &Operation) -> bool {
-    let Operation::Create { log } = operation else { return false };
-    let catalogue = &state.catalogue;
-    let is_new = !catalogue.logs.contains_key(&catalogue.key(log)) && !created.contains(log);
-    is_new && (catalogue.logs.len() + created.len() >= MAX_LOGS || !created.insert(log.clone()))
-}
-
-enum Check {
-    Append,
-    /// The entry already contains this write. The value is the write's index in the entry.
-    Same(usize),
-    Answer(Answer),
-}
-
-fn check(
-    state: &State,
-    numbers: &HashMap<(u64, u64), usize>,
-    proposed: &Proposed,
-    next: u64,
-    limits: Limits,
-) -> Check {
-    let refused = |why: &str| Check::Answer(Answer::Outcome(Outcome::Refused(why.to_string())));
-    if proposed.operation.level() > limits.level {
-        return refused(
-            "a member runs an older version of Stonelog, which cannot read this data. Upgrade all members",
-        );
-    }
-    let full = limits.full && !proposed.operation.may_use_reserve();
-    let Operation::Write { producer, number, .. } = proposed.operation else {
-        return if full { Check::Answer(Answer::NoSpace) } else { Check::Append };
+    let values = match &proposal.proposed.operation {
+        Operation::Put { conditions, changes } => conditions
+            .iter()
+            .chain(changes)
+            .map(|(name, value)| name.len() + cost(name, value.as_ref()))
+            .sum(),
+        _ => 0,
     };
-    if let Some(operation) = numbers.get(&(producer, number)) {
-        return Check::Same(*operation);
-    }
-    match state.known(producer, number) {
-        Known::Applied(first) => Check::Answer(Answer::Outcome(Outcome::Written(first))),
-        Known::Unknown => Check::Answer(Answer::UnknownProducer),
-        Known::TooMany => Check::Answer(Answer::Busy),
-        Known::New if full => Check::Answer(Answer::NoSpace),
-        Known::New => match proposed.expected {
-            Some(expected) if expected != next => Check::Answer(Answer::Unexpected(next)),
-            _ => Check::Append,
-        },
-    }
+    32 + values + proposal.proposed.records.bytes()
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-    use bytes::Bytes;
-
-    const WRITE: Operation = Operation::Write { producer: 1, number: 0, confirmed: 0, records: 1 };
-
-    /// Returns the leader's immediate answer, or `None` if the leader appends the operation.
-    fn answer(operation: Operation, limits: Limits) -> Option<Answer> {
-        let state = State::with_producer(1);
-        let (sender, mut answer) = oneshot::channel();
-        let records = vec![Bytes::from_static(b"record"); operation.records() as usize];
-        let proposed = Proposed { records, ..Proposed::alone(operation) };
-        let (batch, _writers, _) = gather(&state, vec![Proposal { proposed, answer: sender }], limits);
-        let answer = answer.try_recv().ok();
-        assert_eq!(answer.is_none(), batch.bytes() > 0);
-        answer
-    }
-
-    #[test]
-    fn a_full_disk_allows_only_freeing_space_and_membership_changes() {
-        let full = Limits { full: true, level: 1 };
-        let commit = Operation::Commit { consumer: "billing".to_string(), expected: None, position: 1 };
-        for refused in [WRITE, Operation::Register, commit] {
-            assert_eq!(answer(refused, full), Some(Answer::NoSpace));
-        }
-        let taken = [
-            Operation::TruncateFront { offset: 0 },
-            Operation::Forget { consumer: "billing".to_string() },
-            Operation::Leave { raft: 3 },
-        ];
-        for taken in taken {
-            assert_eq!(answer(taken, full), None);
-        }
-        assert_eq!(answer(WRITE, Limits { full: false, level: 1 }), None);
-    }
-
-    #[test]
-    fn a_log_above_the_limit_is_refused_even_within_one_entry() {
-        let mut state = State::default();
-        state.catalogue.logs =
-            Arc::new((1..MAX_LOGS).map(|log| (log.to_string(), BTreeSet::new())).collect());
-        let mut created = BTreeSet::new();
-        let refused = ["last", "last", "1", "extra"]
-            .map(|log| is_one_too_many(&state, &mut created, &Operation::Create { log: log.to_string() }));
-        assert_eq!(refused, [false, false, false, true]);
-    }
 
     #[test]
     fn entries_grow_with_the_round_trip_and_shrink_on_a_slow_link() {
@@ -408,41 +265,5 @@ mod tests {
         let millis = Duration::from_millis;
         let sizes = cases.map(|(mib, took, trip)| next_size(mib << 20, millis(took), millis(trip)) >> 20);
         assert_eq!(sizes, [1, 2, 8, 4]);
-    }
-
-    #[test]
-    fn nothing_is_appended_that_an_old_member_cannot_read() {
-        let refused = answer(WRITE, Limits { full: false, level: 0 });
-        assert!(matches!(refused, Some(Answer::Outcome(Outcome::Refused(why))) if why.contains("Upgrade")));
-    }
-
-    #[test]
-    fn a_refusal_that_counts_uncommitted_records_waits_for_their_entry() {
-        let proposal = |number| {
-            let (answer, receiver) = oneshot::channel();
-            let operation = Operation::Write { producer: 1, number, confirmed: 0, records: 1 };
-            let records = vec![Bytes::from_static(b"record")];
-            let proposed = Proposed { records, expected: Some(0), ..Proposed::alone(operation) };
-            (Proposal { proposed, answer }, receiver)
-        };
-        let (first, mut second) = (proposal(0), proposal(1));
-        let limits = Limits { full: false, level: 1 };
-        let (_, writers, refusals) = gather(&State::with_producer(1), vec![first.0, second.0], limits);
-        assert_eq!((writers.len(), refusals.len(), refusals[0].0), (1, 1, 1));
-        assert_eq!(second.1.try_recv(), Err(oneshot::error::TryRecvError::Empty));
-    }
-
-    #[test]
-    fn a_repeated_write_is_appended_once_even_within_one_entry() {
-        let state = State::with_producer(1);
-        let proposal = || {
-            let (answer, receiver) = oneshot::channel();
-            let records = vec![Bytes::from_static(b"record")];
-            (Proposal { proposed: Proposed { records, ..Proposed::alone(WRITE) }, answer }, receiver)
-        };
-        let (first, second) = (proposal(), proposal());
-        let (batch, writers, _) = gather(&state, vec![first.0, second.0], Limits { full: false, level: 1 });
-        assert_eq!(batch.records(), 1);
-        assert_eq!(writers.iter().map(|(operation, _)| *operation).collect::<Vec<_>>(), [0, 0]);
     }
 }

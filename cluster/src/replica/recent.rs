@@ -52,6 +52,12 @@ impl Recent {
         self.entries.get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
+    /// The entry that contains the user record at `offset`.
+    pub(crate) fn with(&self, offset: u64) -> Option<&Entry> {
+        let entry = self.entries.get(self.entries.partition_point(|entry| entry.offsets().end <= offset));
+        entry.filter(|entry| entry.first_offset <= offset)
+    }
+
     pub(crate) fn push(&mut self, entry: Entry) {
         self.resize(self.bytes + cost(&entry));
         self.entries.push_back(entry);

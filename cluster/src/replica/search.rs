@@ -65,7 +65,15 @@ impl Store {
         entry.map_or_else(|| self.entry(index), Ok)
     }
 
+    /// Speeds up a later search for a record in `entry`, or just after it.
+    pub(crate) fn note_landmark(&self, entry: &Entry) {
+        self.landmarks.note(entry);
+    }
+
     fn search(&self, offset: u64, end: u64) -> io::Result<(u64, Option<Entry>)> {
+        if let Some(entry) = self.recent_with(offset).filter(|entry| entry.log_id.index() < end) {
+            return Ok((entry.log_id.index(), Some(entry)));
+        }
         let (mut indexes, mut offsets, mut steps) = (self.indexes().start..end, self.offsets(), 0);
         while !indexes.is_empty() {
             steps += 1;

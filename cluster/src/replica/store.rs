@@ -325,6 +325,12 @@ impl Store {
         read(&self.log, index).or_else(|error| self.holes.copy(index).ok_or(error))
     }
 
+    /// The entry that contains the user record at `offset`, if it is in memory. Then all later
+    /// entries are in memory too.
+    pub(crate) fn recent_with(&self, offset: u64) -> Option<Entry> {
+        self.tail().recent.with(offset).cloned()
+    }
+
     pub(crate) fn is_in_memory(&self, index: u64) -> bool {
         self.tail().recent.get(index).is_some()
     }

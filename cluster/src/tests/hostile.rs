@@ -9,7 +9,9 @@ use crate::format::entry::{Batch, Entry};
 use crate::format::health::{Question, Report, Told};
 use crate::format::ids::{LeaderId, LogId, Vote};
 use crate::format::operation::Operation;
+use crate::format::payloads::{Payloads, put_record};
 use crate::format::pulse::{Mark, Pulse};
+use crate::format::senders::Sequence;
 use crate::format::state::{Outcome, State};
 use crate::format::wire::{Hello, Proposed, Reply, Request};
 use crate::net::frame;
@@ -32,13 +34,54 @@ fn operations() -> Vec<Operation> {
 fn entry() -> Entry {
     let mut batch = Batch::default();
     for operation in operations() {
-        let records = vec![Bytes::from_static(b"paid"); operation.records() as usize];
-        batch.push(&operation, &records);
+        let records = vec![b"paid"; operation.records() as usize];
+        batch.push(&operation, Payloads::of(&records));
     }
     let log_id = LogId::new(LeaderId { term: 7, node_id: 8 }, 9);
     let mut entry = Entry { log_id, first_offset: 10, payload: openraft::EntryPayload::Blank };
     entry.payload = openraft::EntryPayload::Normal(batch.finish());
     entry
+}
+
+/// A compressed entry with the operations of level 3.
+fn newer_entry() -> Entry {
+    let (mut batch, mut record) = (Batch::default(), Vec::new());
+    put_record(&mut record, Some(5), Some(b"key"), Some(&[7; 99]), &[(b"a", None), (b"a", Some(b"b"))]);
+    let sequence = Some(Sequence { sender: 1, epoch: 2, first: 3 });
+    batch.push(&Operation::Send { sequence, records: 1, latest: Some(5) }, Payloads::of(&[record]));
+    let (conditions, changes) = (vec![("a".to_string(), None)], vec![("a".to_string(), Some(vec![9]))]);
+    batch.push(&Operation::Put { conditions, changes }, Payloads::default());
+    batch.compress = true;
+    Entry { first_offset: 2, payload: openraft::EntryPayload::Normal(batch.finish()), ..entry() }
+}
+
+/// Bytes that a release has written. Never change them.
+const NEWER_ENTRY: &str = "\
+    010307000000000000000800000000000000020000000000000001000000020000000c01000000010500000000000000\
+    01010000000000000002000000030000000d010000000100000061000100000001000000610101000000098e00000072\
+    8a0000000b05000100f105030000006b6579130000000100000061ffffffff09000005002f6207010049600707070707\
+    07";
+const NEWER_STATE: &str = "\
+    030107000000000000000800000000000000090000000000000000000000000000000000000000000000000300000000\
+    000000000000000000000000000000000000000000000000000000000000000000000000000000000100000001000000\
+    000000000200000001000000030000000100000002000000000000000105000000000000000100000001000000610101\
+    00000009";
+
+#[test]
+fn stored_entries_and_states_of_level_3_stay_readable() {
+    let bytes = |hex: &str| -> Bytes {
+        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
+    };
+    let mut state = State::default();
+    state.next_offset = 2;
+    state.apply(&newer_entry()).unwrap();
+    assert_eq!(hex(&state.encode()), NEWER_STATE);
+    assert_eq!(State::decode(bytes(NEWER_STATE)).unwrap(), state);
+    let stored = Entry::decode(9, bytes(NEWER_ENTRY)).unwrap();
+    let [record] = &crate::record::records(&stored).unwrap()[..] else { panic!() };
+    assert_eq!((record.offset, record.timestamp(), record.key()), (2, Some(5), Some(&b"key"[..])));
+    assert_eq!(record.value(), Some(&[7; 99][..]));
+    assert_eq!(record.headers().collect::<Vec<_>>(), [(&b"a"[..], None), (b"a", Some(&b"b"[..]))]);
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -70,7 +113,7 @@ fn a_node_with_an_older_version_cannot_join_upgraded_members() {
     };
     let mut batch = Batch::default();
     for operation in [join(1, 2), join(2, 3), join(3, 1)] {
-        batch.push(&operation, &[]);
+        batch.push(&operation, Payloads::default());
     }
     let payload = openraft::EntryPayload::Normal(batch.finish());
     let mut state = State::default();
@@ -87,9 +130,9 @@ fn decoders_do_not_panic_on_corrupt_input() {
     let mut state = State::with_producer(1);
     let first = Entry { first_offset: 0, ..entry() };
     state.apply(&first).unwrap();
+    state.apply(&newer_entry()).unwrap();
     let log = || "orders".to_string();
-    let proposal =
-        Proposed { records: vec![Bytes::from_static(b"a"); 2], ..Proposed::alone(operations()[0].clone()) };
+    let proposal = Proposed { records: Payloads::of(&[b"a"; 2]), ..Proposed::alone(operations()[0].clone()) };
     let request = openraft::raft::AppendEntriesRequest {
         vote: crate::format::ids::Vote::new(1, 2),
         prev_log_id: Some(LogId::new(LeaderId { term: 7, node_id: 8 }, 8)),
@@ -98,6 +141,7 @@ fn decoders_do_not_panic_on_corrupt_input() {
     };
     let valid = [
         entry().encode(),
+        newer_entry().encode(),
         state.encode(),
         Request::Propose { log: log(), proposal }.encode(),
         Request::Append { log: log(), request }.encode(),

@@ -108,7 +108,7 @@ fn entry(term: u64, index: usize) -> Entry {
     let records: Vec<Bytes> =
         (0..random() % 4).map(|number| Bytes::from(format!("{index}-{number}"))).collect();
     let operation = Operation::Write { producer: 1, number: 0, confirmed: 0, records: records.len() as u32 };
-    batch.push(&operation, &records);
+    batch.push(&operation, crate::format::payloads::Payloads::of(&records));
     let log_id = LogId::new(LeaderId { term, node_id: 1 }, index as u64);
     Entry::new(log_id, EntryPayload::Normal(batch.finish()))
 }

@@ -22,6 +22,7 @@ mod damage;
 mod faults;
 mod history;
 mod many_logs;
+mod messages;
 mod network;
 mod scenarios;
 mod world;

@@ -1,0 +1,149 @@
+//! Remembers the last batches of each *sender*: a producer that numbers its own records.
+//!
+//! Invariant: within one epoch, the log takes a sender's records only in the order of their
+//! numbers, and each of them once.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::format::codec::{Malformed, Put, Reader, length};
+
+/// Above this number, a log forgets the sender that has been silent for the longest time.
+const MOST_SENDERS: usize = 4096;
+/// A sender may repeat any of this many newest batches.
+const BATCHES: usize = 5;
+/// The numbers begin again at 0 after this one.
+pub(crate) const LAST_NUMBER: u32 = i32::MAX.cast_unsigned();
+
+/// The place of a batch among those of its sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Sequence {
+    pub(crate) sender: u64,
+    pub(crate) epoch: u32,
+    /// The number of the first record.
+    pub(crate) first: u32,
+}
+
+/// Why a batch cannot follow the earlier ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Misfit {
+    /// The batch is in the log already, at this offset.
+    Repeated(u64),
+    OutOfOrder,
+    OldEpoch,
+    /// The log does not know the sender, and this is not its first batch.
+    Stranger,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Sender {
+    epoch: u32,
+    /// The first number, the count and the first offset of each batch. The newest comes last.
+    batches: VecDeque<(u32, u32, u64)>,
+}
+
+impl Sender {
+    pub(crate) fn note(&mut self, sequence: Sequence, records: u32, offset: u64) {
+        if std::mem::replace(&mut self.epoch, sequence.epoch) != sequence.epoch {
+            self.batches.clear();
+        }
+        self.batches.drain(..self.batches.len().saturating_sub(BATCHES - 1));
+        self.batches.push_back((sequence.first, records, offset));
+    }
+}
+
+/// Checks whether a batch may be appended now. `known` is what the log remembers of its sender.
+pub(crate) fn misfit(known: Option<&Sender>, sequence: Sequence, records: u32) -> Option<Misfit> {
+    let Some(known) = known else { return (sequence.first != 0).then_some(Misfit::Stranger) };
+    if sequence.epoch < known.epoch {
+        return Some(Misfit::OldEpoch);
+    }
+    let batches = known.batches.iter().filter(|_| sequence.epoch == known.epoch);
+    let next =
+        batches.clone().next_back().map_or(0, |(first, count, _)| first.wrapping_add(*count) & LAST_NUMBER);
+    match batches.clone().find(|(first, count, _)| (*first, *count) == (sequence.first, records)) {
+        Some((.., offset)) => Some(Misfit::Repeated(*offset)),
+        None => (sequence.first != next).then_some(Misfit::OutOfOrder),
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Senders(BTreeMap<u64, Sender>);
+
+impl Senders {
+    pub(crate) fn get(&self, sender: u64) -> Option<&Sender> {
+        self.0.get(&sender)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn note(&mut self, sequence: Sequence, records: u32, offset: u64) {
+        self.0.entry(sequence.sender).or_default().note(sequence, records, offset);
+        if self.0.len() > MOST_SENDERS {
+            let oldest = self.0.iter().min_by_key(|(_, sender)| sender.batches.back().map(|batch| batch.2));
+            oldest.map(|(id, _)| *id).and_then(|id| self.0.remove(&id));
+        }
+    }
+
+    pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
+        bytes.put_u32(length(self.0.len()));
+        for (id, sender) in &self.0 {
+            bytes.put_u64(*id);
+            bytes.put_u32(sender.epoch);
+            bytes.put_u32(length(sender.batches.len()));
+            for (first, count, offset) in &sender.batches {
+                bytes.put_u32(*first);
+                bytes.put_u32(*count);
+                bytes.put_u64(*offset);
+            }
+        }
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Senders, Malformed> {
+        let mut senders = Senders::default();
+        for _ in 0..reader.count(16)? {
+            let (id, epoch) = (reader.u64()?, reader.u32()?);
+            let batches = (0..reader.count(16)?).map(|_| Ok((reader.u32()?, reader.u32()?, reader.u64()?)));
+            senders.0.insert(id, Sender { epoch, batches: batches.collect::<Result<_, _>>()? });
+        }
+        Ok(senders)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_fits_only_directly_after_the_last_one() {
+        let at = |epoch, first| Sequence { sender: 7, epoch, first };
+        let mut senders = Senders::default();
+        assert_eq!([0, 2].map(|first| misfit(None, at(1, first), 2)), [None, Some(Misfit::Stranger)]);
+        (0..6).for_each(|batch| senders.note(at(1, batch * 2), 2, 100 + u64::from(batch)));
+        let cases = [
+            (at(1, 12), 9, None),
+            (at(1, 14), 2, Some(Misfit::OutOfOrder)),
+            (at(1, 2), 2, Some(Misfit::Repeated(101))),
+            (at(1, 2), 3, Some(Misfit::OutOfOrder)),
+            (at(1, 0), 2, Some(Misfit::OutOfOrder)),
+            (at(0, 12), 2, Some(Misfit::OldEpoch)),
+            (at(2, 0), 2, None),
+            (at(2, 10), 2, Some(Misfit::OutOfOrder)),
+        ];
+        for (sequence, records, expected) in cases {
+            assert_eq!(misfit(senders.get(7), sequence, records), expected, "{sequence:?}");
+        }
+        senders.note(at(1, LAST_NUMBER - 1), 3, 200);
+        assert_eq!(misfit(senders.get(7), at(1, 1), 1), None);
+    }
+
+    #[test]
+    fn the_sender_that_was_silent_longest_is_forgotten() {
+        let mut senders = Senders::default();
+        for (offset, sender) in (0..).zip((0..MOST_SENDERS as u64).chain([0, 9000])) {
+            senders.note(Sequence { sender, epoch: 0, first: 0 }, 1, offset);
+        }
+        assert_eq!([0, 1, 2, 9000].map(|id| senders.get(id).is_some()), [true, false, true, true]);
+    }
+}

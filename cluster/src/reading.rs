@@ -1,0 +1,162 @@
+//! Reads committed records from this node: one, many, or the first after a time.
+//!
+//! Invariant: a read never skips a record. If the log restarts meanwhile, for example to mend its
+//! files, the read goes on afterwards.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::error::{Error, Result};
+use crate::io::damaged;
+use crate::log::ReplicatedLog;
+use crate::record::{Record, each_record, record};
+use crate::replica::machine::Progress;
+use crate::replica::store::Store;
+
+impl ReplicatedLog {
+    /// Reads the committed record at `offset` from this node's disk. If the record is damaged
+    /// there, fetches it from another node.
+    ///
+    /// # Errors
+    /// Returns [`Error::OutOfRange`] if there is no record at `offset`. Returns [`Error::Io`] if
+    /// the record cannot be read. For other errors, see [`ReplicatedLog::offsets`].
+    pub async fn read(&self, offset: u64) -> Result<Record> {
+        self.read_with(offset, move |store, now| {
+            let record = record(&store.entry_with(offset, now.end)?, offset).map_err(damaged)?;
+            record.ok_or_else(|| missing(offset))
+        })
+        .await
+    }
+
+    /// Like [`ReplicatedLog::read`], but linearizable. The read waits until this node has all
+    /// records that the cluster acknowledged before this call.
+    ///
+    /// # Errors
+    /// Returns [`Error::TimedOut`] if no leader answers. For other errors, see
+    /// [`ReplicatedLog::read`].
+    pub async fn read_latest(&self, offset: u64) -> Result<Record> {
+        self.up_to_date().await?;
+        self.read(offset).await
+    }
+
+    /// Reads the record at `offset`, and as many of the next ones as fit into about `bytes`. Each
+    /// record counts with its attributes, and with 32 bytes more.
+    ///
+    /// # Errors
+    /// See [`ReplicatedLog::read`].
+    pub async fn read_many(&self, offset: u64, bytes: usize) -> Result<Vec<Record>> {
+        self.read_with(offset, move |store, now| many(store, offset, now.end, bytes)).await
+    }
+
+    /// Finds the first record whose [timestamp](Record::timestamp) is `timestamp` or later.
+    ///
+    /// # Errors
+    /// See [`ReplicatedLog::read_latest`].
+    pub async fn find_by_time(&self, timestamp: i64) -> Result<Option<Record>> {
+        loop {
+            let (group, now) = self.up_to_date().await?;
+            if now.offsets().is_empty() || group.applied.state().latest < Some(timestamp) {
+                return Ok(None);
+            }
+            match self.read_with(now.first_offset, move |store, now| by_time(store, now, timestamp)).await {
+                Err(Error::OutOfRange { .. }) => {}
+                found => return found,
+            }
+        }
+    }
+
+    /// Runs `work`, which needs the record at `offset`.
+    async fn read_with<T, W>(&self, offset: u64, work: W) -> Result<T>
+    where
+        T: Send + 'static,
+        W: Fn(&Store, Progress) -> io::Result<T> + Copy + Send + 'static,
+    {
+        let out_of_range =
+            |now: Progress| Error::OutOfRange { offset, first: now.first_offset, next: now.next_offset };
+        let deadline = self.deadline();
+        loop {
+            let (group, now) = self.caught_up().await?;
+            if !now.offsets().contains(&offset) {
+                return Err(out_of_range(now));
+            }
+            // Entries in memory need no thread that may block.
+            if group.store.recent_with(offset).is_some()
+                && let Ok(read) = work(&group.store, now)
+            {
+                return Ok(read);
+            }
+            let error = match group.read(deadline, move |store| work(store, now)).await {
+                Ok(read) => return Ok(read),
+                Err(error) => error,
+            };
+            let now = *group.applied.progress().borrow();
+            if offset < now.first_offset {
+                return Err(out_of_range(now));
+            }
+            if !group.store.holes.is_stopped() || Instant::now() >= deadline {
+                return Err(Error::io("reading a record")(error));
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+fn missing(offset: u64) -> io::Error {
+    damaged(format!("the record at offset {offset} is missing"))
+}
+
+/// Reads records from the entries below the index `end`.
+fn many(store: &Store, offset: u64, end: u64, bytes: usize) -> io::Result<Vec<Record>> {
+    let (mut entry, mut records, mut taken) = (store.entry_with(offset, end)?, Vec::new(), 0);
+    loop {
+        let next = offset + records.len() as u64;
+        let is_wanted = |record: Record| {
+            taken += record.size();
+            let fits = taken <= bytes || records.is_empty();
+            records.extend(fits.then_some(record));
+            fits
+        };
+        if entry.first_offset > next {
+            return Err(missing(next));
+        }
+        each_record(&entry, next, is_wanted).map_err(damaged)?;
+        let index = entry.log_id.index() + 1;
+        // If the next entry is damaged, the next read begins there, and waits for a copy.
+        match (taken < bytes && index < end).then(|| store.entry(index)) {
+            Some(Ok(following)) => entry = following,
+            _ if records.is_empty() => return Err(missing(offset)),
+            _ => break,
+        }
+    }
+    store.note_landmark(&entry);
+    Ok(records)
+}
+
+/// Each `Send` carries the latest timestamp of the log so far. So a binary search finds the first
+/// entry that can have the record. That record may be truncated, and then a later one is needed.
+fn by_time(store: &Store, now: Progress, timestamp: i64) -> io::Result<Option<Record>> {
+    let mut indexes = store.find(now.first_offset, now.end)?..now.end;
+    while !indexes.is_empty() {
+        let middle = indexes.start + (indexes.end - indexes.start) / 2;
+        let mut timed =
+            (middle..indexes.end).map(|index| Ok((index, store.entry(index)?.latest().map_err(damaged)?)));
+        match timed.find(|it: &io::Result<_>| !matches!(it, Ok((_, None)))).transpose()? {
+            Some((index, latest)) if latest < Some(timestamp) => indexes.start = index + 1,
+            _ => indexes.end = middle,
+        }
+    }
+    let mut found = None;
+    for index in indexes.start..now.end {
+        let look = |record: Record| {
+            found = Some(record).filter(|record| record.timestamp() >= Some(timestamp));
+            found.is_none()
+        };
+        each_record(&store.entry(index)?, now.first_offset, look).map_err(damaged)?;
+        if found.is_some() {
+            break;
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,97 @@
+//! Named values: a small map that is replicated together with a log.
+//!
+//! Invariant: a change with a term is made once, by the leader of that term, in the order of the calls.
+//! Any other change is repeated until a leader answers.
+
+use crate::error::{Error, Result};
+use crate::format::operation::Operation;
+use crate::format::state::Outcome;
+use crate::format::values::{MOST_BYTES, Pair};
+use crate::format::wire::Proposed;
+use crate::host::router::unexpected;
+use crate::log::ReplicatedLog;
+
+/// An atomic change of named values. See [`ReplicatedLog::change`].
+#[derive(Debug, Clone, Default)]
+pub struct Change {
+    conditions: Vec<Pair>,
+    changes: Vec<Pair>,
+    term: Option<u64>,
+}
+
+impl Change {
+    /// Sets the value `name`. `None` removes it.
+    pub fn set(mut self, name: impl Into<String>, value: Option<Vec<u8>>) -> Change {
+        self.changes.push((name.into(), value));
+        self
+    }
+
+    /// Makes the change only if `name` has this value. `None` means that it has none.
+    pub fn only_if(mut self, name: impl Into<String>, value: Option<Vec<u8>>) -> Change {
+        self.conditions.push((name.into(), value));
+        self
+    }
+
+    /// Makes the change only if this node is the [leader](ReplicatedLog::leader) in `term`. Such a
+    /// change makes one attempt, and keeps its order, like [`ReplicatedLog::send`].
+    pub fn as_leader(mut self, term: u64) -> Change {
+        self.term = Some(term);
+        self
+    }
+}
+
+impl ReplicatedLog {
+    /// Changes named values on all nodes. Returns `false` if a condition does not hold. This works on
+    /// a full disk too. All values of a log together can have 32 MiB.
+    ///
+    /// Without [`Change::as_leader`], the node repeats the change if an answer gets lost. The change
+    /// can then come late, or fail because of its own first attempt. So give it a condition, and read
+    /// the values again after `false`.
+    ///
+    /// # Errors
+    /// Returns [`Error::Refused`] if the values would become too large. After [`Error::TimedOut`] and
+    /// [`Error::Interrupted`], the change may or may not have happened.
+    pub fn change(&self, change: Change) -> impl Future<Output = Result<bool>> + Send + use<> {
+        let (log, Change { conditions, changes, term }) = (self.clone(), change);
+        let size = |(name, value): &Pair| 9 + name.len() + value.as_ref().map_or(0, Vec::len);
+        let bytes = conditions.iter().chain(&changes).map(size).sum();
+        let operation = Operation::Put { conditions, changes };
+        let begun = match term {
+            _ if bytes > MOST_BYTES => Err(Error::TooLarge { bytes, limit: MOST_BYTES }),
+            Some(_) => {
+                self.host().attempt_here(self.key(), Proposed { term, ..Proposed::alone(operation) }).map(Ok)
+            }
+            None => Ok(Err(operation)),
+        };
+        async move {
+            let outcome = match begun? {
+                Ok(attempt) => attempt.outcome().await?,
+                Err(operation) => log.operate(operation, log.deadline()).await?,
+            };
+            match outcome {
+                Outcome::Done => Ok(true),
+                Outcome::Moved(_) => Ok(false),
+                outcome => Err(unexpected(&outcome)),
+            }
+        }
+    }
+
+    /// The named value, as far as this node knows. To see all changes that any node has acknowledged,
+    /// call [`ReplicatedLog::latest`] first.
+    ///
+    /// # Errors
+    /// Returns [`Error::Unavailable`] if the log does not run on this node.
+    pub fn value(&self, name: &str) -> Result<Option<Vec<u8>>> {
+        Ok(self.host().running(self.key())?.applied.state().values.get(name).cloned())
+    }
+
+    /// Like [`ReplicatedLog::value`], for all values whose names begin with `prefix`. They are sorted.
+    ///
+    /// # Errors
+    /// See [`ReplicatedLog::value`].
+    pub fn values(&self, prefix: &str) -> Result<Vec<(String, Vec<u8>)>> {
+        let group = self.host().running(self.key())?;
+        let state = group.applied.state();
+        Ok(state.values.starting_with(prefix).map(|(name, value)| (name.clone(), value.clone())).collect())
+    }
+}
