@@ -1,0 +1,112 @@
+//! What all connections of one node share, and the work that no client asks for.
+//!
+//! Invariant: a task holds at most one permit of each [`Budget`], and takes them in the order of the
+//! fields. So no two tasks wait for each other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metrics_exporter_prometheus::PrometheusHandle;
+use stonelog_cluster::Node;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::sleep;
+
+use crate::groups::Coordinator;
+use crate::limits::SHARED_BYTES;
+use crate::registry::Registry;
+use crate::settings::Settings;
+use crate::topics::Topics;
+
+/// Memory that all connections share.
+pub struct Budget(Arc<Semaphore>);
+
+/// A part of a [`Budget`]. Dropping it gives the part back.
+#[derive(Default)]
+pub struct Share(Option<OwnedSemaphorePermit>);
+
+impl Budget {
+    pub fn new(bytes: usize) -> Budget {
+        Budget(Arc::new(Semaphore::new(bytes)))
+    }
+
+    /// Waits until this many bytes are free. They must not exceed the whole budget.
+    pub async fn take(&self, bytes: usize) -> Share {
+        Share(self.0.clone().acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX)).await.ok())
+    }
+}
+
+impl Share {
+    pub fn shrink_to(&mut self, bytes: usize) {
+        self.0 = self.0.take().map(|mut all| all.split(bytes).unwrap_or(all));
+    }
+}
+
+pub struct Broker {
+    pub settings: Settings,
+    pub node: Arc<Node>,
+    pub cluster_id: String,
+    /// The address that clients use for this node.
+    pub address: String,
+    pub registry: Registry,
+    pub topics: Arc<Topics>,
+    pub groups: Arc<Coordinator>,
+    pub metrics: PrometheusHandle,
+    pub requests: Budget,
+    pub inflated: Budget,
+    pub fetched: Budget,
+}
+
+impl Broker {
+    pub fn new(
+        settings: Settings,
+        node: Arc<Node>,
+        registry: Registry,
+        address: String,
+        metrics: PrometheusHandle,
+    ) -> Broker {
+        let topics = Arc::new(Topics::new(node.clone(), registry.clone(), settings.kept));
+        let groups = Arc::new(Coordinator::new(registry.clone(), topics.clone()));
+        let cluster_id = format!("{:032x}", node.status().cluster.unwrap_or_default());
+        let [requests, inflated, fetched] = [SHARED_BYTES; 3].map(Budget::new);
+        Broker {
+            settings,
+            node,
+            cluster_id,
+            address,
+            registry,
+            topics,
+            groups,
+            metrics,
+            requests,
+            inflated,
+            fetched,
+        }
+    }
+
+    /// Never returns. Each step is repeated, so its failures need no handling.
+    pub async fn keep_house(&self) {
+        let groups = async {
+            loop {
+                sleep(Duration::from_millis(100)).await;
+                self.groups.tick().await;
+            }
+        };
+        let others = async {
+            for round in 0_u64.. {
+                let _ = self.registry.announce(&self.node, &self.address).await;
+                if let Err(refusal) = self.topics.tidy().await {
+                    tracing::debug!(why = refusal.message, "a change of a topic is not finished yet");
+                }
+                if round % 10 == 1 && self.registry.term_in(&self.registry.log).is_some() {
+                    let _ = self.registry.forget_former(&self.node).await;
+                }
+                if round % 60 == 59 {
+                    let _ = self.groups.expire(self.settings.offsets_retention).await;
+                    self.metrics.run_upkeep();
+                }
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        tokio::join!(groups, others);
+    }
+}

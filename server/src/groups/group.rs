@@ -1,0 +1,407 @@
+//! One consumer group: its members, and the steps of a rebalance. There is no I/O and no clock.
+//!
+//! A rebalance is `Preparing` until all members have joined, and `Completing` until the leader's
+//! assignments are stored. Invariant: a member gets an assignment only after it is stored, so a new
+//! coordinator never hands out another one in the same generation.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+
+use crate::limits::GROUP_MEMBERS;
+use crate::protocol::codec::Reader;
+use crate::protocol::codes::{self, Code};
+use crate::protocol::requests::{Claim, Join};
+
+/// The first rebalance of a group waits this long, because consumers tend to start together.
+const FIRST_DELAY: Duration = Duration::from_millis(300);
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Phase {
+    #[default]
+    Empty,
+    Preparing {
+        earliest: Instant,
+        deadline: Instant,
+    },
+    /// The deadline is `None` once the leader has sent the assignments.
+    Completing {
+        deadline: Option<Instant>,
+    },
+    Stable,
+}
+
+/// The answer to a join. Only the leader gets the members, each with its instance id and metadata.
+#[derive(Debug, Default)]
+pub struct Joined {
+    pub code: Code,
+    pub generation: i32,
+    pub protocol: String,
+    pub leader: String,
+    pub member: String,
+    pub members: Vec<(String, Option<String>, Vec<u8>)>,
+}
+
+impl Joined {
+    pub fn refused(code: Code, member: &str) -> Joined {
+        Joined { code, generation: -1, member: member.to_string(), ..Joined::default() }
+    }
+}
+
+pub type Synced = Result<Vec<u8>, Code>;
+
+/// What a member has said about itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Profile {
+    pub instance: Option<String>,
+    pub client: String,
+    pub host: String,
+    pub session_millis: i32,
+    pub rebalance_millis: i32,
+    pub protocols: Vec<(String, Vec<u8>)>,
+}
+
+impl Profile {
+    pub fn metadata(&self, protocol: &str) -> Option<&[u8]> {
+        self.protocols.iter().find(|(name, _)| name == protocol).map(|(_, metadata)| &metadata[..])
+    }
+
+    /// The topics of a consumer. The rest of its metadata changes with each restart.
+    fn topics(&self, protocol: &str) -> Option<Vec<String>> {
+        let mut topics = Reader::new(self.metadata(protocol)?.get(2..)?).array(Reader::string).ok()?;
+        topics.sort();
+        Some(topics)
+    }
+
+    pub fn bytes(&self) -> usize {
+        1024 + self.protocols.iter().map(|(name, metadata)| 48 + name.len() + metadata.len()).sum::<usize>()
+    }
+}
+
+fn millis(millis: i32) -> Duration {
+    Duration::from_millis(millis.max(0).cast_unsigned().into())
+}
+
+#[derive(Debug)]
+pub struct Member {
+    pub profile: Profile,
+    pub assignment: Vec<u8>,
+    heard: Instant,
+    joining: Option<oneshot::Sender<Joined>>,
+    syncing: Option<oneshot::Sender<Synced>>,
+}
+
+impl Member {
+    pub fn new(profile: Profile, assignment: Vec<u8>, now: Instant) -> Member {
+        Member { profile, assignment, heard: now, joining: None, syncing: None }
+    }
+
+    fn dismiss(&mut self, code: Code, id: &str) {
+        self.joining.take().map(|answer| answer.send(Joined::refused(code, id)));
+        self.syncing.take().map(|answer| answer.send(Err(code)));
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Group {
+    pub phase: Phase,
+    pub generation: i32,
+    pub kind: String,
+    pub protocol: String,
+    pub leader: String,
+    pub members: BTreeMap<String, Member>,
+    /// Ids that were handed out and not used yet, each with its deadline.
+    pub promised: BTreeMap<String, Instant>,
+    /// When the group last had a member or a commit, in milliseconds since the Unix epoch.
+    pub used_millis: i64,
+    /// Whether the coordinator must store the group.
+    pub is_unstored: bool,
+}
+
+impl Group {
+    pub fn bytes(&self) -> usize {
+        let members = self.members.values().map(|member| member.profile.bytes() + member.assignment.len());
+        members.sum::<usize>() + self.promised.len() * 256
+    }
+
+    fn holder(&self, instance: Option<&str>) -> Option<&String> {
+        let holds = |member: &Member| instance.is_some() && member.profile.instance.as_deref() == instance;
+        self.members.iter().find(|(_, member)| holds(member)).map(|(id, _)| id)
+    }
+
+    /// The ids of one instance sort by age. A newer id than the holder's was lost in a failover.
+    fn identify(&mut self, id: &str, instance: Option<&str>) -> Result<&mut Member, Code> {
+        if self.holder(instance).is_some_and(|holder| id < holder.as_str()) {
+            return Err(codes::FENCED_INSTANCE_ID);
+        }
+        self.members.get_mut(id).ok_or(codes::UNKNOWN_MEMBER_ID)
+    }
+
+    /// Checks that the claim is of a member of this generation, and notes a sign of life.
+    fn hear(&mut self, claim: &Claim, now: Instant) -> Result<&mut Member, Code> {
+        let is_current = claim.generation == self.generation;
+        let member = self.identify(&claim.member, claim.instance.as_deref())?;
+        if !is_current {
+            return Err(codes::ILLEGAL_GENERATION);
+        }
+        member.heard = now;
+        Ok(member)
+    }
+
+    /// `fresh` is an unused member id. `answer` may be used much later.
+    pub fn join(
+        &mut self,
+        join: &Join,
+        profile: Profile,
+        fresh: String,
+        answer: oneshot::Sender<Joined>,
+        now: Instant,
+    ) {
+        let old = match self.admit(join, &profile) {
+            Ok(old) => old,
+            Err(code) => return drop(answer.send(Joined::refused(code, &join.claim.member))),
+        };
+        let is_new = join.claim.member.is_empty();
+        if is_new && join.takes_id_first && profile.instance.is_none() {
+            // Otherwise, each retry of a slow first join would leave a dead member behind.
+            self.promised.insert(fresh.clone(), now + millis(profile.session_millis));
+            return drop(answer.send(Joined::refused(codes::MEMBER_ID_REQUIRED, &fresh)));
+        }
+        let id = if is_new { fresh } else { join.claim.member.clone() };
+        self.promised.remove(&id);
+        self.kind.clone_from(&join.kind);
+        let mut member = Member::new(profile, Vec::new(), now);
+        let mut stays = false;
+        if let Some((old, mut before)) = old.and_then(|old| self.members.remove_entry(&old)) {
+            stays = self.may_stay(&id, &member.profile, &old, &before.profile);
+            before.dismiss(
+                if old == id { codes::REBALANCE_IN_PROGRESS } else { codes::FENCED_INSTANCE_ID },
+                &old,
+            );
+            member.assignment = before.assignment;
+            self.is_unstored |= stays && old != id;
+        }
+        if stays {
+            // If a restarted leader kept the lead, it would compute assignments that nobody gets. So
+            // `leader` keeps its old id until the next rebalance.
+            self.members.insert(id.clone(), member);
+            return drop(answer.send(self.joined(&id)));
+        }
+        self.members.insert(id, Member { joining: Some(answer), ..member });
+        self.rebalance(now);
+    }
+
+    /// Checks a join. Returns the id under which the group already has this member.
+    fn admit(&mut self, join: &Join, profile: &Profile) -> Result<Option<String>, Code> {
+        let (id, instance) = (&join.claim.member, profile.instance.as_deref());
+        let is_promised = instance.is_none() && self.promised.contains_key(id);
+        let old = match id.is_empty() || is_promised {
+            true => self.holder(instance).cloned(),
+            false if self.identify(id, instance)?.profile.instance.as_deref() != instance => {
+                return Err(codes::UNKNOWN_MEMBER_ID);
+            }
+            false => Some(id.clone()),
+        };
+        let others = self.members.iter().filter(|(id, _)| Some(*id) != old.as_ref());
+        let fits =
+            |(name, _): &(String, _)| others.clone().all(|(_, other)| other.profile.metadata(name).is_some());
+        let is_other_kind =
+            join.kind.is_empty() || (join.kind != self.kind && others.clone().next().is_some());
+        if is_other_kind || !profile.protocols.iter().any(fits) {
+            return Err(codes::INCONSISTENT_GROUP_PROTOCOL);
+        }
+        if old.is_none() && !is_promised && self.members.len() + self.promised.len() >= GROUP_MEMBERS {
+            return Err(codes::GROUP_MAX_SIZE_REACHED);
+        }
+        Ok(old)
+    }
+
+    /// Whether a member that joins again can have the current generation, without a rebalance.
+    fn may_stay(&self, id: &str, profile: &Profile, old: &str, before: &Profile) -> bool {
+        let protocol = &self.protocol;
+        match self.phase {
+            Phase::Stable if id != old => {
+                profile.metadata(protocol).is_some() && profile.topics(protocol) == before.topics(protocol)
+            }
+            // A leader joins again when it sees new partitions. If the leader has restarted, any
+            // member may be the one to see them.
+            Phase::Stable => {
+                id != self.leader
+                    && self.members.contains_key(&self.leader)
+                    && profile.protocols == before.protocols
+            }
+            Phase::Completing { .. } => id == old && profile.protocols == before.protocols,
+            _ => false,
+        }
+    }
+
+    fn joined(&self, id: &str) -> Joined {
+        let listed = self.members.iter().filter(|_| id == self.leader).map(|(id, Member { profile, .. })| {
+            (
+                id.clone(),
+                profile.instance.clone(),
+                profile.metadata(&self.protocol).unwrap_or_default().to_vec(),
+            )
+        });
+        let (protocol, leader, member) = (self.protocol.clone(), self.leader.clone(), id.to_string());
+        Joined {
+            code: codes::NONE,
+            generation: self.generation,
+            protocol,
+            leader,
+            member,
+            members: listed.collect(),
+        }
+    }
+
+    fn patience(&self) -> Duration {
+        millis(self.members.values().map(|member| member.profile.rebalance_millis).max().unwrap_or(0))
+    }
+
+    fn rebalance(&mut self, now: Instant) {
+        if !matches!(self.phase, Phase::Preparing { .. }) {
+            let earliest = if self.phase == Phase::Empty { now + FIRST_DELAY } else { now };
+            self.phase = Phase::Preparing { earliest, deadline: earliest + self.patience() };
+            self.answer_syncs(|_| Err(codes::REBALANCE_IN_PROGRESS), now);
+        }
+        self.complete_joins(now);
+    }
+
+    fn answer_syncs(&mut self, answer: impl Fn(&Member) -> Synced, now: Instant) {
+        for member in self.members.values_mut() {
+            if let Some(waiting) = member.syncing.take() {
+                member.heard = now;
+                let _ = waiting.send(answer(member));
+            }
+        }
+    }
+
+    /// Begins the next generation, if all members have joined, or if the time is up.
+    fn complete_joins(&mut self, now: Instant) {
+        let Phase::Preparing { earliest, deadline } = self.phase else { return };
+        let has_all = self.members.values().all(|member| member.joining.is_some());
+        if !self.members.is_empty() && (now < earliest || (!has_all && now < deadline)) {
+            return;
+        }
+        // A static member keeps its place until its session ends.
+        self.members.retain(|_, member| member.joining.is_some() || member.profile.instance.is_some());
+        let joined = self.members.iter().filter(|(_, member)| member.joining.is_some());
+        match joined.map(|(id, _)| id).min_by_key(|id| **id != self.leader) {
+            Some(leader) => self.leader = leader.clone(),
+            None if self.members.is_empty() => {
+                (self.phase, self.is_unstored) = (Phase::Empty, true);
+                (self.leader, self.protocol) = Default::default();
+                return self.generation = self.generation.wrapping_add(1).max(0);
+            }
+            None => return,
+        }
+        (self.generation, self.protocol) = (self.generation.wrapping_add(1).max(0), self.favourite());
+        self.phase = Phase::Completing { deadline: Some(now + self.patience().max(FIRST_DELAY)) };
+        let waiting = self.members.iter_mut().filter_map(|(id, member)| {
+            let answer = member.joining.take()?;
+            member.heard = now;
+            Some((id.clone(), answer))
+        });
+        for (id, answer) in waiting.collect::<Vec<_>>() {
+            let _ = answer.send(self.joined(&id));
+        }
+    }
+
+    /// Of the protocols that all members have, the one that most of them prefer.
+    fn favourite(&self) -> String {
+        let profiles = self.members.values().map(|member| &member.profile);
+        let mut common: Vec<&String> =
+            profiles.clone().take(1).flat_map(|it| &it.protocols).map(|it| &it.0).collect();
+        common.retain(|name| profiles.clone().all(|profile| profile.metadata(name).is_some()));
+        let choices =
+            profiles.filter_map(|it| it.protocols.iter().map(|it| &it.0).find(|name| common.contains(name)));
+        let choices: Vec<&String> = choices.collect();
+        let votes = |name: &&String| choices.iter().filter(|choice| *choice == name).count();
+        common.into_iter().rev().max_by_key(votes).cloned().unwrap_or_default()
+    }
+
+    pub fn sync(
+        &mut self,
+        claim: &Claim,
+        assignments: Vec<(String, Vec<u8>)>,
+        answer: oneshot::Sender<Synced>,
+        now: Instant,
+    ) {
+        let phase = self.phase;
+        match (self.hear(claim, now), phase) {
+            (Err(code), _) => return drop(answer.send(Err(code))),
+            (Ok(member), Phase::Stable) => return drop(answer.send(Ok(member.assignment.clone()))),
+            (Ok(member), Phase::Completing { .. }) => member.syncing = Some(answer),
+            (Ok(_), _) => return drop(answer.send(Err(codes::REBALANCE_IN_PROGRESS))),
+        }
+        if claim.member == self.leader && phase != (Phase::Completing { deadline: None }) {
+            let mut assignments: BTreeMap<_, _> = assignments.into_iter().collect();
+            for (id, member) in &mut self.members {
+                member.assignment = assignments.remove(id).unwrap_or_default();
+            }
+            (self.phase, self.is_unstored) = (Phase::Completing { deadline: None }, true);
+        }
+    }
+
+    /// Takes the result of storing the group in this `generation`.
+    pub fn stored(&mut self, generation: i32, outcome: Result<(), Code>, now: Instant) {
+        if generation == self.generation && self.phase == (Phase::Completing { deadline: None }) {
+            self.answer_syncs(|member| outcome.map(|()| member.assignment.clone()), now);
+            self.phase = Phase::Stable;
+            if outcome.is_err() {
+                self.rebalance(now);
+            }
+        }
+    }
+
+    pub fn heartbeat(&mut self, claim: &Claim, now: Instant) -> Result<(), Code> {
+        self.hear(claim, now)?;
+        if matches!(self.phase, Phase::Preparing { .. }) { Err(codes::REBALANCE_IN_PROGRESS) } else { Ok(()) }
+    }
+
+    /// Checks whether the client may commit offsets. While the group is empty, anybody may.
+    pub fn may_commit(&mut self, claim: &Claim, now: Instant) -> Result<(), Code> {
+        if claim.generation < 0 && self.members.is_empty() {
+            return Ok(());
+        }
+        self.hear(claim, now)?;
+        if matches!(self.phase, Phase::Completing { .. }) {
+            Err(codes::REBALANCE_IN_PROGRESS)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub fn leave(&mut self, id: &str, instance: Option<&str>, now: Instant) -> Result<(), Code> {
+        if self.promised.remove(id).is_some() {
+            return Ok(());
+        }
+        // An administrator removes a static member by its instance id alone.
+        let id = self.holder(instance).filter(|_| id.is_empty()).map_or(id, String::as_str).to_string();
+        self.identify(&id, instance)?.dismiss(codes::UNKNOWN_MEMBER_ID, &id);
+        self.members.remove(&id);
+        self.rebalance(now);
+        Ok(())
+    }
+
+    /// Tells all waiting members to look for another coordinator.
+    pub fn send_away(&mut self) {
+        self.members.iter_mut().for_each(|(id, member)| member.dismiss(codes::NOT_COORDINATOR, id));
+    }
+
+    /// Removes the members whose time is up.
+    pub fn tick(&mut self, now: Instant) {
+        self.promised.retain(|_, deadline| now < *deadline);
+        let is_late = matches!(self.phase, Phase::Completing { deadline: Some(deadline) } if now >= deadline);
+        let before = self.members.len();
+        self.members.retain(|_, member| {
+            let is_waiting = member.joining.is_some() || member.syncing.is_some();
+            is_waiting || (!is_late && now < member.heard + millis(member.profile.session_millis))
+        });
+        if self.members.len() < before || is_late {
+            self.rebalance(now);
+        }
+        self.complete_joins(now);
+    }
+}

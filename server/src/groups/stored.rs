@@ -1,0 +1,96 @@
+//! The names and the bytes under which the registry stores groups and offsets. All is pure.
+//!
+//! Invariant: no group's offsets begin with the prefix of another group, whatever their ids are.
+
+use std::time::Instant;
+
+use super::group::{Group, Member, Phase, Profile};
+use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
+
+pub const GROUP: &str = "group/";
+
+pub fn group_key(group: &str) -> String {
+    format!("{GROUP}{group}")
+}
+
+pub fn offsets_prefix(group: &str) -> String {
+    format!("offset/{}/{group}/", group.len())
+}
+
+pub fn offset_key(group: &str, topic: &str, partition: i32) -> String {
+    format!("{}{topic}/{partition}", offsets_prefix(group))
+}
+
+/// The topic and the partition in a key of this group.
+pub fn split_offset_key<'a>(key: &'a str, group: &str) -> Option<(&'a str, i32)> {
+    let (topic, partition) = key.strip_prefix(&offsets_prefix(group))?.split_once('/')?;
+    Some((topic, partition.parse().ok()?))
+}
+
+fn versioned(bytes: &[u8]) -> Decoded<Reader<'_>> {
+    let mut input = Reader::of_stored(bytes);
+    if input.i8()? == 1 { Ok(input) } else { Err(Malformed("a newer version of stonelogd wrote it")) }
+}
+
+/// A committed offset.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Committed {
+    /// The id of the topic. An offset does not count for a later topic with the same name.
+    pub topic: i64,
+    pub offset: i64,
+    /// The time of the commit, in milliseconds since the Unix epoch.
+    pub millis: i64,
+    pub metadata: String,
+}
+
+impl Committed {
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Writer::default();
+        out.i8(1).i64(self.topic).i64(self.offset).i64(self.millis).string(&self.metadata);
+        out.0
+    }
+
+    pub fn decode(bytes: &[u8]) -> Decoded<Committed> {
+        let mut input = versioned(bytes)?;
+        Ok(Committed {
+            topic: input.i64()?,
+            offset: input.i64()?,
+            millis: input.i64()?,
+            metadata: input.string()?,
+        })
+    }
+}
+
+pub fn encode_group(group: &Group) -> Vec<u8> {
+    let mut out = Writer::default();
+    out.i8(1).i32(group.generation).i64(group.used_millis);
+    out.string(&group.kind).string(&group.protocol).string(&group.leader);
+    out.array(&group.members, |out, (id, Member { profile, assignment, .. })| {
+        out.string(id)
+            .nullable_string(profile.instance.as_deref())
+            .string(&profile.client)
+            .string(&profile.host);
+        out.i32(profile.session_millis).i32(profile.rebalance_millis);
+        out.array(&profile.protocols, |out, (name, metadata)| out.string(name).bytes(metadata))
+            .bytes(assignment)
+    });
+    out.0
+}
+
+/// The sessions of the members begin again at `now`.
+pub fn decode_group(bytes: &[u8], now: Instant) -> Decoded<Group> {
+    let mut input = versioned(bytes)?;
+    let (generation, used_millis) = (input.i32()?, input.i64()?);
+    let (kind, protocol, leader) = (input.string()?, input.string()?, input.string()?);
+    let members = input.array(|input| {
+        let (id, instance, client, host) =
+            (input.string()?, input.nullable_string()?, input.string()?, input.string()?);
+        let (session_millis, rebalance_millis) = (input.i32()?, input.i32()?);
+        let protocols = input.array(|input| Ok((input.string()?, input.bytes()?.to_vec())))?;
+        let profile = Profile { instance, client, host, session_millis, rebalance_millis, protocols };
+        Ok((id, Member::new(profile, input.bytes()?.to_vec(), now)))
+    })?;
+    let phase = if members.is_empty() { Phase::Empty } else { Phase::Stable };
+    let members = members.into_iter().collect();
+    Ok(Group { phase, generation, kind, protocol, leader, members, used_millis, ..Group::default() })
+}

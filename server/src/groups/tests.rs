@@ -1,0 +1,152 @@
+//! Tests the rules of one group, with a clock that the test moves.
+
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot::{self, Receiver};
+
+use super::group::{Group, Joined, Phase, Profile, Synced};
+use super::stored::{Committed, decode_group, encode_group, offset_key, offsets_prefix};
+use crate::protocol::codes;
+use crate::protocol::requests::{Claim, Join};
+
+struct Scene {
+    group: Group,
+    now: Instant,
+}
+
+fn claim(member: &str, generation: i32) -> Claim {
+    // The static member is called `s`, and its ids are `s1`, `s2` and so on.
+    let instance = member.starts_with('s').then(|| "s".to_string());
+    Claim { group: "g".to_string(), generation, member: member.to_string(), instance }
+}
+
+impl Scene {
+    /// A stable group in generation 1. The first member leads, and each has its id as its assignment.
+    fn stable(members: &[&str]) -> Scene {
+        let mut scene = Scene { group: Group::default(), now: Instant::now() };
+        let _joins: Vec<_> = members.iter().map(|id| scene.join(id, true, "a")).collect();
+        scene.pass(1);
+        let _syncs: Vec<_> = members.iter().map(|id| scene.sync(id, 1)).collect();
+        scene.group.stored(1, Ok(()), scene.now);
+        assert_eq!((scene.group.phase, &scene.group.leader[..]), (Phase::Stable, members[0]));
+        scene
+    }
+
+    fn pass(&mut self, seconds: u64) {
+        self.now += Duration::from_secs(seconds);
+        self.group.tick(self.now);
+    }
+
+    /// A session has 10 seconds, and a rebalance 30.
+    fn join(&mut self, id: &str, is_new: bool, topic: &str) -> Receiver<Joined> {
+        let claim = Claim { member: if is_new { String::new() } else { id.to_string() }, ..claim(id, -1) };
+        let protocols = vec![("range".to_string(), [b"\0\0\0\0\0\x01\0\x01", topic.as_bytes()].concat())];
+        let instance = claim.instance.clone();
+        let profile = Profile { instance, protocols, session_millis: 10_000, rebalance_millis: 30_000, ..Profile::default() };
+        let (answer, joined) = oneshot::channel();
+        let join = Join { claim, kind: "consumer".to_string(), ..Join::default() };
+        self.group.join(&join, profile, id.to_string(), answer, self.now);
+        joined
+    }
+
+    fn sync(&mut self, id: &str, generation: i32) -> Receiver<Synced> {
+        let (answer, synced) = oneshot::channel();
+        let assignments = self.group.members.keys().map(|id| (id.clone(), id.clone().into_bytes())).collect();
+        self.group.sync(&claim(id, generation), assignments, answer, self.now);
+        synced
+    }
+
+    fn heartbeat(&mut self, id: &str, generation: i32) -> i16 {
+        self.group.heartbeat(&claim(id, generation), self.now).err().unwrap_or(codes::NONE)
+    }
+
+    fn members(&self) -> Vec<&str> {
+        self.group.members.keys().map(String::as_str).collect()
+    }
+}
+
+#[test]
+fn a_rebalance_waits_for_all_members_and_hands_out_only_stored_assignments() {
+    let mut scene = Scene::stable(&["a", "b"]);
+    let (mut c, mut a) = (scene.join("c", true, "a"), scene.join("a", false, "a"));
+    assert!(c.try_recv().is_err());
+    assert_eq!(scene.heartbeat("b", 1), codes::REBALANCE_IN_PROGRESS);
+    assert_eq!(scene.group.may_commit(&claim("b", 1), scene.now), Ok(()));
+    let _b = scene.join("b", false, "a");
+    let (a, c) = (a.try_recv().unwrap(), c.try_recv().unwrap());
+    assert_eq!((a.generation, a.members.len(), c.members.len(), &c.leader[..]), (2, 3, 0, "a"));
+
+    assert_eq!(scene.group.may_commit(&claim("b", 1), scene.now), Err(codes::ILLEGAL_GENERATION));
+    assert_eq!(scene.group.may_commit(&claim("b", 2), scene.now), Err(codes::REBALANCE_IN_PROGRESS));
+    assert_eq!(scene.group.may_commit(&claim("", -1), scene.now), Err(codes::UNKNOWN_MEMBER_ID));
+    let (mut c, _a) = (scene.sync("c", 2), scene.sync("a", 2));
+    scene.group.stored(1, Ok(()), scene.now);
+    assert!(c.try_recv().is_err());
+    scene.group.stored(2, Ok(()), scene.now);
+    assert_eq!((c.try_recv(), scene.sync("b", 2).try_recv()), (Ok(Ok(b"c".to_vec())), Ok(Ok(b"b".to_vec()))));
+}
+
+#[test]
+fn a_join_or_a_failed_store_during_the_sync_begins_the_rebalance_again() {
+    for is_join in [true, false] {
+        let mut scene = Scene::stable(&["a", "b"]);
+        let _joins = (scene.join("a", false, "a"), scene.join("b", false, "a"));
+        let (mut b, _a) = (scene.sync("b", 2), scene.sync("a", 2));
+        let _c = is_join.then(|| scene.join("c", true, "a"));
+        scene.group.stored(2, if is_join { Ok(()) } else { Err(codes::NOT_COORDINATOR) }, scene.now);
+        assert!(b.try_recv().unwrap().is_err());
+        assert_eq!(scene.heartbeat("b", 2), codes::REBALANCE_IN_PROGRESS);
+    }
+}
+
+#[test]
+fn members_that_are_silent_or_never_join_or_never_sync_are_removed() {
+    let mut scene = Scene::stable(&["a", "b", "c"]);
+    for _ in 0..2 {
+        assert_eq!([scene.heartbeat("a", 1), scene.heartbeat("b", 1)], [codes::NONE; 2]);
+        scene.pass(5);
+    }
+    assert_eq!(scene.members(), ["a", "b"]);
+    let _a = scene.join("a", false, "a");
+    for _ in 0..6 {
+        assert_eq!(scene.heartbeat("b", 1), codes::REBALANCE_IN_PROGRESS);
+        scene.pass(5);
+    }
+    assert_eq!(scene.members(), ["a"]);
+    for _ in 0..6 {
+        assert_eq!(scene.heartbeat("a", 2), codes::NONE);
+        scene.pass(5);
+    }
+    assert_eq!((scene.group.phase, scene.members().len()), (Phase::Empty, 0));
+}
+
+#[test]
+fn a_static_member_restarts_without_a_rebalance_and_locks_its_old_self_out() {
+    let mut scene = Scene::stable(&["s1", "t"]);
+    let joined = scene.join("s2", true, "a").try_recv().unwrap();
+    assert_eq!((joined.generation, &joined.member[..], joined.members.len()), (1, "s2", 0));
+    assert_eq!(scene.sync("s2", 1).try_recv(), Ok(Ok(b"s1".to_vec())));
+    let codes = ["t", "s1", "s2", "s3"].map(|id| scene.heartbeat(id, 1));
+    assert_eq!(codes, [codes::NONE, codes::FENCED_INSTANCE_ID, codes::NONE, codes::UNKNOWN_MEMBER_ID]);
+
+    let _other_topic = scene.join("s4", true, "b");
+    assert_eq!(scene.heartbeat("t", 1), codes::REBALANCE_IN_PROGRESS);
+    assert_eq!((scene.group.leave("", Some("s"), scene.now), scene.members()), (Ok(()), vec!["t"]));
+}
+
+/// Stored bytes must stay readable. Never change them.
+#[test]
+fn a_new_coordinator_continues_a_stored_group() {
+    let stored = b"\x01\0\0\0\x01\0\0\0\0\0\0\0\0\0\x08consumer\0\x05range\0\x02s1\0\0\0\x01\0\x02s1\0\x01s\0\0\0\0\
+                   \0\0\x27\x10\0\0\x75\x30\0\0\0\x01\0\x05range\0\0\0\x09\0\0\0\0\0\x01\0\x01a\0\0\0\x02s1";
+    let mut scene = Scene::stable(&["s1"]);
+    assert_eq!(encode_group(&scene.group), stored);
+    scene.group = decode_group(stored, scene.now).unwrap();
+    assert_eq!((scene.heartbeat("s1", 1), scene.sync("s1", 1).try_recv()), (codes::NONE, Ok(Ok(b"s1".to_vec()))));
+
+    let stored = b"\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\x01m";
+    let committed = Committed { topic: 1, offset: 2, millis: 3, metadata: "m".to_string() };
+    assert_eq!((committed.encode(), Committed::decode(stored)), (stored.to_vec(), Ok(committed)));
+    assert_eq!(offset_key("a/b", "t", 4), "offset/3/a/b/t/4");
+    assert!(!offset_key("a/b", "t", 4).starts_with(&offsets_prefix("a")));
+}

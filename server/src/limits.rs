@@ -1,0 +1,33 @@
+//! The limits of the server. `docs/SERVER.md` lists them, so change both together.
+
+use std::time::Duration;
+
+pub const REQUEST_BYTES: usize = 16 << 20;
+/// The elements of all arrays in one request.
+pub const REQUEST_ITEMS: usize = 16_384;
+/// The records of one request after decompression.
+pub const INFLATED_BYTES: usize = 32 << 20;
+pub const HEADERS: usize = 1024;
+/// A fetch returns at most this much, or one larger record.
+pub const FETCH_BYTES: usize = 8 << 20;
+/// All connections share this much for large requests, again for their decompressed records, and
+/// again for the answers to fetches.
+pub const SHARED_BYTES: usize = 256 << 20;
+
+/// What a connection may send before it has authenticated, and in which time.
+pub const STRANGER_BYTES: usize = 8 << 10;
+pub const STRANGER_TIME: Duration = Duration::from_secs(5);
+/// A client must finish a request, and must take an answer, within this time.
+pub const SLOW_CLIENT: Duration = Duration::from_secs(30);
+pub const IDLE_CLIENT: Duration = Duration::from_secs(600);
+
+/// A cluster has 1,024 logs, and the registry is one of them.
+pub const PARTITIONS: u32 = 1023;
+pub const GROUPS: usize = 10_000;
+/// The length of the id of a group, a member, an instance or a protocol.
+pub const NAME_BYTES: usize = 255;
+pub const GROUP_MEMBERS: usize = 1000;
+/// The subscriptions and assignments of all groups.
+pub const GROUPS_BYTES: usize = 16 << 20;
+/// The metadata of one committed offset.
+pub const COMMIT_METADATA_BYTES: usize = 4096;

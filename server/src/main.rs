@@ -1,0 +1,101 @@
+//! `stonelogd`: Stonelog's replicated log, over the Kafka protocol. `docs/SERVER.md` is the manual.
+//!
+//! A partition is one log of `stonelog-cluster`. The server has no storage or consensus of its own.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `serve`, `remote` | the subcommands |
+//! | `net` | connections, authentication and HTTP |
+//! | `api`, `status` | the answers to requests |
+//! | `broker`, `settings` | what all connections share |
+//! | `groups`, `topics` | consumer groups, and the logs of topics |
+//! | `registry` | the log that stores groups, topics and addresses |
+//! | `protocol`, `security`, `limits` | encodings, passwords and certificates |
+
+#![warn(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
+
+mod api;
+mod broker;
+mod groups;
+mod limits;
+mod net;
+mod protocol;
+mod registry;
+mod remote;
+mod security;
+mod serve;
+mod settings;
+mod status;
+mod topics;
+
+use std::io::{IsTerminal, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use remote::Remote;
+use settings::Flags;
+
+/// A small, crash-safe server that speaks the Kafka protocol. Without a command, it runs a node.
+#[derive(Parser)]
+#[command(version, args_conflicts_with_subcommands = true, max_term_width = 100)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Shows the nodes, their leaders, the lag of followers and groups, and what is healing
+    Status(Remote),
+    /// Runs a node with an empty directory in the place of the member with the same --id
+    Replace(Box<Flags>),
+    /// Removes a member for good. If it still runs, stop it afterwards
+    Remove {
+        /// The --id of the member
+        id: u64,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Adds a user, or changes a password. Reads the password from standard input
+    AddUser {
+        /// The user's name
+        name: String,
+        /// The file of users. It is created if it is missing
+        #[arg(long, env = "STONELOGD_USERS", value_name = "FILE")]
+        users: PathBuf,
+    },
+}
+
+fn password() -> Result<String, String> {
+    if std::io::stdin().is_terminal() {
+        return Err(
+            "a terminal would show the password. Use: read -rs P && echo \"$P\" | stonelogd add-user ..."
+                .into(),
+        );
+    }
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line).map_err(|error| format!("cannot read the password: {error}"))?;
+    Ok(line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_string())
+}
+
+async fn run(arguments: Arguments) -> Result<(), String> {
+    match arguments.command {
+        None => serve::run(arguments.flags.check()?).await,
+        Some(Command::Replace(flags)) => serve::run(flags.check_replacement()?).await,
+        Some(Command::Status(remote)) => remote.status().await,
+        Some(Command::Remove { id, remote }) => remote.remove(id).await,
+        Some(Command::AddUser { name, users }) => security::users::add(&users, &name, &password()?),
+    }
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let Err(why) = run(Arguments::parse()).await else { return ExitCode::SUCCESS };
+    let _ = writeln!(std::io::stderr(), "stonelogd: {why}");
+    ExitCode::FAILURE
+}

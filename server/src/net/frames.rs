@@ -1,0 +1,68 @@
+//! Reads requests from a socket, and writes answers.
+//!
+//! Invariant: each call ends within a time limit, so a slow client holds shared memory only that long.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::api::Hangup;
+use crate::limits::{IDLE_CLIENT, SLOW_CLIENT};
+
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+pub type Socket = Box<dyn Stream>;
+
+async fn within<T>(
+    time: Duration,
+    what: &str,
+    work: impl Future<Output = std::io::Result<T>>,
+) -> Result<T, Hangup> {
+    let outcome = tokio::time::timeout(time, work).await;
+    outcome
+        .map_err(|_| Hangup(format!("{what} took too long")))?
+        .map_err(|error| Hangup(format!("{what}: {error}")))
+}
+
+/// Reads the four bytes that begin a request.
+pub async fn read_start(from: &mut (impl AsyncRead + Unpin)) -> Result<[u8; 4], Hangup> {
+    within(IDLE_CLIENT, "waiting for a request", from.read_u32()).await.map(u32::to_be_bytes)
+}
+
+/// The length of a request that begins with `start`.
+pub fn length(start: [u8; 4], limit: usize) -> Result<usize, Hangup> {
+    match u32::from_be_bytes(start) as usize {
+        length if length <= limit => Ok(length),
+        _ if start[..2] == [0x16, 3] => {
+            Err(Hangup("the client speaks TLS, but --tls-cert is not set".into()))
+        }
+        // Other nodes write their lengths with the lowest byte first.
+        _ if start[2..] == [0, 0] => {
+            Err(Hangup("this may be a node. --peers takes the addresses for peers".into()))
+        }
+        length => Err(Hangup(format!("a request has {length} bytes, but the limit is {limit}"))),
+    }
+}
+
+pub async fn read_body(from: &mut (impl AsyncRead + Unpin), length: usize) -> Result<Bytes, Hangup> {
+    let (mut body, mut rest) = (BytesMut::with_capacity(length), from.take(length as u64));
+    let read = async {
+        while body.len() < length {
+            if rest.read_buf(&mut body).await? == 0 {
+                return Err(std::io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(body.freeze())
+    };
+    within(SLOW_CLIENT, "reading a request", read).await
+}
+
+pub async fn write(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> Result<(), Hangup> {
+    let write = async {
+        to.write_all(bytes).await?;
+        to.flush().await
+    };
+    within(SLOW_CLIENT, "writing an answer", write).await
+}

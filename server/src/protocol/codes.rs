@@ -1,0 +1,109 @@
+//! Kafka's error codes, and the code for each error of the cluster.
+//!
+//! Invariant: an unknown outcome is always `REQUEST_TIMED_OUT`. Clients take several other codes as
+//! proof that nothing was written.
+
+use stonelog_cluster::Error;
+
+pub type Code = i16;
+
+pub const NONE: Code = 0;
+pub const OFFSET_OUT_OF_RANGE: Code = 1;
+pub const CORRUPT_MESSAGE: Code = 2;
+pub const UNKNOWN_TOPIC_OR_PARTITION: Code = 3;
+pub const LEADER_NOT_AVAILABLE: Code = 5;
+pub const NOT_LEADER_OR_FOLLOWER: Code = 6;
+pub const REQUEST_TIMED_OUT: Code = 7;
+pub const MESSAGE_TOO_LARGE: Code = 10;
+pub const OFFSET_METADATA_TOO_LARGE: Code = 12;
+pub const COORDINATOR_NOT_AVAILABLE: Code = 15;
+pub const NOT_COORDINATOR: Code = 16;
+pub const INVALID_TOPIC: Code = 17;
+pub const NOT_ENOUGH_REPLICAS: Code = 19;
+pub const INVALID_REQUIRED_ACKS: Code = 21;
+pub const ILLEGAL_GENERATION: Code = 22;
+pub const INCONSISTENT_GROUP_PROTOCOL: Code = 23;
+pub const INVALID_GROUP_ID: Code = 24;
+pub const UNKNOWN_MEMBER_ID: Code = 25;
+pub const INVALID_SESSION_TIMEOUT: Code = 26;
+pub const REBALANCE_IN_PROGRESS: Code = 27;
+pub const INVALID_COMMIT_OFFSET_SIZE: Code = 28;
+pub const UNSUPPORTED_SASL_MECHANISM: Code = 33;
+pub const ILLEGAL_SASL_STATE: Code = 34;
+pub const UNSUPPORTED_VERSION: Code = 35;
+pub const TOPIC_ALREADY_EXISTS: Code = 36;
+pub const INVALID_PARTITIONS: Code = 37;
+pub const INVALID_REPLICATION_FACTOR: Code = 38;
+pub const INVALID_REPLICA_ASSIGNMENT: Code = 39;
+pub const INVALID_CONFIG: Code = 40;
+pub const INVALID_REQUEST: Code = 42;
+pub const UNSUPPORTED_FOR_MESSAGE_FORMAT: Code = 43;
+pub const POLICY_VIOLATION: Code = 44;
+pub const OUT_OF_ORDER_SEQUENCE_NUMBER: Code = 45;
+pub const INVALID_PRODUCER_EPOCH: Code = 47;
+pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: Code = 53;
+pub const STORAGE_ERROR: Code = 56;
+pub const SASL_AUTHENTICATION_FAILED: Code = 58;
+pub const NON_EMPTY_GROUP: Code = 68;
+pub const GROUP_ID_NOT_FOUND: Code = 69;
+pub const FETCH_SESSION_ID_NOT_FOUND: Code = 70;
+pub const UNSUPPORTED_COMPRESSION_TYPE: Code = 76;
+pub const MEMBER_ID_REQUIRED: Code = 79;
+pub const GROUP_MAX_SIZE_REACHED: Code = 81;
+pub const FENCED_INSTANCE_ID: Code = 82;
+pub const INVALID_RECORD: Code = 87;
+
+/// An error for a client. Only some answers have room for the message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    pub code: Code,
+    pub message: String,
+}
+
+pub type Answer<T> = Result<T, Refusal>;
+
+impl Refusal {
+    pub fn new(code: Code, message: impl Into<String>) -> Refusal {
+        Refusal { code, message: message.into() }
+    }
+
+    /// Clients give up at once only after this code. After others, they wait for a coordinator.
+    pub fn no_transactions() -> Refusal {
+        Refusal::new(
+            TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            "stonelogd has no transactions. Remove transactional.id",
+        )
+    }
+}
+
+pub fn code_of<T>(answer: &Answer<T>) -> Code {
+    answer.as_ref().map_or_else(|refusal| refusal.code, |_| NONE)
+}
+
+pub fn message_of<T>(answer: &Answer<T>) -> Option<&str> {
+    answer.as_ref().err().map(|refusal| refusal.message.as_str())
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Refusal {
+        let code = match error {
+            Error::NoSuchLog { .. } => UNKNOWN_TOPIC_OR_PARTITION,
+            Error::NotLeader { .. } | Error::Unavailable { .. } | Error::Closed => NOT_LEADER_OR_FOLLOWER,
+            Error::Busy { .. } | Error::UnknownProducer { .. } => NOT_ENOUGH_REPLICAS,
+            Error::NoSpace { .. } => {
+                return Refusal::new(
+                    STORAGE_ERROR,
+                    "the disk is full. Delete records or topics, or add space",
+                );
+            }
+            Error::Io { .. } => STORAGE_ERROR,
+            Error::TooLarge { .. } => MESSAGE_TOO_LARGE,
+            Error::OutOfRange { .. } => OFFSET_OUT_OF_RANGE,
+            Error::OutOfOrder { .. } => OUT_OF_ORDER_SEQUENCE_NUMBER,
+            Error::OldEpoch { .. } => INVALID_PRODUCER_EPOCH,
+            Error::Refused(_) | Error::Config(_) => POLICY_VIOLATION,
+            _ => REQUEST_TIMED_OUT,
+        };
+        Refusal::new(code, error.to_string())
+    }
+}

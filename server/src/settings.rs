@@ -1,0 +1,263 @@
+//! The settings of a node: flags, then environment variables, then one TOML file, then defaults.
+//!
+//! Invariant: a node listens beyond loopback only with TLS and authentication, or with `--insecure`.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use stonelog_cluster::Config;
+use tokio_rustls::TlsAcceptor;
+
+use crate::limits::PARTITIONS;
+use crate::security::tls::{self, read};
+use crate::security::users::Users;
+use crate::topics::topic::Kept;
+
+/// By default, the port for peers is this much above the port for clients.
+const PEER_PORT_ABOVE: u16 = 1000;
+
+/// Declares each setting once, as a flag, a variable and a key of the file.
+macro_rules! flags {
+    ($($(#[$more:meta])* $name:ident: $type:ty = $variable:literal, $value:literal;)*) => {
+        #[derive(Debug, Default, clap::Args, serde::Deserialize)]
+        #[serde(deny_unknown_fields, rename_all = "kebab-case")]
+        pub struct Flags {
+            /// A TOML file whose keys are the names of these flags
+            #[arg(long, env = "STONELOGD_CONFIG", value_name = "FILE")]
+            #[serde(skip)]
+            config: Option<PathBuf>,
+            $($(#[$more])* #[arg(long, env = $variable, value_name = $value)] $name: Option<$type>,)*
+        }
+
+        impl Flags {
+            fn or(self, other: Flags) -> Flags {
+                Flags { config: self.config, $($name: self.$name.or(other.$name),)* }
+            }
+        }
+    };
+}
+
+type Addresses = Vec<String>;
+
+flags! {
+    /// The data directory [default: ./data]
+    data: PathBuf = "STONELOGD_DATA", "DIR";
+    /// The address for clients and HTTP [default: 127.0.0.1:9092]
+    listen: String = "STONELOGD_LISTEN", "HOST:PORT";
+    /// The address that clients are told to use [default: that of --listen]
+    advertise: String = "STONELOGD_ADVERTISE", "HOST:PORT";
+    /// This node's number in its cluster [default: 1]
+    id: u32 = "STONELOGD_ID", "NUMBER";
+    /// The addresses for peers of the other nodes, with commas. The list may include this node
+    #[arg(value_parser = |text: &str| Ok::<_, String>(text.split(',').map(|it| it.trim().to_string()).collect::<Addresses>()))]
+    peers: Addresses = "STONELOGD_PEERS", "LIST";
+    /// The address for peers [default: the port of --listen plus 1000]
+    peer_listen: String = "STONELOGD_PEER_LISTEN", "HOST:PORT";
+    /// The address that peers are told to use [default: the host of --advertise]
+    peer_advertise: String = "STONELOGD_PEER_ADVERTISE", "HOST:PORT";
+    /// This node's certificate chain. It turns TLS on
+    tls_cert: PathBuf = "STONELOGD_TLS_CERT", "FILE";
+    /// The private key of that certificate
+    tls_key: PathBuf = "STONELOGD_TLS_KEY", "FILE";
+    /// Clients need a certificate from this authority
+    client_ca: PathBuf = "STONELOGD_CLIENT_CA", "FILE";
+    /// Peers need a certificate from this authority. It must not sign those of clients
+    peer_ca: PathBuf = "STONELOGD_PEER_CA", "FILE";
+    /// Clients need a password from this file. See add-user
+    users: PathBuf = "STONELOGD_USERS", "FILE";
+    /// Allows other addresses than loopback without TLS or without authentication
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    insecure: bool = "STONELOGD_INSECURE", "BOOL";
+    /// Whether the first use of a topic creates it [default: true]
+    auto_create: bool = "STONELOGD_AUTO_CREATE", "BOOL";
+    /// The partitions of a new topic [default: 1]
+    partitions: u32 = "STONELOGD_PARTITIONS", "NUMBER";
+    /// The retention.ms of a new topic [default: -1, for ever]
+    #[arg(allow_negative_numbers = true)]
+    retention_ms: i64 = "STONELOGD_RETENTION_MS", "NUMBER";
+    /// The retention.bytes of a new topic [default: -1, no limit]
+    #[arg(allow_negative_numbers = true)]
+    retention_bytes: i64 = "STONELOGD_RETENTION_BYTES", "NUMBER";
+    /// Disk space is freed in pieces of this size [default: 67108864]
+    segment_bytes: u64 = "STONELOGD_SEGMENT_BYTES", "NUMBER";
+    /// A group without members and commits loses its offsets after this time [default: 30]
+    offsets_retention_days: u32 = "STONELOGD_OFFSETS_RETENTION_DAYS", "NUMBER";
+    /// The most connections at a time [default: 1000, or a quarter of ulimit -n]
+    max_connections: u32 = "STONELOGD_MAX_CONNECTIONS", "NUMBER";
+    /// One of error, warn, info and debug [default: info]
+    log_level: String = "STONELOGD_LOG_LEVEL", "LEVEL";
+}
+
+/// Checked settings.
+pub struct Settings {
+    pub node: Config,
+    pub id: u64,
+    pub listen: SocketAddr,
+    /// Its port is 0 if the system chooses the port.
+    pub advertise: (String, u16),
+    pub tls: Option<TlsAcceptor>,
+    pub users: Option<PathBuf>,
+    pub auto_create: bool,
+    pub partitions: i32,
+    pub kept: Kept,
+    pub offsets_retention: Duration,
+    pub max_connections: Option<u32>,
+    pub log_level: tracing::Level,
+}
+
+/// Replaces the names of the library's options in one of its messages.
+pub fn in_flags(message: &str) -> String {
+    let names =
+        [("Config::replace_member", "`stonelogd replace`"), ("Config::advertise", "--peer-advertise")];
+    names.iter().fold(message.to_string(), |message, (old, new)| message.replace(old, new))
+}
+
+fn split(flag: &str, address: &str) -> Result<(String, u16), String> {
+    let parts = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains(['/', ' ']));
+    let parts = parts.and_then(|(host, port)| Some((host.to_string(), port.parse().ok()?)));
+    parts.ok_or(format!("--{flag} {address:?}: write HOST:PORT, for example 127.0.0.1:9092"))
+}
+
+fn resolve(flag: &str, address: &str) -> Result<SocketAddr, String> {
+    split(flag, address)?;
+    let all = address.to_socket_addrs().map_err(|error| format!("--{flag} {address:?}: {error}"))?;
+    all.min_by_key(SocketAddr::is_ipv6).ok_or(format!("--{flag} {address:?}: the host has no address"))
+}
+
+fn within<T: PartialOrd + std::fmt::Display>(flag: &str, value: T, low: T, high: T) -> Result<T, String> {
+    match value >= low && value <= high {
+        true => Ok(value),
+        false => Err(format!("--{flag} is {value}, but must be from {low} to {high}")),
+    }
+}
+
+/// Refuses a directory that has other files than those of a node.
+fn check_directory(data: &Path) -> Result<(), String> {
+    let names = std::fs::read_dir(data).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let mut names = names.map(|name| name.to_string_lossy().into_owned());
+    match names.find(|name| name != "lost+found" && !name.starts_with('.')) {
+        Some(name) if !data.join("logs").is_dir() && !data.join("node").is_file() => Err(format!(
+            "{} is not the data directory of a node, and contains {name:?}. Give --data an empty directory",
+            data.display()
+        )),
+        _ => Ok(()),
+    }
+}
+
+impl Flags {
+    /// Adds the file. Its paths are relative to the file.
+    fn with_file(self) -> Result<Flags, String> {
+        let Some(path) = &self.config else { return Ok(self) };
+        let mut file: Flags =
+            toml::from_str(&read(path)?).map_err(|error| format!("{}: {error}", path.display()))?;
+        let Flags { data, tls_cert, tls_key, client_ca, peer_ca, users, .. } = &mut file;
+        for relative in [data, tls_cert, tls_key, client_ca, peer_ca, users].into_iter().flatten() {
+            *relative = path.parent().unwrap_or(Path::new("")).join(&relative);
+        }
+        Ok(self.or(file))
+    }
+
+    /// Like [`Flags::check`], for a node that takes the place of a member.
+    pub fn check_replacement(self) -> Result<Settings, String> {
+        let flags = self.with_file()?;
+        if flags.id.is_none() || flags.peers.iter().flatten().all(String::is_empty) {
+            return Err("replace needs the --id of the member, and --peers".to_string());
+        }
+        let settings = flags.check()?;
+        Ok(Settings { node: settings.node.replace_member(), ..settings })
+    }
+
+    pub fn check(self) -> Result<Settings, String> {
+        let flags = self.with_file()?;
+        let listen_text = flags.listen.as_deref().unwrap_or("127.0.0.1:9092");
+        let (listen, tls) = (resolve("listen", listen_text)?, flags.tls()?);
+        let is_guarded = tls.is_some() && (flags.users.is_some() || flags.client_ca.is_some());
+        if !listen.ip().is_loopback() && !is_guarded && flags.insecure != Some(true) {
+            return Err(format!(
+                "anybody who reaches {listen} could read and delete everything.\n\
+                 Set --tls-cert and --tls-key, and --users or --client-ca. Or accept the risk with --insecure"
+            ));
+        }
+        if listen.ip().is_unspecified() && flags.advertise.is_none() {
+            return Err(format!(
+                "clients cannot connect to {listen}. Set --advertise to this machine's name and port"
+            ));
+        }
+        let advertise = split("advertise", flags.advertise.as_deref().unwrap_or(listen_text))?;
+        flags.users.as_deref().map(Users::load).transpose()?;
+        let limit = |flag, value: Option<i64>| within(flag, value.unwrap_or(-1), -1, i64::MAX);
+        let id = within("id", flags.id.unwrap_or(1), 0, i32::MAX.cast_unsigned())?.into();
+        let days =
+            within("offsets-retention-days", flags.offsets_retention_days.unwrap_or(30), 1, 1_000_000)?;
+        let level = flags.log_level.as_deref().unwrap_or("info");
+        Ok(Settings {
+            node: flags.node(listen, &advertise.0)?.id(id),
+            id,
+            listen,
+            advertise,
+            tls,
+            auto_create: flags.auto_create.unwrap_or(true),
+            partitions: within("partitions", flags.partitions.unwrap_or(1), 1, PARTITIONS)?.cast_signed(),
+            kept: Kept {
+                millis: limit("retention-ms", flags.retention_ms)?,
+                bytes: limit("retention-bytes", flags.retention_bytes)?,
+            },
+            offsets_retention: Duration::from_secs(u64::from(days) * 24 * 60 * 60),
+            max_connections: flags
+                .max_connections
+                .map(|it| within("max-connections", it, 1, 1_000_000))
+                .transpose()?,
+            log_level: level
+                .parse()
+                .map_err(|_| format!("--log-level {level:?}: use error, warn, info or debug"))?,
+            users: flags.users,
+        })
+    }
+
+    fn tls(&self) -> Result<Option<TlsAcceptor>, String> {
+        match (&self.tls_cert, &self.tls_key) {
+            (Some(chain), Some(key)) => tls::acceptor((chain, key), self.client_ca.as_deref()).map(Some),
+            (None, None) if self.client_ca.is_none() && self.peer_ca.is_none() => Ok(None),
+            _ => Err("TLS needs both --tls-cert and --tls-key".to_string()),
+        }
+    }
+
+    /// The settings of the library's node. `host` is the name under which clients know this machine.
+    fn node(&self, listen: SocketAddr, host: &str) -> Result<Config, String> {
+        let data = self.data.as_deref().unwrap_or(Path::new("data"));
+        check_directory(data)?;
+        let peers: Vec<&String> = self.peers.iter().flatten().filter(|peer| !peer.is_empty()).collect();
+        peers.iter().try_for_each(|peer| split("peers", peer).map(drop))?;
+        let may_be_open = self.peer_ca.is_some() || self.insecure == Some(true);
+        let own = match &self.peer_listen {
+            Some(address) => resolve("peer-listen", address)?,
+            None => {
+                let port = listen.port().checked_add(if listen.port() == 0 { 0 } else { PEER_PORT_ABOVE });
+                let is_public = listen.ip().is_loopback() || may_be_open || !peers.is_empty();
+                let ip = if is_public { listen.ip() } else { [127, 0, 0, 1].into() };
+                SocketAddr::new(ip, port.ok_or("the port of --listen is too high. Set --peer-listen")?)
+            }
+        };
+        if !own.ip().is_loopback() && !may_be_open {
+            return Err(format!(
+                "anybody who reaches {own} could join the cluster. Set --peer-ca, or --insecure"
+            ));
+        }
+        let segment_bytes =
+            within("segment-bytes", self.segment_bytes.unwrap_or(64 << 20), 64 << 10, 1 << 30)?;
+        let mut config = Config::new(data).listen(own).peers(peers).segment_bytes(segment_bytes);
+        let has_name = own.port() != 0 && (!own.ip().is_loopback() || self.peer_ca.is_some());
+        if let Some(address) =
+            self.peer_advertise.clone().or(has_name.then(|| format!("{host}:{}", own.port())))
+        {
+            config = config.advertise(split("peer-advertise", &address).map(|_| &address)?);
+        }
+        match (&self.peer_ca, &self.tls_cert, &self.tls_key) {
+            (Some(authority), Some(chain), Some(key)) => config
+                .tls(read(authority)?, read(chain)?, read(key)?)
+                .map_err(|error| format!("--peer-ca: {error}")),
+            _ => Ok(if may_be_open { config.insecure() } else { config }),
+        }
+    }
+}

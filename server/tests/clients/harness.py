@@ -1,0 +1,167 @@
+"""Starts servers on loopback, and has what all tests need from a client."""
+
+import os
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+import unittest
+import urllib.request
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+
+STONELOGD = os.environ["STONELOGD"]
+# The time limit of everything that must succeed. It only prevents a hang.
+PATIENCE = int(os.environ.get("PATIENCE", 120))
+QUIET = {"log_level": 2, "error_cb": lambda _: None}
+_reserved = []
+
+
+def address():
+    """A port stays reserved while its UDP twin is bound, also against the Rust tests."""
+    while True:
+        place = ("127.0.0.1", random.randrange(20000, 32000))
+        twin = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            twin.bind(place)
+            socket.create_server(place).close()
+        except OSError:
+            twin.close()
+            continue
+        _reserved.append(twin)
+        return "%s:%d" % place
+
+
+def until(what, attempt):
+    end = time.monotonic() + PATIENCE
+    while not (value := attempt()):
+        assert time.monotonic() < end, f"it never happened that {what}"
+        time.sleep(0.05)
+    return value
+
+
+def run(*command, **options):
+    return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, **options)
+
+
+def refusal(future):
+    """The name of the error of an admin call, or None."""
+    try:
+        future.result(PATIENCE)
+    except KafkaException as error:
+        return error.args[0].name()
+
+
+class Node:
+    def __init__(self, home, number, flags):
+        self.id, self.address, self.peer, self.flags = number, address(), address(), list(flags)
+        self.data, self.output, self.process = f"{home}/n{number}", f"{home}/n{number}.log", None
+
+    def start(self, *command):
+        own = ["--id", str(self.id), "--data", self.data]
+        own += ["--listen", self.address, "--peer-listen", self.peer]
+        with open(self.output, "a") as output:
+            self.process = subprocess.Popen([STONELOGD, *command, *own, *self.flags], stdout=output, stderr=output)
+
+    def get(self, path):
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        try:
+            with direct.open(f"http://{self.address}{path}", timeout=10) as answer:
+                return answer.read().decode()
+        except OSError:
+            return ""
+
+    def messages(self):
+        with open(self.output) as output:
+            return output.read()
+
+    def wait(self):
+        def is_healthy():
+            assert self.process.poll() is None, self.messages()[-3000:]
+            return self.get("/health")
+
+        until(f"node {self.id} is healthy", is_healthy)
+
+    def stop(self, how=signal.SIGKILL):
+        self.process.send_signal(how)
+        return self.process.wait(PATIENCE)
+
+
+class Cluster:
+    def __init__(self):
+        self.home, self.nodes, self.options = tempfile.mkdtemp(prefix="stonelogd-"), [], {}
+
+    def add(self, *flags):
+        self.nodes.append(Node(self.home, len(self.nodes) + 1, flags))
+        return self.nodes[-1]
+
+    def start(self, count, *flags):
+        peers = ",".join(self.add(*flags).peer for _ in range(count))
+        for node in self.nodes:
+            node.flags += ["--peers", peers]
+            node.start()
+        for node in self.nodes:
+            node.wait()
+
+    def close(self):
+        started = [node for node in self.nodes if node.process]
+        for node in started:
+            node.stop()
+        panics = [line for node in started for line in node.messages().splitlines() if "panicked" in line]
+        shutil.rmtree(self.home, ignore_errors=True)
+        assert not [line for line in panics if "/openraft-" not in line], panics
+
+    @property
+    def servers(self):
+        return ",".join(node.address for node in self.nodes)
+
+    def config(self, more=None):
+        return {"bootstrap.servers": self.servers, **QUIET, **self.options, **(more or {})}
+
+    def admin(self):
+        return AdminClient(self.config())
+
+    def create(self, topic, partitions=1, **config):
+        admin = self.admin()
+
+        def exists():
+            created = admin.create_topics([NewTopic(topic, partitions, config=config)])
+            listed = refusal(created[topic]) in (None, "TOPIC_ALREADY_EXISTS") and admin.list_topics(topic)
+            return listed and len(listed.topics[topic].partitions) == partitions
+
+        until(f"{topic} exists", exists)
+
+    def produce(self, topic, values, config=None, **fields):
+        """Returns the name of the error for each value."""
+        producer, errors = Producer(self.config({"enable.idempotence": True, **(config or {})})), []
+        for value in values:
+            producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error), **fields)
+        assert producer.flush(PATIENCE) == 0
+        return [error and error.name() for error in errors]
+
+    def consumer(self, group, more=None):
+        return Consumer(self.config({"group.id": group, "auto.offset.reset": "earliest", **(more or {})}))
+
+    def read(self, topic, partition=0):
+        """All messages of a partition."""
+        options = {"enable.partition.eof": True, "enable.auto.commit": False, "check.crcs": True}
+        consumer, messages = self.consumer("reader", options), []
+        consumer.assign([TopicPartition(topic, partition, -2)])
+        while not (message := consumer.poll(PATIENCE)).error():
+            messages.append(message)
+        consumer.close()
+        assert message.error().code() == KafkaError._PARTITION_EOF, message.error()
+        return messages
+
+    def values(self, topic, partition=0):
+        return [message.value() for message in self.read(topic, partition)]
+
+
+class Case(unittest.TestCase):
+    def setUp(self):
+        self.cluster = Cluster()
+        self.addCleanup(self.cluster.close)

@@ -1,0 +1,236 @@
+"""Three nodes, three idempotent producers and a group of three consumers, under random faults.
+
+CHAOS_SECONDS sets the length, and CHAOS_SEED the order of the faults.
+"""
+
+import collections
+import glob
+import os
+import random
+import shutil
+import signal
+import socket
+import threading
+import time
+
+from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
+
+from harness import PATIENCE, Case, address, until
+
+TOPIC, PARTITIONS = "chaos", 4
+
+
+def thread(work, *arguments):
+    started = threading.Thread(target=work, args=arguments, daemon=True)
+    started.start()
+    return started
+
+
+class Relay:
+    """Stands between the peers and one node. Clients still reach a node that is cut off."""
+
+    def __init__(self, node, cut):
+        self.node, self.cut, self.address = node, cut, address()
+        thread(self.accept, socket.create_server(("127.0.0.1", int(self.address.split(":")[1]))))
+
+    def accept(self, listener):
+        while True:
+            thread(self.connect, listener.accept()[0])
+
+    def connect(self, near):
+        try:
+            with near, socket.create_connection(("127.0.0.1", int(self.node.peer.split(":")[1]))) as far:
+                hello = near.recv(49, socket.MSG_WAITALL)
+                ends = {self.node.id, int.from_bytes(hello[41:], "little")}
+                for end in (near, far):
+                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                back = thread(self.copy, far, near, ends, b"")
+                self.copy(near, far, ends, hello)
+                back.join()
+        except OSError:
+            pass
+
+    def copy(self, source, sink, ends, first):
+        try:
+            while data := first or source.recv(1 << 16):
+                while ends & self.cut:
+                    time.sleep(0.05)
+                sink.sendall(data)
+                first = b""
+        except OSError:
+            pass
+        try:
+            sink.shutdown(socket.SHUT_RDWR)
+        except OSError:
+            pass
+
+
+class History:
+    """What the clients have seen. Each list is appended to by several threads."""
+
+    def __init__(self):
+        self.acknowledged, self.consumed, self.wrong = [], [], []
+        # For each partition: the highest acknowledged commit, and the end of what was consumed.
+        self.committed, self.reached = [0] * PARTITIONS, [0] * PARTITIONS
+        self.lock = threading.Lock()
+
+    def rise(self, values, partition, offset):
+        with self.lock:
+            values[partition] = max(values[partition], offset)
+
+    def faults_against(self, logs):
+        """Compares the history with the final values of each partition."""
+        faults, at = list(self.wrong), lambda partition, offset: logs[partition][offset : offset + 1]
+        faults += [f"lost: {it}" for it in self.acknowledged if at(*it[:2]) != [it[2]]]
+        faults += [f"consumed, but not in the log: {it}" for it in self.consumed if at(*it[:2]) != [it[2]]]
+        seen = {(partition, offset) for partition, offset, _ in self.consumed}
+        for partition, log in enumerate(logs):
+            faults += [f"never consumed: {partition} {it}" for it in range(len(log)) if (partition, it) not in seen]
+            last = {}
+            for producer, number in (map(int, value.split()[:2]) for value in log):
+                if number <= last.get(producer, -1):
+                    faults.append(f"doubled or reordered: {partition} {producer} {number}")
+                last[producer] = number
+        return faults
+
+
+class Chaos(Case):
+    def produce(self, number):
+        def note(error, it):
+            if error:
+                self.history.wrong.append(f"a producer got {error}")
+            else:
+                self.history.acknowledged.append((it.partition(), it.offset(), it.value()))
+
+        options = {"enable.idempotence": True, "compression.type": ["none", "lz4", "zstd"][number]}
+        options |= {"linger.ms": 1, "request.timeout.ms": 2000, "socket.timeout.ms": 3000}
+        producer, count = Producer(self.cluster.config(options)), 0
+        while not self.stop_producing.wait(0.01):
+            for count in range(count + 1, count + 4):
+                value = b"%d %d %s" % (number, count, b"." * 200)
+                producer.produce(TOPIC, value, partition=count % PARTITIONS, on_delivery=note)
+            producer.poll(0)
+        if producer.flush(PATIENCE):
+            self.history.wrong.append("a producer could not finish")
+
+    def consume(self):
+        history, expected = self.history, {}
+
+        def assigned(_, partitions):
+            expected.update({it.partition: range(history.committed[it.partition], 2**62) for it in partitions})
+
+        options = {"auto.offset.reset": "error", "enable.auto.commit": False, "check.crcs": True}
+        options |= {"session.timeout.ms": 4000, "heartbeat.interval.ms": 500, "socket.timeout.ms": 3000}
+        consumer = self.cluster.consumer("chaos", options)
+        consumer.subscribe([TOPIC], on_assign=assigned)
+        while not self.stop_consuming.is_set():
+            done = {}
+            for it in [it for it in [consumer.poll(0.1)] if it is not None]:
+                if it.error():
+                    if it.error().code() == KafkaError._AUTO_OFFSET_RESET:
+                        history.wrong.append(f"a consumer was reset: {it.error()}")
+                    continue
+                partition, offset = it.partition(), it.offset()
+                if offset not in expected[partition] or offset > history.reached[partition]:
+                    history.wrong.append(f"a consumer jumped to {partition} {offset}, not {expected[partition]}")
+                expected[partition], done[partition] = range(offset + 1, offset + 2), offset + 1
+                history.consumed.append((partition, offset, it.value()))
+                history.rise(history.reached, partition, offset + 1)
+            if done and random.random() < 0.05:
+                self.commit(consumer, done)
+        consumer.close()
+
+    def commit(self, consumer, offsets):
+        try:
+            for it in consumer.commit(offsets=[TopicPartition(TOPIC, *it) for it in offsets.items()], asynchronous=False):
+                if not it.error:
+                    self.history.rise(self.history.committed, it.partition, it.offset)
+        except KafkaException:
+            pass
+
+    def watch_commits(self):
+        watcher = self.cluster.consumer("chaos", {"enable.auto.commit": False})
+        while not self.stop_consuming.wait(0.2):
+            before = list(self.history.committed)
+            try:
+                listed = watcher.committed([TopicPartition(TOPIC, it) for it in range(PARTITIONS)], 3)
+            except KafkaException:
+                continue
+            if any(it.error for it in listed):
+                continue
+            now = {it.partition: it.offset for it in listed}
+            for partition, least in enumerate(before):
+                if now.get(partition, -1) < least:
+                    self.history.wrong.append(f"the offset of {partition} went back from {least}: {now}")
+                self.history.rise(self.history.committed, partition, now.get(partition, 0))
+        watcher.close()
+
+    def damage(self, node, dice):
+        log = dice.choice(sorted(glob.glob(f"{node.data}/logs/*")))
+        stores = [path for path in sorted(glob.glob(f"{log}/*.store")) if open(path, "rb").read(1040)[1024:].strip(b"\0")]
+        kind = dice.choice(["flip", "cut", "remove"] if stores else ["remove"])
+        if kind == "remove":
+            return shutil.rmtree(log)
+        with open(dice.choice(stores), "r+b") as store:
+            data = store.read().rstrip(b"\0")
+            store.seek(at := dice.randrange(1024, len(data)))
+            store.write(bytes([data[at] ^ 4])) if kind == "flip" else store.truncate()
+
+    def fault(self, kind, dice):
+        node, pause = dice.choice(self.cluster.nodes), dice.uniform(0.2, 5)
+        if kind == "pause":
+            node.process.send_signal(signal.SIGSTOP), time.sleep(pause), node.process.send_signal(signal.SIGCONT)
+        elif kind == "partition":
+            self.cut.add(node.id), time.sleep(pause), self.cut.clear()
+        else:
+            victims = self.cluster.nodes if kind == "kill all" else [node]
+            codes = [it.stop(signal.SIGTERM if kind == "stop" else signal.SIGKILL) for it in victims]
+            self.assertLessEqual(set(codes), {0, -signal.SIGKILL}, node.messages()[-2000:])
+            if kind == "damage":
+                self.damage(node, dice)
+            time.sleep(pause / 3)
+            for victim in victims:
+                victim.start()
+        # Data that two nodes lose at the same time is gone.
+        for each in self.cluster.nodes:
+            each.wait()
+            until(f"node {each.id} is whole", lambda: (it := each.get("/status")) and "to heal" not in it and "no leader" not in it)
+
+    def test_chaos(self):
+        seed = int(os.environ.get("CHAOS_SEED") or random.randrange(10**6))
+        dice, self.cut, self.history = random.Random(seed), set(), History()
+        relays = [Relay(self.cluster.add("--segment-bytes", "1000000"), self.cut) for _ in range(3)]
+        for relay in relays:
+            relay.node.flags += ["--peer-advertise", relay.address, "--peers", ",".join(it.address for it in relays)]
+            relay.node.start()
+        self.cluster.create(TOPIC, PARTITIONS)
+        starter = self.cluster.consumer("chaos")
+        starter.commit(offsets=[TopicPartition(TOPIC, it, 0) for it in range(PARTITIONS)], asynchronous=False)
+        starter.close()
+
+        self.stop_producing, self.stop_consuming = threading.Event(), threading.Event()
+        producers = [thread(self.produce, number) for number in range(3)]
+        consumers = [thread(self.consume) for _ in range(3)] + [thread(self.watch_commits)]
+        end, faults = time.monotonic() + float(os.environ.get("CHAOS_SECONDS", 40)), collections.Counter()
+        try:
+            while time.monotonic() < end:
+                for kind in dice.sample(["kill", "kill all", "stop", "pause", "partition", "damage"], 6):
+                    time.sleep(dice.uniform(0.5, 3))
+                    self.fault(kind, dice)
+                    faults[kind] += 1
+            self.stop_producing.set()
+            self.assertTrue(all(it.is_alive() for it in consumers))
+            [it.join() for it in producers]
+            logs = [self.cluster.values(TOPIC, partition) for partition in range(PARTITIONS)]
+            until("the group has read everything", lambda: self.history.reached == list(map(len, logs)))
+        finally:
+            self.stop_producing.set(), self.stop_consuming.set()
+            print(f"seed {seed}, {dict(faults)}, {len(self.history.acknowledged)} records", end=" ", flush=True)
+        [it.join() for it in consumers]
+        self.assertEqual(self.history.faults_against(logs)[:10], [])
+        self.assertEqual(len(self.history.acknowledged), sum(map(len, logs)))
+        self.assertTrue(min(self.history.committed) > 0)
+
+        # The check can fail.
+        for wrong in (logs[0][1:], logs[0] + logs[0][-1:]):
+            self.assertTrue(self.history.faults_against([wrong, *logs[1:]]))
