@@ -216,6 +216,11 @@ impl Flags {
     }
 
     fn tls(&self) -> Result<Option<TlsAcceptor>, String> {
+        if let (Some(clients), Some(peers)) = (&self.client_ca, &self.peer_ca)
+            && read(clients)?.trim() == read(peers)?.trim()
+        {
+            return Err("--client-ca and --peer-ca must differ, or each client could join the cluster".into());
+        }
         match (&self.tls_cert, &self.tls_key) {
             (Some(chain), Some(key)) => tls::acceptor((chain, key), self.client_ca.as_deref()).map(Some),
             (None, None) if self.client_ca.is_none() && self.peer_ca.is_none() => Ok(None),

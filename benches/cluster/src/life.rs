@@ -44,7 +44,7 @@ async fn memory(cluster: &mut Stonelog) -> Result<()> {
     let leader = cluster.leader(0).await?;
     for step in 0..=8_usize {
         if step > 0 {
-            cluster.ask(leader, &format!("fill {STEP} {RECORD_BYTES}")).await?;
+            cluster.ask(leader, &format!("fill {STEP} {RECORD_BYTES} 1000 8")).await?;
         }
         if step == 0 || step.is_power_of_two() {
             let nodes =
@@ -58,23 +58,25 @@ async fn memory(cluster: &mut Stonelog) -> Result<()> {
 /// Stops a follower, appends records, and starts the follower again.
 async fn catch_up(cluster: &mut Stonelog, rounds: usize) -> Result<()> {
     println!(
-        "\n| records that a follower lacked | copied in | scanned in | speed / scan |\n|---|---|---|---|"
+        "\n| records that a follower lacked | copied in | first scan | second scan | speed / second scan |\n|---|---|---|---|---|"
     );
     for _ in 0..rounds {
         let leader = cluster.leader(0).await?;
         let follower = (leader + 1) % 3;
         cluster.kill(follower).await?;
         let before: usize = cluster.ask(leader, "end").await?.parse()?;
-        cluster.ask(leader, &format!("fill {} {RECORD_BYTES}", 4 * STEP)).await?;
+        cluster.ask(leader, &format!("fill {} {RECORD_BYTES} 1000 8", 4 * STEP)).await?;
         let end: usize = cluster.ask(leader, "end").await?.parse()?;
         let begun = Instant::now();
         cluster.restart(follower).await?;
         cluster.ask(follower, &format!("reach {end}")).await?;
         let copied = begun.elapsed().as_secs_f64();
-        let scanned: f64 = cluster.ask(follower, "scan").await?.parse()?;
-        let missing = end - before;
-        let scanned = scanned * missing as f64 / end as f64;
-        println!("| {missing} | {copied:.2} s | {scanned:.2} s | {:.2} |", scanned / copied);
+        let (missing, mut scans) = (end - before, [0.0; 2]);
+        for seconds in &mut scans {
+            *seconds = cluster.ask(follower, "scan").await?.parse::<f64>()? * missing as f64 / end as f64;
+        }
+        let [first, second] = scans;
+        println!("| {missing} | {copied:.2} s | {first:.2} s | {second:.2} s | {:.2} |", second / copied);
     }
     Ok(())
 }

@@ -22,8 +22,11 @@ async fn obey(node: &Arc<Node>, log: &ReplicatedLog) -> Result<()> {
                 let load = Load { writers: writers.parse()?, bytes: bytes.parse()?, time };
                 println!("{}", servers::run(load, vec![Appends(log.clone()); load.writers]).await?);
             }
-            ["fill", records, bytes] => {
-                println!("{}", fill(log, records.parse()?, bytes.parse()?).await?);
+            ["fill", records, bytes, batch, open] => {
+                println!(
+                    "{}",
+                    fill(log, records.parse()?, bytes.parse()?, batch.parse()?, open.parse()?).await?
+                );
             }
             ["end"] => println!("{}", log.latest().await?.end),
             ["reach", end] => println!("{:?}", log.wait_for(end.parse()?).await.is_ok()),
@@ -62,17 +65,17 @@ impl Writer for Appends {
     }
 }
 
-/// Appends many records in batches. Returns the time in seconds.
-async fn fill(log: &ReplicatedLog, records: usize, bytes: usize) -> Result<f64> {
+/// Appends many records in batches, of which `open` are in flight. Returns the time in seconds.
+async fn fill(log: &ReplicatedLog, records: usize, bytes: usize, batch: usize, open: usize) -> Result<f64> {
     let begun = Instant::now();
-    let batch = vec![vec![b'x'; bytes]; 1000];
+    let batch = Arc::new(vec![vec![b'x'; bytes]; batch]);
     let mut appends = tokio::task::JoinSet::new();
     for _ in 0..records.div_ceil(batch.len()) {
-        while appends.len() >= 8 {
+        while appends.len() >= open {
             appends.join_next().await.transpose()?.transpose()?;
         }
         let (log, batch) = (log.clone(), batch.clone());
-        appends.spawn(async move { log.append_batch(batch).await });
+        appends.spawn(async move { log.append_batch(batch.iter()).await });
     }
     while let Some(append) = appends.join_next().await {
         append??;

@@ -49,7 +49,7 @@ pub async fn fetch(broker: &Broker, out: &mut Writer, version: i16, request: Fet
         }
         let has_records = sources.iter().flatten().any(|(_, offset, offsets)| *offset < offsets.end);
         let mut share = match has_records {
-            true => broker.fetched.take(bytes(request.max_bytes)).await,
+            true => broker.fetched.take(FETCH_BYTES).await,
             false => Share::default(),
         };
         let (taken, is_final) = write_topics(out, version, &request, &sources).await;

@@ -7,13 +7,12 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use stonelog_cluster::{Error, ReplicatedLog};
+use stonelog_cluster::{Error, Messages, ReplicatedLog};
 
 use super::{Hangup, Reply};
 use crate::broker::{Broker, Share};
-use crate::protocol::batches::{self, Numbers, Room};
+use crate::protocol::batches::{self, Room};
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::requests::{Header, Produce, Topics};
 
@@ -21,33 +20,37 @@ use crate::protocol::requests::{Header, Produce, Topics};
 const QUICK_BYTES: usize = 2 << 20;
 const MOST_SETBACKS: usize = 4096;
 
-/// For each log, producer and epoch on one connection: the lowest sequence number that has failed,
-/// and whether the log did not know the producer then.
+/// A topic, a partition, a producer and its epoch.
+type Stream = (String, i32, u64, u32);
+
+/// For each [`Stream`] on one connection: the lowest sequence number that is still to be written, and
+/// whether it failed because the log did not know the producer.
 ///
 /// A log forgets producers, and a topic can be created again. Then a producer must be able to go on
 /// with any number. But its first batch may also have failed just now, with the second one behind it.
-/// So a batch *resumes* only when it comes a second time, and no lower one has failed.
+/// So a batch *resumes* only when it comes a second time, and no lower one has come.
 #[derive(Debug, Clone, Default)]
-pub struct Setbacks(Arc<Mutex<SetbackMap>>);
-
-type SetbackMap = HashMap<(String, u64, u32), (u32, bool)>;
+pub struct Setbacks(Arc<Mutex<HashMap<Stream, (u32, bool)>>>);
 
 impl Setbacks {
-    fn all(&self) -> MutexGuard<'_, SetbackMap> {
+    fn all(&self) -> MutexGuard<'_, HashMap<Stream, (u32, bool)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn resumes(&self, log: &str, (producer, epoch, first): Numbers) -> bool {
-        let all = self.all();
-        !all.is_empty() && all.get(&(log.to_string(), producer, epoch)) == Some(&(first, true))
+    /// Notes that a batch has come. Returns whether it resumes.
+    fn arrive(&self, (stream, first): &(Stream, u32)) -> bool {
+        self.all().get_mut(stream).is_some_and(|setback| {
+            *setback = (*setback).min((*first, *first == setback.0));
+            *setback == (*first, true)
+        })
     }
 
     /// Notes the outcome of a batch, and returns what to tell the client.
-    fn note<T>(&self, log: &str, (producer, epoch, first): Numbers, outcome: Result<T, Error>) -> Answer<T> {
-        let (mut all, key) = (self.all(), (log.to_string(), producer, epoch));
-        let is_behind = all.get(&key).is_some_and(|(lowest, _)| *lowest < first);
+    fn note<T>(&self, (stream, first): (Stream, u32), outcome: Result<T, Error>) -> Answer<T> {
+        let mut all = self.all();
+        let is_behind = all.get(&stream).is_some_and(|(lowest, _)| *lowest < first);
         match &outcome {
-            Ok(_) => drop(all.remove(&key)),
+            Ok(_) => drop(all.remove(&stream)),
             // The gap closes when the client repeats the earlier batch. Some clients take
             // OUT_OF_ORDER_SEQUENCE_NUMBER for final.
             Err(Error::OutOfOrder { .. }) if is_behind => {
@@ -62,7 +65,7 @@ impl Setbacks {
                 if all.len() >= MOST_SETBACKS {
                     all.clear();
                 }
-                all.insert(key, (first, matches!(error, Error::UnknownProducer { .. })));
+                all.insert(stream, (first, matches!(error, Error::UnknownProducer { .. })));
             }
         }
         Ok(outcome?)
@@ -92,11 +95,19 @@ pub async fn begin(
     for (name, partitions) in request.topics {
         let mut all = Vec::new();
         for (partition, batch) in partitions {
+            let place = batches::numbers(&batch).ok().flatten();
+            let place =
+                place.map(|(producer, epoch, first)| ((name.clone(), partition, producer, epoch), first));
+            let resumes = place.as_ref().is_some_and(|place| setbacks.arrive(place));
             let log = match &refusal {
                 Some(refusal) => Err(refusal.clone()),
                 None => broker.topics.partition(&name, partition).await,
             };
-            all.push((partition, log.and_then(|log| send(log, setbacks, &batch, &mut room))));
+            let sent = log.and_then(|log| {
+                let messages = decode(&batch, &mut room)?;
+                Ok(send(log, if resumes { messages.resumed() } else { messages }, place, setbacks.clone()))
+            });
+            all.push((partition, sent));
         }
         topics.push((name, all));
     }
@@ -108,22 +119,24 @@ pub async fn begin(
     }
 }
 
-fn send(log: ReplicatedLog, setbacks: &Setbacks, batch: &Bytes, room: &mut Room) -> Answer<Sent> {
-    let (messages, numbers) = match batch.len() > QUICK_BYTES || batches::is_compressed(batch) {
+fn decode(batch: &[u8], room: &mut Room) -> Answer<Messages> {
+    match batch.len() > QUICK_BYTES || batches::is_compressed(batch) {
         true => tokio::task::block_in_place(|| batches::decode(batch, room)),
         false => batches::decode(batch, room),
-    }?;
-    let resumes = numbers.is_some_and(|numbers| setbacks.resumes(log.name(), numbers));
-    let (sent, setbacks) = (log.send(if resumes { messages.resumed() } else { messages }), setbacks.clone());
-    Ok(Box::pin(async move {
-        let offsets = match numbers {
-            Some(numbers) => setbacks.note(log.name(), numbers, sent.await)?,
+    }
+}
+
+fn send(log: ReplicatedLog, messages: Messages, place: Option<(Stream, u32)>, setbacks: Setbacks) -> Sent {
+    let sent = log.send(messages);
+    Box::pin(async move {
+        let offsets = match place {
+            Some(place) => setbacks.note(place, sent.await)?,
             None => sent.await?,
         };
         // The records are safe, so nothing may turn this answer into an error, or delay it.
         let first = futures_util::FutureExt::now_or_never(log.offsets()).and_then(Result::ok);
         Ok((offsets, first.map_or(u64::MAX, |offsets| offsets.start)))
-    }))
+    })
 }
 
 async fn finish(
@@ -172,18 +185,20 @@ mod tests {
     #[test]
     fn a_batch_never_resumes_ahead_of_one_that_failed() {
         let (setbacks, log) = (Setbacks::default(), || "a-0".to_string());
-        let fail = |first, error| code_of(&setbacks.note::<()>("a-0", (1, 0, first), Err(error)));
+        let at = |first| (("a".to_string(), 0, 1, 0), first);
+        let fail = |first, error| code_of(&setbacks.note::<()>(at(first), Err(error)));
+        let arrive = |first| setbacks.arrive(&at(first));
         fail(0, Error::NoSpace { log: log() });
         fail(5, Error::UnknownProducer { log: log() });
-        assert!(!setbacks.resumes("a-0", (1, 0, 5)));
+        assert!(!arrive(5));
         assert_eq!(fail(9, Error::OutOfOrder { log: log() }), codes::NOT_ENOUGH_REPLICAS);
 
-        assert_eq!(setbacks.note("a-0", (1, 0, 0), Ok(())), Ok(()));
+        assert_eq!(setbacks.note(at(0), Ok(())), Ok(()));
         assert_eq!(fail(9, Error::OutOfOrder { log: log() }), codes::OUT_OF_ORDER_SEQUENCE_NUMBER);
-        assert_eq!(
-            [5, 9].map(|first| fail(first, Error::UnknownProducer { log: log() })),
-            [codes::NOT_ENOUGH_REPLICAS; 2]
-        );
-        assert_eq!([5, 9].map(|first| setbacks.resumes("a-0", (1, 0, first))), [true, false]);
+        for first in [5, 9] {
+            assert_eq!(fail(first, Error::UnknownProducer { log: log() }), codes::NOT_ENOUGH_REPLICAS);
+        }
+        // The batch 2 had gone to another node.
+        assert_eq!([5, 9, 5, 2, 5].map(arrive), [true, false, true, false, false]);
     }
 }

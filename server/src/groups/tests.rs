@@ -42,7 +42,13 @@ impl Scene {
         let claim = Claim { member: if is_new { String::new() } else { id.to_string() }, ..claim(id, -1) };
         let protocols = vec![("range".to_string(), [b"\0\0\0\0\0\x01\0\x01", topic.as_bytes()].concat())];
         let instance = claim.instance.clone();
-        let profile = Profile { instance, protocols, session_millis: 10_000, rebalance_millis: 30_000, ..Profile::default() };
+        let profile = Profile {
+            instance,
+            protocols,
+            session_millis: 10_000,
+            rebalance_millis: 30_000,
+            ..Profile::default()
+        };
         let (answer, joined) = oneshot::channel();
         let join = Join { claim, kind: "consumer".to_string(), ..Join::default() };
         self.group.join(&join, profile, id.to_string(), answer, self.now);
@@ -137,12 +143,16 @@ fn a_static_member_restarts_without_a_rebalance_and_locks_its_old_self_out() {
 /// Stored bytes must stay readable. Never change them.
 #[test]
 fn a_new_coordinator_continues_a_stored_group() {
-    let stored = b"\x01\0\0\0\x01\0\0\0\0\0\0\0\0\0\x08consumer\0\x05range\0\x02s1\0\0\0\x01\0\x02s1\0\x01s\0\0\0\0\
+    let stored =
+        b"\x01\0\0\0\x01\0\0\0\0\0\0\0\0\0\x08consumer\0\x05range\0\x02s1\0\0\0\x01\0\x02s1\0\x01s\0\0\0\0\
                    \0\0\x27\x10\0\0\x75\x30\0\0\0\x01\0\x05range\0\0\0\x09\0\0\0\0\0\x01\0\x01a\0\0\0\x02s1";
     let mut scene = Scene::stable(&["s1"]);
     assert_eq!(encode_group(&scene.group), stored);
     scene.group = decode_group(stored, scene.now).unwrap();
-    assert_eq!((scene.heartbeat("s1", 1), scene.sync("s1", 1).try_recv()), (codes::NONE, Ok(Ok(b"s1".to_vec()))));
+    assert_eq!(
+        (scene.heartbeat("s1", 1), scene.sync("s1", 1).try_recv()),
+        (codes::NONE, Ok(Ok(b"s1".to_vec())))
+    );
 
     let stored = b"\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\x01m";
     let committed = Committed { topic: 1, offset: 2, millis: 3, metadata: "m".to_string() };

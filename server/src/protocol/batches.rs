@@ -14,6 +14,7 @@ const MAGIC: i8 = 2;
 const LENGTH_AT: usize = 8;
 const CHECKSUM_AT: usize = 17;
 const ATTRIBUTES_AT: usize = 21;
+const NUMBERS_AT: usize = 43;
 const CODEC: i16 = 0b111;
 /// The attributes of a transactional batch, and of a control batch.
 const TRANSACTIONAL: i16 = 0b11_0000;
@@ -53,8 +54,18 @@ pub fn is_compressed(batch: &[u8]) -> bool {
     Reader::new(batch.get(ATTRIBUTES_AT..).unwrap_or_default()).i16().is_ok_and(|bits| bits & CODEC != 0)
 }
 
+/// Reads the numbers of a batch, without checking the batch.
+pub fn numbers(batch: &[u8]) -> Decoded<Option<Numbers>> {
+    let mut input = Reader::new(batch.get(NUMBERS_AT..).unwrap_or_default());
+    match (u64::try_from(input.i64()?), u32::try_from(input.i16()?), u32::try_from(input.i32()?)) {
+        (Ok(producer), Ok(epoch), Ok(sequence)) => Ok(Some((producer, epoch, sequence))),
+        (Err(_), ..) => Ok(None),
+        _ => Err(Malformed("it has a producer id, but no epoch or no sequence number")),
+    }
+}
+
 /// Decodes the one batch that a request has for a partition.
-pub fn decode(batch: &[u8], room: &mut Room) -> Answer<(Messages, Option<Numbers>)> {
+pub fn decode(batch: &[u8], room: &mut Room) -> Answer<Messages> {
     let mut input = Reader::new(batch);
     let (_offset, length, _leader_epoch) = (input.i64()?, input.i32()?, input.i32()?);
     if input.i8()? != MAGIC {
@@ -71,19 +82,14 @@ pub fn decode(batch: &[u8], room: &mut Room) -> Answer<(Messages, Option<Numbers
     }
     let (attributes, last_delta, first_time, _last_time) =
         (input.i16()?, input.i32()?, input.i64()?, input.i64()?);
-    let (producer, epoch, sequence, count) = (input.i64()?, input.i16()?, input.i32()?, input.i32()?);
+    let (_numbers, count) = (input.take(14)?, input.i32()?);
     if attributes & TRANSACTIONAL != 0 {
         return Err(Refusal::no_transactions());
     }
     if count < 1 || last_delta != count - 1 {
         return Err(Malformed("its number of records is wrong").into());
     }
-    let numbers = match (u64::try_from(producer), u32::try_from(epoch), u32::try_from(sequence)) {
-        (Ok(producer), Ok(epoch), Ok(sequence)) => Some((producer, epoch, sequence)),
-
-        (Err(_), ..) => None,
-        _ => return Err(Malformed("it has a producer id, but no epoch or no sequence number").into()),
-    };
+    let numbers = numbers(batch)?;
     let mut messages = match attributes & CODEC {
         0 => records(input.rest(), count, first_time, room)?,
         codec => {
@@ -93,7 +99,7 @@ pub fn decode(batch: &[u8], room: &mut Room) -> Answer<(Messages, Option<Numbers
     if let Some((producer, epoch, sequence)) = numbers {
         messages = messages.numbered(producer, epoch, sequence);
     }
-    Ok((messages, numbers))
+    Ok(messages)
 }
 
 fn records(bytes: &[u8], count: i32, first_time: i64, room: &mut Room) -> Answer<Messages> {

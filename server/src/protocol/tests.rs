@@ -40,7 +40,13 @@ fn compressed(value: &[u8]) -> [Vec<u8>; 5] {
     let mut framed = Writer::default();
     framed.raw(b"\x82SNAPPY\0").i32(1).i32(1).bytes(&snappy(&record[..9])).bytes(&snappy(&record[9..]));
     let zstd = zstd::encode_all(&record[..], 1).unwrap();
-    let all = [(1, gzip.finish().unwrap()), (2, snappy(&record)), (2, framed.0), (3, lz4.finish().unwrap()), (4, zstd)];
+    let all = [
+        (1, gzip.finish().unwrap()),
+        (2, snappy(&record)),
+        (2, framed.0),
+        (3, lz4.finish().unwrap()),
+        (4, zstd),
+    ];
     all.map(|(codec, bytes)| batch(codec, 1, &bytes))
 }
 
@@ -51,10 +57,10 @@ fn code(batch: &[u8]) -> Code {
 #[test]
 fn every_compression_gives_the_same_records() {
     let plain = batches::decode(&batch(0, 1, &record(b"paid")), &mut Room::new()).unwrap();
-    assert_eq!(plain.1, Some((7, 0, 3)));
     for batch in compressed(b"paid") {
-        let messages = batches::decode(&batch, &mut Room::new()).unwrap().0;
-        assert_eq!(format!("{messages:?}"), format!("{:?}", plain.0.clone().compressed()));
+        let messages = batches::decode(&batch, &mut Room::new()).unwrap();
+        assert_eq!(batches::numbers(&batch), Ok(Some((7, 0, 3))));
+        assert_eq!(format!("{messages:?}"), format!("{:?}", plain.clone().compressed()));
     }
 }
 
@@ -109,7 +115,7 @@ fn a_request_cannot_have_more_elements_than_the_limit() {
     assert_eq!([REQUEST_ITEMS, REQUEST_ITEMS + 1].map(metadata), [true, false]);
 }
 
-/// `tests/fuzz` searches longer, and with coverage.
+/// `server/fuzz` searches longer, and with coverage.
 #[test]
 fn no_input_makes_a_decoder_panic() {
     let mut state = 1_u64;
@@ -136,7 +142,8 @@ fn no_input_makes_a_decoder_panic() {
                 // Mostly zeros, so that many lengths and counts are possible.
                 let mut out = Writer::default();
                 out.i16(api.0).i16(version).i32(0).string("");
-                let bytes = (0..random(200)).map(|_| [1, 2, 0x7f, 0xff].get(random(40)).copied().unwrap_or(0));
+                let bytes =
+                    (0..random(200)).map(|_| [1, 2, 0x7f, 0xff].get(random(40)).copied().unwrap_or(0));
                 out.0.extend(bytes.collect::<Vec<u8>>());
                 decoded += usize::from(decode(&Bytes::from(out.0)).is_ok());
             }

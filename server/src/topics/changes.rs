@@ -7,7 +7,7 @@
 use futures_util::future::try_join_all;
 use stonelog_cluster::{Change, Error};
 
-use super::topic::{Kept, Phase, Topic, check_name, is_partition, log_prefix};
+use super::topic::{Kept, Phase, Topic, check_name, log_prefix, partition_of};
 use super::{Topics, key, unknown};
 use crate::limits::PARTITIONS;
 use crate::protocol::codes::{
@@ -118,12 +118,12 @@ impl Topics {
                             && topic.wanted > topic.partitions =>
                     {
                         outcome = Err(refusal);
-                        let phase = if topic.partitions == 0 { Phase::Abandoned } else { Phase::Changing };
+                        let phase = if topic.partitions == 0 { Phase::Deleting } else { Phase::Changing };
                         Some(Topic { phase, wanted: topic.partitions, ..topic })
                     }
                     Err(refusal) => return Err(refusal),
                 },
-                Phase::Deleting | Phase::Abandoned => self.remove_logs(name, &topic).await.map(|()| None)?,
+                Phase::Deleting => self.remove_logs(name, &topic).await.map(|()| None)?,
             };
             self.swap(name, Some(topic), next).await?;
         }
@@ -152,7 +152,7 @@ impl Topics {
 
     async fn remove_logs(&self, name: &str, topic: &Topic) -> Answer<()> {
         let (mut names, prefix) = (self.node.logs().await?, log_prefix(name));
-        names.retain(|log| is_partition(log, &prefix));
+        names.retain(|log| partition_of(log, &prefix).is_some());
         for some in names.chunks(AT_A_TIME) {
             try_join_all(some.iter().map(|log| self.remove_log(log, name, topic)).collect::<Vec<_>>())
                 .await?;
@@ -161,12 +161,13 @@ impl Topics {
     }
 
     async fn remove_log(&self, log: &str, name: &str, topic: &Topic) -> Answer<()> {
+        let is_partition = partition_of(log, &log_prefix(name)) < Some(topic.partitions);
         let log = match self.node.existing_log(log).await {
             Err(Error::NoSuchLog { .. }) => return Ok(()),
             log => log?,
         };
-        // A program may have filled a log of this name before anybody asked for the topic.
-        if topic.phase == Phase::Abandoned && !matches!(log.latest().await, Ok(offsets) if offsets.end == 0) {
+        // A failed change leaves empty logs behind. A log with records belongs to some program.
+        if !is_partition && !matches!(log.latest().await, Ok(offsets) if offsets.end == 0) {
             return Ok(());
         }
         if self.current(name).await?.as_ref() == Some(topic) {

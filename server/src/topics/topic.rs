@@ -26,11 +26,9 @@ pub enum Phase {
     /// The logs do not match `wanted` or `kept` yet.
     Changing,
     Deleting,
-    /// The topic could not be created. Only its empty logs are deleted.
-    Abandoned,
 }
 
-const PHASES: [Phase; 4] = [Phase::Settled, Phase::Changing, Phase::Deleting, Phase::Abandoned];
+const PHASES: [Phase; 3] = [Phase::Settled, Phase::Changing, Phase::Deleting];
 
 /// The retention limits of each partition. -1 means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +50,7 @@ pub struct Topic {
 
 impl Topic {
     pub fn is_going(&self) -> bool {
-        matches!(self.phase, Phase::Deleting | Phase::Abandoned)
+        self.phase == Phase::Deleting
     }
 
     pub fn has(&self, partition: i32) -> bool {
@@ -133,10 +131,10 @@ pub fn log_prefix(topic: &str) -> String {
     format!("{HASHED}{topic:.50}.{hash}-")
 }
 
-/// Whether `log` is a partition of the topic with this prefix.
-pub fn is_partition(log: &str, prefix: &str) -> bool {
-    let number = log.strip_prefix(prefix).and_then(|number| number.parse::<u32>().ok());
-    number.is_some_and(|number| number < crate::limits::PARTITIONS && log == format!("{prefix}{number}"))
+/// The partition that `log` would be of the topic with this prefix.
+pub fn partition_of(log: &str, prefix: &str) -> Option<u32> {
+    let number = log.strip_prefix(prefix)?.parse().ok();
+    number.filter(|number| *number < crate::limits::PARTITIONS && log == format!("{prefix}{number}"))
 }
 
 #[cfg(test)]
@@ -158,8 +156,8 @@ mod tests {
             prefixes.iter().filter(|it| it.starts_with(HASHED) && it.len() <= 96).count(),
             names.len()
         );
-        let found = ["a-1", "a-1-0", "a-01", "a-+1", "a-2024", "a-"].map(|log| is_partition(log, "a-"));
-        assert_eq!(found, [true, false, false, false, false, false]);
+        let found = ["a-1", "a-1-0", "a-01", "a-+1", "a-2024", "a-"].map(|log| partition_of(log, "a-"));
+        assert_eq!(found, [Some(1), None, None, None, None, None]);
     }
 
     #[test]

@@ -11,7 +11,8 @@ const API_VERSIONS: i16 = 18;
 
 /// Runs a command that must fail. Returns its message.
 fn refusal(home: &Path, arguments: &str) -> String {
-    let output = stonelogd().args(arguments.split(' ')).current_dir(home).stdin(Stdio::null()).output().unwrap();
+    let output =
+        stonelogd().args(arguments.split(' ')).current_dir(home).stdin(Stdio::null()).output().unwrap();
     assert!(!output.status.success(), "{arguments}");
     String::from_utf8(output.stderr).unwrap()
 }
@@ -30,6 +31,7 @@ fn wrong_settings_get_an_error_that_names_the_cause() {
         ("--data .", "is not the data directory"),
         ("--tls-cert good.toml", "both"),
         ("--tls-cert good.toml --tls-key typo.toml", "good.toml has no certificate"),
+        ("--client-ca good.toml --peer-ca good.toml", "must differ"),
         ("--users good.toml", "line 1 of good.toml"),
         ("--config typo.toml", "unknown field `lissen`"),
         ("--config good.toml", "--partitions is 0"),
@@ -48,7 +50,11 @@ fn wrong_settings_get_an_error_that_names_the_cause() {
 #[test]
 fn a_request_beyond_the_limits_ends_only_its_own_connection() {
     let server = Server::alone(&["--max-connections", "3"]);
-    let connect = || until("there is room", || Some(Raw::to(&server)).and_then(|mut raw| raw.call(API_VERSIONS, 0, &[]).map(|_| raw)));
+    let connect = || {
+        until("there is room", || {
+            Some(Raw::to(&server)).and_then(|mut raw| raw.call(API_VERSIONS, 0, &[]).map(|_| raw))
+        })
+    };
     let mut good = connect();
     assert_eq!(good.call(API_VERSIONS, 3, &[0]).unwrap()[..2], [0, 35]);
     let huge_count = sized(b"\0\x03\0\x01\0\0\0\0\0\0\x7f\xff\xff\xff");
@@ -66,7 +72,8 @@ fn a_request_beyond_the_limits_ends_only_its_own_connection() {
 fn a_stranger_gets_few_bytes_little_time_and_no_data() {
     let home = tempfile::tempdir().unwrap();
     let users = home.path().join("users");
-    let mut adding = stonelogd().args(["add-user", "anna", "--users"]).arg(&users).stdin(Stdio::piped()).spawn().unwrap();
+    let mut adding =
+        stonelogd().args(["add-user", "anna", "--users"]).arg(&users).stdin(Stdio::piped()).spawn().unwrap();
     adding.stdin.take().unwrap().write_all(b"open sesame\r\n").unwrap();
     assert!(adding.wait().unwrap().success());
     assert!(!std::fs::read_to_string(&users).unwrap().contains("sesame"));

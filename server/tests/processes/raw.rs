@@ -42,7 +42,11 @@ impl Raw {
     pub fn receive(&mut self) -> Option<Vec<u8>> {
         let mut head = [0; 8];
         if let Err(error) = self.0.read_exact(&mut head) {
-            assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "the server neither answers nor hangs up");
+            assert_ne!(
+                error.kind(),
+                std::io::ErrorKind::WouldBlock,
+                "the server neither answers nor hangs up"
+            );
             return None;
         }
         let mut answer = vec![0; u32::from_be_bytes(*head.first_chunk().unwrap()) as usize - 4];
@@ -57,10 +61,15 @@ impl Raw {
     /// Sends one record of producer 7, with this sequence number.
     pub fn send_batch(&mut self, topic: &str, acks: i16, sequence: i32) {
         let numbers = [&7_i64.to_be_bytes()[..], &[0, 0], &sequence.to_be_bytes()].concat();
-        let covered = [&[0; 22][..], &numbers, &[0, 0, 0, 1], &[14, 0, 0, 0, 1, 2, sequence as u8, 0]].concat();
+        let covered =
+            [&[0; 22][..], &numbers, &[0, 0, 0, 1], &[14, 0, 0, 0, 1, 2, sequence as u8, 0]].concat();
         let batch = [&[0, 0, 0, 0, 2][..], &crc32c::crc32c(&covered).to_be_bytes(), &covered].concat();
         let batch = sized(&[&[0; 8][..], &sized(&batch)].concat());
-        self.send(0, 3, &[&[0xff, 0xff][..], &acks.to_be_bytes(), &[0; 4], &partition(topic, &batch)].concat());
+        self.send(
+            0,
+            3,
+            &[&[0xff, 0xff][..], &acks.to_be_bytes(), &[0; 4], &partition(topic, &batch)].concat(),
+        );
     }
 
     /// The code and the offset.

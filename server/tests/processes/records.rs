@@ -34,7 +34,9 @@ fn record(number: i64) -> Record {
 async fn a_program_that_embeds_the_library_sees_what_clients_have_written() {
     let mut servers = Server::cluster(1, &[]);
     let orders = create(&connect(&servers).await, "orders").await;
-    for (first, compression) in [(0, Compression::NoCompression), (10, Compression::Gzip), (20, Compression::Snappy)] {
+    for (first, compression) in
+        [(0, Compression::NoCompression), (10, Compression::Gzip), (20, Compression::Snappy)]
+    {
         let offsets = orders.produce((first..first + 10).map(record).collect(), compression).await.unwrap();
         assert_eq!(offsets[0], first);
     }
@@ -51,22 +53,29 @@ async fn a_program_that_embeds_the_library_sees_what_clients_have_written() {
     for number in 0..30 {
         let (seen, sent) = (log.read_latest(number as u64).await.unwrap(), record(number));
         assert_eq!((seen.key(), seen.value()), (sent.key.as_deref(), sent.value.as_deref()));
-        assert!(seen.headers().eq(sent.headers.iter().map(|(name, value)| (name.as_bytes(), Some(&value[..])))));
+        assert!(
+            seen.headers().eq(sent.headers.iter().map(|(name, value)| (name.as_bytes(), Some(&value[..]))))
+        );
         assert_eq!(seen.timestamp(), Some(1000 - number));
     }
     assert_eq!(log.append(b"from Rust").await.unwrap(), 30);
+    node.log("orders-7").await.unwrap().append(b"not of the topic").await.unwrap();
     node.shutdown().await.unwrap();
 
     servers[0].start();
     let fetched = orders.fetch_records(30, 1..1000, 60_000).await.unwrap().0;
     assert_eq!(fetched[0].record.value.as_deref(), Some(&b"from Rust"[..]));
+    connect(&servers).await.controller_client().unwrap().delete_topic("orders", 60_000).await.unwrap();
+    let status = servers[0].http("GET /status", "").unwrap();
+    assert!(status.contains("orders-7") && !status.contains("orders-0"), "{status}");
 }
 
 #[tokio::test]
 async fn a_fetch_waits_for_a_record_and_knows_the_ends_of_its_partition() {
     let servers = Server::cluster(1, &[]);
     let orders = create(&connect(&servers).await, "orders").await;
-    let other = connect(&servers).await.partition_client("orders", 0, UnknownTopicHandling::Retry).await.unwrap();
+    let other =
+        connect(&servers).await.partition_client("orders", 0, UnknownTopicHandling::Retry).await.unwrap();
     let late = async {
         tokio::time::sleep(Duration::from_millis(300)).await;
         other.produce((0..4).map(record).collect(), Compression::NoCompression).await.unwrap();
@@ -78,7 +87,10 @@ async fn a_fetch_waits_for_a_record_and_knows_the_ends_of_its_partition() {
     assert_eq!(orders.get_offset(OffsetAt::Earliest).await.unwrap(), 2);
     for offset in [1, 5, -1] {
         let refused = orders.fetch_records(offset, 1..1000, 0).await.unwrap_err();
-        assert!(matches!(refused, Error::ServerError { protocol_error: ProtocolError::OffsetOutOfRange, .. }));
+        assert!(matches!(
+            refused,
+            Error::ServerError { protocol_error: ProtocolError::OffsetOutOfRange, .. }
+        ));
     }
 }
 
@@ -111,7 +123,10 @@ async fn batches_without_acks_arrive_although_the_producer_leaves_at_once() {
     drop(raw);
     assert_eq!(orders.fetch_records(0, 1..1000, 60_000).await.unwrap().0[0].offset, 0);
     let mut raw = Raw::to(&servers[0]);
-    assert_eq!(until("all batches are there", || Some(raw.produce("orders", 100)).filter(|it| it.0 == 0)), (0, 100));
+    assert_eq!(
+        until("all batches are there", || Some(raw.produce("orders", 100)).filter(|it| it.0 == 0)),
+        (0, 100)
+    );
 }
 
 #[tokio::test]
@@ -123,13 +138,24 @@ async fn a_new_leader_knows_the_last_batches_and_a_new_coordinator_the_offsets()
         let produce_all = |raw: &mut Raw| {
             sequences.clone().for_each(|sequence| raw.send_batch("orders", -1, sequence));
             let answers: Vec<_> = sequences.clone().map(|_| raw.produced("orders")).collect();
-            answers.iter().all(|it| it.0 == 0).then(|| answers.into_iter().map(|it| it.1 as i32).collect::<Vec<_>>())
+            answers
+                .iter()
+                .all(|it| it.0 == 0)
+                .then(|| answers.into_iter().map(|it| it.1 as i32).collect::<Vec<_>>())
         };
         let (leader, offsets) = on_any(&servers, produce_all);
-        let (coordinator, ()) = on_any(&servers, |raw| (raw.commit("orders", round.into()) == 0).then_some(()));
+        let (coordinator, ()) =
+            on_any(&servers, |raw| (raw.commit("orders", round.into()) == 0).then_some(()));
         let victim = if round == 1 { coordinator } else { leader };
-        if round == 2 { servers[victim].terminate() } else { servers[victim].kill() }
-        assert_eq!([on_any(&servers, produce_all).1, offsets], [sequences.clone().collect::<Vec<_>>(), sequences.collect()]);
+        if round == 2 {
+            servers[victim].terminate()
+        } else {
+            servers[victim].kill()
+        }
+        assert_eq!(
+            [on_any(&servers, produce_all).1, offsets],
+            [sequences.clone().collect::<Vec<_>>(), sequences.collect()]
+        );
         assert_eq!(on_any(&servers, |raw| raw.committed("orders")).1, round.into());
         servers[victim].start();
         servers[victim].wait();

@@ -39,7 +39,8 @@ impl Server {
         let (clients, peers) = (addresses(count), addresses(count));
         let server = |index: usize| {
             let (id, all) = ((index + 1).to_string(), peers.join(","));
-            let flags = ["--id", &id, "--listen", &clients[index], "--peer-listen", &peers[index], "--peers", &all];
+            let flags =
+                ["--id", &id, "--listen", &clients[index], "--peer-listen", &peers[index], "--peers", &all];
             let flags = flags.iter().chain(more).map(|flag| flag.to_string()).collect();
             Server { address: clients[index].clone(), home: tempfile::tempdir().unwrap(), flags, child: None }
         };
