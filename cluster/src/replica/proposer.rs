@@ -144,6 +144,10 @@ impl Proposer {
     async fn lease_renewed(&self) {
         let is_fresh = |heard| openraft::Instant::elapsed(&heard) < self.election;
         let mut metrics = self.raft.metrics();
+        // The only voter needs no lease, and nobody would ever renew it.
+        if metrics.borrow_watched().membership_config.voter_ids().all(|voter| voter == self.peers.raft()) {
+            return;
+        }
         while self.raft.as_leader().is_ok_and(|leader| !leader.last_quorum_acked().is_some_and(is_fresh)) {
             if metrics.changed().await.is_err() {
                 return;

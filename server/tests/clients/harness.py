@@ -65,7 +65,9 @@ class Node:
         own = ["--id", str(self.id), "--data", self.data]
         own += ["--listen", self.address, "--peer-listen", self.peer]
         with open(self.output, "a") as output:
-            self.process = subprocess.Popen([STONELOGD, *command, *own, *self.flags], stdout=output, stderr=output)
+            self.process = subprocess.Popen(
+                [STONELOGD, *command, *own, *self.flags], stdout=output, stderr=output
+            )
 
     def get(self, path):
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))

@@ -85,7 +85,9 @@ class History:
         faults += [f"consumed, but not in the log: {it}" for it in self.consumed if at(*it[:2]) != [it[2]]]
         seen = {(partition, offset) for partition, offset, _ in self.consumed}
         for partition, log in enumerate(logs):
-            faults += [f"never consumed: {partition} {it}" for it in range(len(log)) if (partition, it) not in seen]
+            faults += [
+                f"never consumed: {partition} {it}" for it in range(len(log)) if (partition, it) not in seen
+            ]
             last = {}
             for producer, number in (map(int, value.split()[:2]) for value in log):
                 if number <= last.get(producer, -1):
@@ -117,7 +119,9 @@ class Chaos(Case):
         history, expected = self.history, {}
 
         def assigned(_, partitions):
-            expected.update({it.partition: range(history.committed[it.partition], 2**62) for it in partitions})
+            expected.update(
+                {it.partition: range(history.committed[it.partition], 2**62) for it in partitions}
+            )
 
         options = {"auto.offset.reset": "error", "enable.auto.commit": False, "check.crcs": True}
         options |= {"session.timeout.ms": 4000, "heartbeat.interval.ms": 500, "socket.timeout.ms": 3000}
@@ -132,7 +136,9 @@ class Chaos(Case):
                     continue
                 partition, offset = it.partition(), it.offset()
                 if offset not in expected[partition] or offset > history.reached[partition]:
-                    history.wrong.append(f"a consumer jumped to {partition} {offset}, not {expected[partition]}")
+                    history.wrong.append(
+                        f"a consumer jumped to {partition} {offset}, not {expected[partition]}"
+                    )
                 expected[partition], done[partition] = range(offset + 1, offset + 2), offset + 1
                 history.consumed.append((partition, offset, it.value()))
                 history.rise(history.reached, partition, offset + 1)
@@ -142,7 +148,9 @@ class Chaos(Case):
 
     def commit(self, consumer, offsets):
         try:
-            for it in consumer.commit(offsets=[TopicPartition(TOPIC, *it) for it in offsets.items()], asynchronous=False):
+            for it in consumer.commit(
+                offsets=[TopicPartition(TOPIC, *it) for it in offsets.items()], asynchronous=False
+            ):
                 if not it.error:
                     self.history.rise(self.history.committed, it.partition, it.offset)
         except KafkaException:
@@ -167,7 +175,11 @@ class Chaos(Case):
 
     def damage(self, node, dice):
         log = dice.choice(sorted(glob.glob(f"{node.data}/logs/*")))
-        stores = [path for path in sorted(glob.glob(f"{log}/*.store")) if open(path, "rb").read(1040)[1024:].strip(b"\0")]
+        stores = [
+            path
+            for path in sorted(glob.glob(f"{log}/*.store"))
+            if open(path, "rb").read(1040)[1024:].strip(b"\0")
+        ]
         kind = dice.choice(["flip", "cut", "remove"] if stores else ["remove"])
         if kind == "remove":
             return shutil.rmtree(log)
@@ -179,7 +191,11 @@ class Chaos(Case):
     def fault(self, kind, dice):
         node, pause = dice.choice(self.cluster.nodes), dice.uniform(0.2, 5)
         if kind == "pause":
-            node.process.send_signal(signal.SIGSTOP), time.sleep(pause), node.process.send_signal(signal.SIGCONT)
+            (
+                node.process.send_signal(signal.SIGSTOP),
+                time.sleep(pause),
+                node.process.send_signal(signal.SIGCONT),
+            )
         elif kind == "partition":
             self.cut.add(node.id), time.sleep(pause), self.cut.clear()
         else:
@@ -194,14 +210,22 @@ class Chaos(Case):
         # Data that two nodes lose at the same time is gone.
         for each in self.cluster.nodes:
             each.wait()
-            until(f"node {each.id} is whole", lambda: (it := each.get("/status")) and "to heal" not in it and "no leader" not in it)
+            until(
+                f"node {each.id} is whole",
+                lambda: (it := each.get("/status")) and "to heal" not in it and "no leader" not in it,
+            )
 
     def test_chaos(self):
         seed = int(os.environ.get("CHAOS_SEED") or random.randrange(10**6))
         dice, self.cut, self.history = random.Random(seed), set(), History()
         relays = [Relay(self.cluster.add("--segment-bytes", "1000000"), self.cut) for _ in range(3)]
         for relay in relays:
-            relay.node.flags += ["--peer-advertise", relay.address, "--peers", ",".join(it.address for it in relays)]
+            relay.node.flags += [
+                "--peer-advertise",
+                relay.address,
+                "--peers",
+                ",".join(it.address for it in relays),
+            ]
             relay.node.start()
         self.cluster.create(TOPIC, PARTITIONS)
         starter = self.cluster.consumer("chaos")
@@ -225,7 +249,9 @@ class Chaos(Case):
             until("the group has read everything", lambda: self.history.reached == list(map(len, logs)))
         finally:
             self.stop_producing.set(), self.stop_consuming.set()
-            print(f"seed {seed}, {dict(faults)}, {len(self.history.acknowledged)} records", end=" ", flush=True)
+            print(
+                f"seed {seed}, {dict(faults)}, {len(self.history.acknowledged)} records", end=" ", flush=True
+            )
         [it.join() for it in consumers]
         self.assertEqual(self.history.faults_against(logs)[:10], [])
         self.assertEqual(len(self.history.acknowledged), sum(map(len, logs)))

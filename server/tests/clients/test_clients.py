@@ -9,8 +9,16 @@ import aiokafka
 import kafka
 from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import (
-    AclBindingFilter, AclOperation, AclPermissionType, AlterConfigOpType, ConfigEntry, ConfigResource,
-    NewPartitions, NewTopic, ResourcePatternType, ResourceType,
+    AclBindingFilter,
+    AclOperation,
+    AclPermissionType,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    NewPartitions,
+    NewTopic,
+    ResourcePatternType,
+    ResourceType,
 )
 
 from harness import PATIENCE, Cluster, refusal, run, until
@@ -52,17 +60,23 @@ class Clients:
     def test_librdkafka_administers_topics_and_groups(self):
         admin, topic = self.cluster.admin(), ConfigResource("topic", "managed")
         one = lambda futures: next(iter(futures.values()))
-        configs = lambda: {name: it.value for name, it in one(admin.describe_configs([topic])).result().items()}
+        configs = lambda: {
+            name: it.value for name, it in one(admin.describe_configs([topic])).result().items()
+        }
         self.cluster.create("managed", 2, **{"retention.bytes": "1000000"})
         self.assertIsNone(refusal(one(admin.create_partitions([NewPartitions("managed", 3)]))))
         self.assertEqual(self.cluster.produce("managed", [b"a", b"b", b"c"], partition=2), [None] * 3)
-        self.assertEqual(one(admin.delete_records([TopicPartition("managed", 2, 1)])).result().low_watermark, 1)
+        self.assertEqual(
+            one(admin.delete_records([TopicPartition("managed", 2, 1)])).result().low_watermark, 1
+        )
         self.assertEqual(self.cluster.values("managed", 2), [b"b", b"c"])
 
         offsets = [ConsumerGroupTopicPartitions("audit", [TopicPartition("managed", 2, 2, "note")])]
         one(admin.alter_consumer_group_offsets(offsets)).result()
         listed = one(admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions("audit")])).result()
-        self.assertEqual([(it.partition, it.offset, it.metadata) for it in listed.topic_partitions], [(2, 2, "note")])
+        self.assertEqual(
+            [(it.partition, it.offset, it.metadata) for it in listed.topic_partitions], [(2, 2, "note")]
+        )
         self.assertIn("audit", [group.group_id for group in admin.list_consumer_groups().result().valid])
         deleted = [refusal(one(admin.delete_consumer_groups(["audit"]))) for _ in range(2)]
         self.assertEqual(deleted, [None, "GROUP_ID_NOT_FOUND"])
@@ -90,7 +104,13 @@ class Clients:
         self.assertIsNone(refusal(admin.create_topics([NewTopic("trial", 1)], validate_only=True)["trial"]))
         self.assertFalse({"compacted", "wide", "safe", "trial"} & set(admin.list_topics().topics))
         everything = AclBindingFilter(
-            ResourceType.ANY, None, ResourcePatternType.ANY, None, None, AclOperation.ANY, AclPermissionType.ANY
+            ResourceType.ANY,
+            None,
+            ResourcePatternType.ANY,
+            None,
+            None,
+            AclOperation.ANY,
+            AclPermissionType.ANY,
         )
         self.assertEqual(refusal(admin.describe_acls(everything)), "_UNSUPPORTED_FEATURE")
         with self.assertRaisesRegex(KafkaException, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"):
@@ -128,7 +148,9 @@ class Clients:
         revoked = []
 
         def member(name):
-            consumer = self.cluster.consumer("static", {"group.instance.id": name, "heartbeat.interval.ms": 200})
+            consumer = self.cluster.consumer(
+                "static", {"group.instance.id": name, "heartbeat.interval.ms": 200}
+            )
             consumer.subscribe(["static"], on_revoke=lambda *_: revoked.append(name))
             return consumer
 
@@ -153,7 +175,11 @@ class Clients:
             producer.close()
         for offsets in [range(3), range(3, 5)]:
             consumer = kafka.KafkaConsumer(
-                "python", **servers, group_id="python", auto_offset_reset="earliest", consumer_timeout_ms=PATIENCE * 1000
+                "python",
+                **servers,
+                group_id="python",
+                auto_offset_reset="earliest",
+                consumer_timeout_ms=PATIENCE * 1000,
             )
             read = [(it.offset, it.key, it.value, it.headers) for _, it in zip(offsets, consumer)]
             self.assertEqual(read, [(offset, b"k", TEXT, [("a", b"1")]) for offset in offsets])
@@ -170,7 +196,9 @@ class Clients:
                 options = {"compression_type": codec, "enable_idempotence": codec is not None}
                 async with aiokafka.AIOKafkaProducer(**servers, **options) as producer:
                     await producer.send_and_wait("aio", TEXT)
-            async with aiokafka.AIOKafkaConsumer("aio", **servers, group_id="aio", auto_offset_reset="earliest") as it:
+            async with aiokafka.AIOKafkaConsumer(
+                "aio", **servers, group_id="aio", auto_offset_reset="earliest"
+            ) as it:
                 read = [(await it.getone()).value for _ in range(5)]
                 await it.commit()
                 return read, await it.committed(aiokafka.TopicPartition("aio", 0))

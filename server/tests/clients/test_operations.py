@@ -18,9 +18,22 @@ class Security(Case):
     def certificate(self, name, authority=None):
         path = f"{self.cluster.home}/{name}"
         signed = ["-CA", f"{authority}.pem", "-CAkey", f"{authority}.key"] if authority else []
-        signed += ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"] * bool(authority)
+        signed += ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"] * bool(
+            authority
+        )
         key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", f"{path}.key"]
-        run("openssl", "req", "-x509", *key, "-subj", f"/CN={name}", "-out", f"{path}.pem", *signed, check=True)
+        run(
+            "openssl",
+            "req",
+            "-x509",
+            *key,
+            "-subj",
+            f"/CN={name}",
+            "-out",
+            f"{path}.pem",
+            *signed,
+            check=True,
+        )
         return path
 
     def start(self, count, *flags):
@@ -31,7 +44,9 @@ class Security(Case):
         for node in self.cluster.nodes:
             node.flags += ["--peers", peers]
             node.start()
-        until("the nodes are ready", lambda: all("is ready" in node.messages() for node in self.cluster.nodes))
+        until(
+            "the nodes are ready", lambda: all("is ready" in node.messages() for node in self.cluster.nodes)
+        )
         self.cluster.options = {"ssl.ca.location": f"{self.authority}.pem"}
 
     def assert_refused(self, options):
@@ -43,18 +58,27 @@ class Security(Case):
         for each in ["old", password]:
             run(STONELOGD, "add-user", "anna", "--users", users, input=each + "\n", check=True)
         self.start(3, "--users", users)
-        self.cluster.options |= {"security.protocol": "sasl_ssl", "sasl.username": "anna", "sasl.password": password}
+        self.cluster.options |= {
+            "security.protocol": "sasl_ssl",
+            "sasl.username": "anna",
+            "sasl.password": password,
+        }
         for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]:
             self.cluster.options["sasl.mechanism"] = mechanism
             self.assertEqual(self.cluster.produce("secret", [b"a"]), [None])
             options = [f"-X{name}={value}" for name, value in self.cluster.options.items()]
-            self.assertEqual(run("kcat", "-b", self.cluster.servers, *options, "-Ct", "secret", "-c1").stdout, "a\n")
+            self.assertEqual(
+                run("kcat", "-b", self.cluster.servers, *options, "-Ct", "secret", "-c1").stdout, "a\n"
+            )
             self.assert_refused({"sasl.password": "old"})
         self.assert_refused({"security.protocol": "ssl"})
         producer = kafka.KafkaProducer(
-            bootstrap_servers=self.cluster.servers.split(","), security_protocol="SASL_SSL",
-            ssl_cafile=f"{self.authority}.pem", sasl_mechanism="SCRAM-SHA-512",
-            sasl_plain_username="anna", sasl_plain_password=password,
+            bootstrap_servers=self.cluster.servers.split(","),
+            security_protocol="SASL_SSL",
+            ssl_cafile=f"{self.authority}.pem",
+            sasl_mechanism="SCRAM-SHA-512",
+            sasl_plain_username="anna",
+            sasl_plain_password=password,
         )
         self.assertEqual(producer.send("secret", b"b").get(PATIENCE).offset, 3)
         producer.close()
@@ -68,7 +92,9 @@ class Security(Case):
         self.start(1, "--client-ca", f"{clients}.pem")
         self.cluster.options["security.protocol"] = "ssl"
         holding = lambda it: {"ssl.certificate.location": f"{it}.pem", "ssl.key.location": f"{it}.key"}
-        self.assertEqual(self.cluster.produce("secret", [b"a"], holding(self.certificate("anna", clients))), [None])
+        self.assertEqual(
+            self.cluster.produce("secret", [b"a"], holding(self.certificate("anna", clients))), [None]
+        )
         self.assert_refused(holding(self.certificate("eve", strangers)))
         self.assert_refused({})
 
@@ -82,7 +108,11 @@ class Members(Case):
             status = self.status(node)
             lines = [line for line in status.stdout.splitlines() if "leads" in line]
             is_led = len(lines) == 2 and all(line.count("node") == count - 1 for line in lines)
-            return status.returncode == 0 and is_led and not any(it in status.stdout for it in ["joining", "heal"])
+            return (
+                status.returncode == 0
+                and is_led
+                and not any(it in status.stdout for it in ["joining", "heal"])
+            )
 
         until(f"{count} nodes are whole", is_whole)
 
@@ -117,7 +147,10 @@ class Members(Case):
             third.wait()
             self.until_whole(first, 3)
 
-            until("node 1 is removed", lambda: run(STONELOGD, "remove", "1", "--server", second.address).returncode == 0)
+            until(
+                "node 1 is removed",
+                lambda: run(STONELOGD, "remove", "1", "--server", second.address).returncode == 0,
+            )
             self.assertEqual(first.stop(signal.SIGTERM), 0)
             self.until_whole(second, 2)
         finally:
@@ -141,7 +174,9 @@ class Disks(Case):
         node, backup = self.cluster.nodes[0], f"{self.cluster.home}/backup"
         self.cluster.produce("orders", [b"paid 42"], key=b"k", headers=[("a", b"1")], timestamp=7)
         self.commit("orders", 1)
-        self.assertRegex(run(TOOL, "dump", node.data, "orders-0").stdout, r"^0 \w+ paid 42\ttime=7\tkey=k\theader=a=1\n$")
+        self.assertRegex(
+            run(TOOL, "dump", node.data, "orders-0").stdout, r"^0 \w+ paid 42\ttime=7\tkey=k\theader=a=1\n$"
+        )
         run(TOOL, "backup", node.data, backup, check=True)
         node.stop()
         shutil.rmtree(node.data)
@@ -172,7 +207,10 @@ class Disks(Case):
         for offset in range(5):
             self.commit("big", offset)
         admin = self.cluster.admin()
-        until("the topic is deleted", lambda: refusal(admin.delete_topics(["big"])["big"]) in (None, "UNKNOWN_TOPIC_OR_PART"))
+        until(
+            "the topic is deleted",
+            lambda: refusal(admin.delete_topics(["big"])["big"]) in (None, "UNKNOWN_TOPIC_OR_PART"),
+        )
         self.assertEqual(self.cluster.produce("small", [value]), [None])
 
     def test_one_full_disk_stops_only_producers(self):

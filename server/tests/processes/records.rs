@@ -156,7 +156,7 @@ async fn a_new_leader_knows_the_last_batches_and_a_new_coordinator_the_offsets()
             [on_any(&servers, produce_all).1, offsets],
             [sequences.clone().collect::<Vec<_>>(), sequences.collect()]
         );
-        assert_eq!(on_any(&servers, |raw| raw.committed("orders")).1, round.into());
+        assert_eq!(on_any(&servers, |raw| raw.committed("orders")).1, i64::from(round));
         servers[victim].start();
         servers[victim].wait();
     }

@@ -54,6 +54,19 @@ fn a_parked_log_keeps_its_leader_and_wakes_for_an_append() {
     });
 }
 
+#[test]
+fn a_single_node_appends_to_a_parked_log_at_once() {
+    seeded(1, async {
+        let mut world = World::new(Plan { nodes: 1, idle: true, ..PLAN });
+        world.repair(true);
+        let log = world.logs().await.remove(0);
+        sleep(SECOND * 3).await;
+        assert!(is_parked(&world, 1));
+        timeout(SECOND / 20, log.append(b"paid")).await.unwrap().unwrap();
+        world.crash(1, false);
+    });
+}
+
 /// Whether the others elect a leader, without any client, after the leader's node or log has stopped.
 fn replaces_its_leader(is_killed: bool) -> bool {
     seeded(1, async {
