@@ -1,6 +1,6 @@
 //! Wrong settings, strangers, and requests beyond the limits.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::Path;
 use std::process::Stdio;
 
@@ -87,7 +87,10 @@ fn a_stranger_gets_few_bytes_little_time_and_no_data() {
         (raw.call(36, 0, &sized(format!("\0anna\0{password}").as_bytes())).unwrap()[1], metadata(&mut raw))
     };
     assert_eq!([logs_in("open sesame"), logs_in("open")], [(0, true), (58, false)]);
-    assert!(!metadata(&mut Raw::to(&server)));
+    let mut old = Raw::to(&server);
+    old.call(17, 0, &string("PLAIN")).unwrap();
+    old.0.write_all(&sized(b"\0anna\0open sesame")).and_then(|()| old.0.read_exact(&mut [0; 4])).unwrap();
+    assert!(metadata(&mut old) && !metadata(&mut Raw::to(&server)));
     assert_eq!(Raw::to(&server).call(API_VERSIONS, 0, &[0; 9000]), None);
     assert_eq!(silent.receive(), None);
 

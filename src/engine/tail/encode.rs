@@ -42,8 +42,9 @@ impl Tail {
         let is_large = are_large(bytes, batch.len());
         let leeway = if is_large { 0 } else { self.leeway(most_bytes, batch.len()) };
         let chunk = self.open_chunk(most_bytes, batch.len())?;
-        chunk.leeway = most_bytes.max(leeway);
-        make_capacity(&mut chunk.bytes, chunk.leeway);
+        make_capacity(&mut chunk.bytes, most_bytes);
+        // Only `make_capacity` may grow the buffer.
+        chunk.leeway = leeway.min((chunk.bytes.capacity() - chunk.bytes.len()) as u64);
         if !is_large {
             touch_ahead(&mut chunk.bytes, chunk.leeway);
         }
