@@ -55,7 +55,7 @@ impl Subject for Open {
     }
 
     fn scan(&self, visit: &mut dyn FnMut(&[u8])) -> Result<u64> {
-        let mut reader = self.log.reader(0);
+        let mut reader = self.log.reader(self.log.offsets().start);
         let mut count = 0;
         while let Some(record) = reader.next()? {
             visit(record.bytes());
