@@ -55,11 +55,19 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
     use stonelog::Error::{Damaged, Io, Lost};
     match error.get_ref() {
         Some(inner) if inner.is::<Broken>() => true,
-        inner => matches!(
-            inner.and_then(|inner| inner.downcast_ref()),
-            Some(Damaged(_) | Lost { .. } | Io { action: "reading", .. })
-        ),
+        inner => match inner.and_then(|inner| inner.downcast_ref()) {
+            Some(Io { action: "reading", source, .. }) => !is_refusal(source),
+            error => matches!(error, Some(Damaged(_) | Lost { .. })),
+        },
     }
+}
+
+/// Whether the OS lacked file handles, memory or permissions. That says nothing about the file.
+fn is_refusal(error: &io::Error) -> bool {
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+    matches!(error.kind(), io::ErrorKind::OutOfMemory | io::ErrorKind::PermissionDenied)
+        || (cfg!(unix) && matches!(error.raw_os_error(), Some(ENFILE | EMFILE)))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -69,4 +77,27 @@ struct Broken(String);
 /// Creates an error for which [`is_damage`] holds.
 pub(crate) fn damage(why: String) -> io::Error {
     damaged(Broken(why))
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_read_is_no_damage() {
+        let failed_read = |code| {
+            let source = io::Error::from_raw_os_error(code).into();
+            io::Error::other(stonelog::Error::Io {
+                action: "reading",
+                path: "log".into(),
+                position: None,
+                source,
+            })
+        };
+        // EIO, ENOMEM, EACCES, ENFILE and EMFILE.
+        assert_eq!(
+            [5, 12, 13, 23, 24].map(|code| is_damage(&failed_read(code))),
+            [true, false, false, false, false]
+        );
+    }
 }

@@ -63,8 +63,9 @@ impl Broker {
         registry: Registry,
         address: String,
         metrics: PrometheusHandle,
+        most_partitions: u32,
     ) -> Broker {
-        let topics = Arc::new(Topics::new(node.clone(), registry.clone(), settings.kept));
+        let topics = Arc::new(Topics::new(node.clone(), registry.clone(), settings.kept, most_partitions));
         let groups = Arc::new(Coordinator::new(registry.clone(), topics.clone()));
         let cluster_id = format!("{:032x}", node.status().cluster.unwrap_or_default());
         let [requests, inflated, fetched] = [SHARED_BYTES; 3].map(Budget::new);

@@ -31,3 +31,35 @@ pub const GROUP_MEMBERS: usize = 1000;
 pub const GROUPS_BYTES: usize = 16 << 20;
 /// The metadata of one committed offset.
 pub const COMMIT_METADATA_BYTES: usize = 4096;
+
+/// How many connections and partitions fit into the file handles of the process.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Handles {
+    pub connections: usize,
+    pub partitions: u32,
+}
+
+impl Handles {
+    /// Clients must never take the handles that the logs need. Each log keeps three.
+    pub fn share(handles: u64, connections: u32) -> Handles {
+        let connections = u64::from(connections).min(handles / 4);
+        let logs = (handles - connections - (handles / 2).min(400)) / 3;
+        // The catalogue and the registry are logs too.
+        let partitions = u32::try_from(logs.saturating_sub(2)).unwrap_or(u32::MAX).clamp(1, PARTITIONS);
+        Handles { connections: usize::try_from(connections).unwrap_or(usize::MAX), partitions }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_and_partitions_share_the_handles() {
+        let shares = [1024, 4475, u64::MAX].map(|handles| Handles::share(handles, 1000));
+        assert_eq!(
+            shares.map(|share| (share.connections, share.partitions)),
+            [(256, 120), (1000, 1023), (1000, 1023)]
+        );
+    }
+}

@@ -16,6 +16,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 use crate::broker::Broker;
+use crate::limits::Handles;
 use crate::net::door;
 use crate::registry::{self, Registry};
 use crate::settings::{Settings, in_flags};
@@ -33,7 +34,7 @@ pub async fn run(settings: Settings) -> Result<(), String> {
         .log_internal_errors(false);
     tracing_subscriber::registry().with(lines).with(Targets::new().with_targets(targets)).init();
     let metrics = PrometheusBuilder::new().install_recorder().map_err(|error| error.to_string())?;
-    let most = connection_limit(settings.max_connections);
+    let Handles { connections: most, partitions } = share_handles(settings.max_connections);
     let mut stop = Box::pin(stop_signal().map_err(|error| format!("cannot wait for signals: {error}"))?);
     let listener = TcpListener::bind(settings.listen).await;
     let listener = listener
@@ -46,7 +47,7 @@ pub async fn run(settings: Settings) -> Result<(), String> {
         started = start(&settings, &address) => started.map_err(|error| explain(&error))?,
         () = &mut stop => return Ok(()),
     };
-    let broker = Arc::new(Broker::new(settings, node.clone(), registry, address, metrics));
+    let broker = Arc::new(Broker::new(settings, node.clone(), registry, address, metrics, partitions));
     tracing::info!(
         id = broker.settings.id,
         clients = broker.address,
@@ -137,8 +138,8 @@ async fn shut_down(mut node: Arc<Node>) -> Result<(), String> {
     Err("the node stopped without a handover, because no majority answered. Nothing is lost".to_string())
 }
 
-/// Raises the limit on file handles as far as allowed. Clients must not take those that the logs need.
-fn connection_limit(wanted: Option<u32>) -> usize {
+/// Raises the limit on file handles as far as allowed, and shares them out.
+fn share_handles(wanted: Option<u32>) -> Handles {
     #[cfg(unix)]
     let handles = {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -149,11 +150,14 @@ fn connection_limit(wanted: Option<u32>) -> usize {
     };
     #[cfg(not(unix))]
     let handles = u64::MAX;
-    let most = u64::from(wanted.unwrap_or(1000)).min(handles / 4);
-    if wanted.is_some_and(|wanted| most < wanted.into()) {
-        tracing::warn!(most, "`ulimit -n` allows fewer connections than --max-connections");
+    let shares = Handles::share(handles, wanted.unwrap_or(1000));
+    if wanted.is_some_and(|wanted| shares.connections < wanted as usize) {
+        tracing::warn!(
+            most = shares.connections,
+            "`ulimit -n` allows fewer connections than --max-connections"
+        );
     }
-    usize::try_from(most).unwrap_or(usize::MAX)
+    shares
 }
 
 /// Completes at SIGTERM or SIGINT.

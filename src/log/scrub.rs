@@ -18,8 +18,8 @@ use crate::error::{Damage, Error, Result};
 use crate::format::scan::{self, Extent, Source};
 use crate::manifest::OffsetRanges;
 use crate::recovery::{describe_gap, gaps};
-use crate::segment::Segment;
 use crate::segment::store::{FIRST_FRAME, Head, SECTOR, Store};
+use crate::segment::{Segment, unless_refused};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::thread;
 
@@ -156,7 +156,9 @@ fn look(core: &Core, segment: &Segment, wanted: Range<u64>, rate: u64) -> Result
     let paced = Paced { store, rate: if core.shared.background == Background::Threads { rate } else { 0 } };
     let mut found = Vec::new();
     let mut head = [0; SECTOR];
-    let read = paced.read(0, &mut head).ok().and_then(|()| Head::parse(&head));
+    let refused = |error| Error::io("reading", store.path(), None, error);
+    let read = unless_refused(&paced, |source| source.read(0, &mut head)).map_err(refused)?;
+    let read = read.ok().and_then(|()| Head::parse(&head));
     if !read.is_some_and(|head| head.uuid == core.shared.place.uuid && head.id == segment.id) {
         found.push(damage(store, 0, None, "the header of the store is damaged".to_string()));
     }
@@ -167,7 +169,7 @@ fn look(core: &Core, segment: &Segment, wanted: Range<u64>, rate: u64) -> Result
         base: Some(segment.base),
         ordinal_end: u32::try_from(wanted.end.saturating_sub(segment.base)).ok(),
     };
-    let outcome = scan::scan(&paced, &extent, |_| {});
+    let outcome = unless_refused(&paced, |source| scan::scan(source, &extent, |_| {})).map_err(refused)?;
     for gap in gaps(segment.base, &outcome.runs, wanted) {
         let (_, what) = describe_gap(outcome.broken, &gap);
         found.push(damage(store, gap.position, Some(gap.offsets), what));

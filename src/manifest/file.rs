@@ -94,9 +94,21 @@ pub(crate) fn read_from(disk: &dyn Disk, directory: &Path, name: &str) -> Result
     };
     let length = disk::retry_interrupted(|| file.length())
         .map_err(|error| Error::io("measuring", &path, None, error))?;
+    let Some(length) = usize::try_from(length).ok().filter(|_| length <= MAX_FILE_BYTES) else {
+        let what = format!("it is longer than {MAX_FILE_BYTES} bytes, the maximum length of a MANIFEST");
+        return Ok(Reading::Damaged(damage(directory, None, what, None)));
+    };
     let bytes = match load(file.as_ref(), length) {
         Ok(bytes) => bytes,
-        Err(what) => return Ok(Reading::Damaged(damage(directory, None, what, None))),
+        Err(error) if disk::is_refusal(&error) => return Err(Error::io("reading", &path, None, error)),
+        Err(error) => {
+            return Ok(Reading::Damaged(damage(
+                directory,
+                None,
+                format!("it cannot be read: {error}"),
+                None,
+            )));
+        }
     };
     interpret(directory, &bytes)
 }
@@ -159,9 +171,10 @@ pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Resul
         .map_err(|error| Error::io("measuring", &path, None, error))?;
     let mut bytes = vec![0; usize::try_from(length.min(MAX_FILE_BYTES)).unwrap_or(0)];
     for (piece, at) in bytes.chunks_mut(SECTOR).zip((0u64..).step_by(SECTOR)) {
-        // Ignore errors. Unreadable bytes stay zero in the buffer, and zeros never decode as an
-        // edit.
-        let _ = disk::read_up_to(file.as_ref(), piece, at);
+        // Unreadable bytes stay zero in the buffer, and zeros never decode as an edit.
+        if let Some(error) = disk::read_up_to(file.as_ref(), piece, at).err().filter(disk::is_refusal) {
+            return Err(Error::io("reading", &path, Some(at), error));
+        }
     }
     let Some(head) = Head::parse(&bytes).filter(|head| head.version == FORMAT_VERSION) else {
         return Ok(Remains::default());
@@ -189,12 +202,9 @@ pub(crate) fn uuid_of(bytes: &[u8]) -> Option<[u8; 16]> {
     Head::parse(bytes).map(|head| head.uuid)
 }
 
-fn load(file: &dyn DiskFile, length: u64) -> Result<Vec<u8>, String> {
-    let length = usize::try_from(length).ok().filter(|_| length <= MAX_FILE_BYTES).ok_or_else(|| {
-        format!("it is longer than {MAX_FILE_BYTES} bytes, the maximum length of a MANIFEST")
-    })?;
+fn load(file: &dyn DiskFile, length: usize) -> std::io::Result<Vec<u8>> {
     let mut bytes = vec![0; length];
-    let got = disk::read_up_to(file, &mut bytes, 0).map_err(|error| format!("it cannot be read: {error}"))?;
+    let got = disk::read_up_to(file, &mut bytes, 0)?;
     bytes.truncate(got);
     Ok(bytes)
 }

@@ -20,7 +20,7 @@ use crate::format::names;
 use crate::format::scan::{self, Extent, Outcome, Run};
 use crate::manifest::{self, Close, Reading, State};
 use crate::segment::store::{self, FIRST_FRAME, FileSource, Head};
-use crate::segment::{IndexCheck, index_matches, record_count};
+use crate::segment::{IndexCheck, index_matches, record_count, unless_refused};
 
 /// How much of the log is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -243,6 +243,18 @@ impl Inspector<'_> {
         }
     }
 
+    /// Scans an open store. Fails if the OS refuses a read.
+    fn scan_store(
+        &self,
+        id: u64,
+        source: &FileSource<'_>,
+        extent: &Extent,
+        each: impl FnMut(scan::Frame),
+    ) -> Result<Outcome> {
+        unless_refused(source, |source| scan::scan(source, extent, each))
+            .map_err(|error| refused(self.directory, id, error))
+    }
+
     fn seed(&self, id: u64) -> Seed {
         Seed::of_segment(&self.state.uuid, id)
     }
@@ -319,11 +331,11 @@ impl Inspector<'_> {
             let count = segment.base.map_or(0, |base| record_count(base, seal.next_offset, seal.length));
             IndexCheck::begin(self.disk, self.directory, &self.state.uuid, segment.id, count, seal.length)
         });
-        let outcome = scan::scan(&source, &extent, |frame| {
+        let outcome = self.scan_store(segment.id, &source, &extent, |frame| {
             if let Some(index) = index.as_mut().filter(|_| frame.header.kind.is_record()) {
                 index.record(frame.header.ordinal, frame.position);
             }
-        });
+        })?;
         let bytes = scanned(&outcome, &extent);
         Ok(Some(Scanned { outcome, bytes, index_defect: index.and_then(IndexCheck::defect) }))
     }
@@ -372,7 +384,12 @@ impl Inspector<'_> {
         let next = close.next_offset.checked_sub(base).and_then(|ordinal| u32::try_from(ordinal).ok());
         let (Some(next), Some((file, length))) = (next, self.open(segment.id)?) else { return Ok(false) };
         let mut head = [0; HEADER_LENGTH];
-        if disk::read_exact_at(file.as_ref(), &mut head, close.length).is_err() {
+        let can_read =
+            |buffer: &mut [u8], position| match disk::read_exact_at(file.as_ref(), buffer, position) {
+                Err(error) if disk::is_refusal(&error) => Err(refused(self.directory, segment.id, error)),
+                read => Ok(read.is_ok()),
+            };
+        if !can_read(&mut head, close.length)? {
             return Ok(false);
         }
         let header = frame::decode_header(&head);
@@ -382,9 +399,8 @@ impl Inspector<'_> {
         };
         let Some(header) = header.filter(fits) else { return Ok(false) };
         let mut payload = vec![0; header.length as usize];
-        let read =
-            disk::read_exact_at(file.as_ref(), &mut payload, close.length.saturating_add(HEADER_BYTES));
-        Ok(read.is_ok() && frame::verifies(&head, PayloadChecksum::of(&payload), self.seed(segment.id)))
+        Ok(can_read(&mut payload, close.length.saturating_add(HEADER_BYTES))?
+            && frame::verifies(&head, PayloadChecksum::of(&payload), self.seed(segment.id)))
     }
 
     /// Whether the intact records show that `close.length` is wrong. An append at a wrong position
@@ -405,13 +421,13 @@ impl Inspector<'_> {
         let extent =
             Extent { seed, start: FIRST_FRAME, end: length, base: Some(base), ordinal_end: Some(count) };
         let mut is_wrong = count == 0 && close.length != FIRST_FRAME;
-        scan::scan(&FileSource { file: file.as_ref(), length }, &extent, |frame| {
+        self.scan_store(segment.id, &FileSource { file: file.as_ref(), length }, &extent, |frame| {
             if frame.header.kind.is_record() {
                 let end = frame.header.positions(frame.position).end;
                 let is_last = Some(frame.header.ordinal) == count.checked_sub(1);
                 is_wrong |= if is_last { end != close.length } else { end > close.length };
             }
-        });
+        })?;
         Ok(is_wrong)
     }
 
@@ -440,7 +456,7 @@ impl Inspector<'_> {
         let Some((file, length)) = self.open(id)? else { return Ok((true, true)) };
         let extent =
             Extent { seed: self.seed(id), start: FIRST_FRAME, end: length, base: None, ordinal_end: None };
-        let outcome = scan::scan(&FileSource { file: file.as_ref(), length }, &extent, |_| {});
+        let outcome = self.scan_store(id, &FileSource { file: file.as_ref(), length }, &extent, |_| {})?;
         Ok((!outcome.runs.is_empty(), outcome.watermark.is_some_and(|mark| mark.relative > 0)))
     }
 }
@@ -509,7 +525,12 @@ pub(crate) fn position_after(
     };
     let length = disk::retry_interrupted(|| file.length()).map_err(failed)?;
     let source = FileSource { file: file.as_ref(), length };
-    Ok(scan::locate(&source, run.positions.start, run.ordinals.start..ordinal))
+    unless_refused(&source, |source| scan::locate(source, run.positions.start, run.ordinals.start..ordinal))
+        .map_err(|error| refused(directory, id, error))
+}
+
+fn refused(directory: &Path, id: u64, error: std::io::Error) -> Error {
+    Error::io("reading", &directory.join(names::store(id)), None, error)
 }
 
 fn open(disk: &dyn Disk, directory: &Path, id: u64) -> std::io::Result<(Arc<dyn DiskFile>, u64)> {
@@ -537,12 +558,15 @@ pub(crate) fn sectors(disk: &dyn Disk, directory: &Path, id: u64, seed: Seed) ->
     let mut bytes = vec![0; SECTORS];
     match disk::read_up_to(file.as_ref(), &mut bytes, 0) {
         Ok(got) => bytes.truncate(got),
+        Err(error) if disk::is_refusal(&error) => return Err(refused(directory, id, error)),
         // Reading both sectors together failed. Read them one at a time, because one of them may
         // still be readable. Treat an unreadable sector as damaged.
         Err(_) => {
             for (sector, at) in bytes.chunks_mut(SECTOR).zip((0u64..).step_by(SECTOR)) {
-                if disk::read_exact_at(file.as_ref(), sector, at).is_err() {
-                    sector.fill(0);
+                match disk::read_exact_at(file.as_ref(), sector, at) {
+                    Err(error) if disk::is_refusal(&error) => return Err(refused(directory, id, error)),
+                    Err(_) => sector.fill(0),
+                    Ok(()) => {}
                 }
             }
         }

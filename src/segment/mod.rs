@@ -11,6 +11,7 @@ pub(crate) mod index;
 mod index_check;
 mod index_file;
 pub(crate) mod other_process;
+mod refusals;
 pub mod store;
 mod walk;
 mod write_times;
@@ -34,6 +35,7 @@ use index_file::{FileIndex, Unusable, open_index, write_index_bytes};
 pub(crate) use index_file::{
     Scanned, encode_index, has_index, index_frames, reopen_active_index, scan_index, write_index,
 };
+pub(crate) use refusals::unless_refused;
 pub(crate) use walk::Walk;
 
 /// The directory of a log, and the options for reading its segments.

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{Place, Segment, record_count, reopen_active_index};
+use super::{Place, Segment, record_count, reopen_active_index, unless_refused};
 use crate::disk::OpenMode;
 use crate::error::{Error, Result};
 use crate::format::frame::{self, HEADER_LENGTH, Header, Kind};
@@ -149,7 +149,9 @@ impl Growing {
     /// Searches behind `position`, and skips the unreadable records that are proven durable.
     fn skip_damage(&mut self) -> Result<()> {
         let extent = self.extent()?;
-        let outcome = scan::scan(&Written(&self.store, extent.end), &extent, |_| {});
+        let outcome =
+            unless_refused(&Written(&self.store, extent.end), |source| scan::scan(source, &extent, |_| {}))
+                .map_err(|error| Error::io("reading", self.store.path(), None, error))?;
         let Some(proven) = outcome.watermark.and_then(|mark| u32::try_from(mark.relative).ok()) else {
             return Ok(());
         };

@@ -31,6 +31,7 @@ mod mutants;
 mod no_error_is_dropped;
 mod opening;
 mod outside;
+mod refusals;
 mod retention;
 mod scrub;
 mod shelf;

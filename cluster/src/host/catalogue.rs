@@ -13,8 +13,8 @@ use crate::format::state::{CATALOGUE, Outcome};
 use crate::host::core::{Host, Serving};
 use crate::host::router::unexpected;
 
-/// The handles that an open log keeps, and those that the rest of a node may need.
-const HANDLES: (u64, u64) = (2, 400);
+/// The handles that an open log keeps, and the fewest that the rest of a node can work with.
+const HANDLES: (u64, u64) = (3, 88);
 
 impl Host {
     /// The key of the log `name`, if this node knows the log.
@@ -121,12 +121,12 @@ fn most_handles() -> Option<u64> {
 /// A node without free handles could not even talk to its peers.
 fn check_handles(logs: u64, most: Option<u64>) -> Result<()> {
     // A small limit also lowers the number of files that the logs keep open.
-    let needed = |most: u64| logs * HANDLES.0 + HANDLES.1.min(most / 2);
+    let needed = |most: u64| logs * HANDLES.0 + HANDLES.1.min(most / 4);
     match most.filter(|most| needed(*most) > *most) {
         None => Ok(()),
         Some(most) => Err(Error::Config(format!(
-            "{logs} logs need {} file handles, but this process may have only {most}. Raise `ulimit -n` on \
-             every node",
+            "{logs} logs need at least {} file handles, but this process may have only {most}. Raise \
+             `ulimit -n` on every node",
             needed(u64::MAX)
         ))),
     }

@@ -71,6 +71,11 @@ impl Topics {
             wanted if wanted + others > PARTITIONS => {
                 format!("a cluster can have {PARTITIONS} partitions, and the other topics have {others}")
             }
+            wanted if wanted + others > self.most_partitions => format!(
+                "this node has file handles for {} partitions, and the other topics have {others}. Raise \
+                 `ulimit -n` on every node",
+                self.most_partitions
+            ),
             wanted => return Ok(wanted),
         };
         Err(Refusal::new(INVALID_PARTITIONS, why))

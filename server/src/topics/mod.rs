@@ -34,12 +34,14 @@ pub struct Topics {
     registry: Registry,
     /// The limits of a topic that has none of its own.
     pub default: Kept,
+    /// The number of partitions that this node has file handles for.
+    most_partitions: u32,
     opened: Mutex<HashMap<String, Opened>>,
 }
 
 impl Topics {
-    pub fn new(node: Arc<Node>, registry: Registry, default: Kept) -> Topics {
-        Topics { node, registry, default, opened: Mutex::default() }
+    pub fn new(node: Arc<Node>, registry: Registry, default: Kept, most_partitions: u32) -> Topics {
+        Topics { node, registry, default, most_partitions, opened: Mutex::default() }
     }
 
     fn opened(&self) -> MutexGuard<'_, HashMap<String, Opened>> {

@@ -81,7 +81,11 @@ class History:
     def faults_against(self, logs):
         """Compares the history with the final values of each partition."""
         faults, at = list(self.wrong), lambda partition, offset: logs[partition][offset : offset + 1]
-        faults += [f"lost: {it}" for it in self.acknowledged if at(*it[:2]) != [it[2]]]
+        # librdkafka reports no offset for a batch whose success it infers from that of a later batch.
+        offsets = [{value: offset for offset, value in enumerate(log)} for log in logs]
+        for partition, offset, value in self.acknowledged:
+            if value not in offsets[partition] or offset not in (None, offsets[partition][value]):
+                faults.append(f"lost: {partition} {offset} {value}")
         faults += [f"consumed, but not in the log: {it}" for it in self.consumed if at(*it[:2]) != [it[2]]]
         seen = {(partition, offset) for partition, offset, _ in self.consumed}
         for partition, log in enumerate(logs):

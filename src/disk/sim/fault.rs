@@ -110,6 +110,8 @@ pub enum FaultError {
     StorageFull,
     /// `EINTR` (`ErrorKind::Interrupted`).
     Interrupted,
+    /// `ENOMEM` (`ErrorKind::OutOfMemory`). The file itself is intact.
+    OutOfMemory,
 }
 
 impl FaultError {
@@ -118,6 +120,7 @@ impl FaultError {
             Self::Io => io::Error::other("simulated I/O error (EIO)"),
             Self::StorageFull => io::Error::new(io::ErrorKind::StorageFull, "simulated full disk (ENOSPC)"),
             Self::Interrupted => io::ErrorKind::Interrupted.into(),
+            Self::OutOfMemory => io::ErrorKind::OutOfMemory.into(),
         }
     }
 }
