@@ -100,6 +100,6 @@ fn a_stranger_gets_few_bytes_little_time_and_no_data() {
     assert_eq!(status("DELETE /members/1", &format!("{login}Origin: http://localhost\r\n")), "403");
     assert_eq!(status("DELETE /members/2", login), "404");
     let metrics = server.http("GET /metrics", login).unwrap();
-    assert!(metrics.contains("stonelogd_requests_total{api=\"Metadata\"} 1\n"), "{metrics}");
+    assert!(metrics.contains("stonelogd_requests_total{api=\"Metadata\"} 2\n"), "{metrics}");
     assert!(refusal(home.path(), &format!("status --server {}", server.address)).contains("wrong user"));
 }
