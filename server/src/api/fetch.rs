@@ -4,6 +4,7 @@
 //! that is a moment behind would make consumers reset their position.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
@@ -48,11 +49,12 @@ pub async fn fetch(broker: &Broker, out: &mut Writer, version: i16, request: Fet
             }
         }
         let has_records = sources.iter().flatten().any(|(_, offset, offsets)| *offset < offsets.end);
-        let mut share = match has_records {
+        let share = Arc::new(match has_records {
             true => broker.fetched.take(FETCH_BYTES).await,
             false => Share::default(),
-        };
-        let (taken, is_final) = write_topics(out, version, &request, &sources).await;
+        });
+        let (taken, is_final) = write_topics(out, version, &request, &sources, &share).await;
+        let mut share = Arc::into_inner(share).unwrap_or_default();
         if is_final || sources.is_empty() || taken >= bytes(request.min_bytes) || Instant::now() >= deadline {
             metrics::counter!("stonelogd_fetched_bytes_total").increment(taken as u64);
             share.shrink_to(taken);
@@ -82,14 +84,20 @@ async fn source(broker: &Broker, name: &str, wanted: Wanted) -> Source {
 }
 
 /// Returns the bytes of the records, and whether waiting for more would be useless.
-async fn write_topics(out: &mut Writer, version: i16, request: &Fetch, sources: &[Source]) -> (usize, bool) {
+async fn write_topics(
+    out: &mut Writer,
+    version: i16,
+    request: &Fetch,
+    sources: &[Source],
+    share: &Arc<Share>,
+) -> (usize, bool) {
     let (mut sources, mut taken, mut is_final) = (sources.iter(), 0, false);
     out.i32(size(request.topics.len()));
     for (name, partitions) in &request.topics {
         out.string(name).i32(size(partitions.len()));
         for (wanted, source) in partitions.iter().zip(&mut sources) {
             let room = bytes(wanted.max_bytes).min(bytes(request.max_bytes).saturating_sub(taken));
-            let read = read(source, room, taken == 0).await;
+            let read = read(source, room, taken == 0, share.clone()).await;
             let (records, offsets) =
                 read.as_ref().map_or((&[][..], u64::MAX..u64::MAX), |(it, offsets)| (it, offsets.clone()));
             let after = records.last().map(|last| last.offset + 1);
@@ -111,12 +119,23 @@ async fn write_topics(out: &mut Writer, version: i16, request: &Fetch, sources: 
 }
 
 /// The first record of an answer may exceed the limits. Otherwise, it would stop its consumer for ever.
-async fn read(source: &Source, room: usize, is_first: bool) -> Answer<(Vec<Record>, Range<u64>)> {
+async fn read(
+    source: &Source,
+    room: usize,
+    is_first: bool,
+    share: Arc<Share>,
+) -> Answer<(Vec<Record>, Range<u64>)> {
     let (log, offset, offsets) = source.clone()?;
     if offset == offsets.end || (room == 0 && !is_first) {
         return Ok((Vec::new(), offsets));
     }
-    let mut records = soon(log.read_many(offset, room)).await?;
+    // The disk goes on reading if the client hangs up. So the share must outlive the request.
+    let reading = tokio::spawn(async move {
+        let records = soon(log.read_many(offset, room)).await;
+        drop(share);
+        records
+    });
+    let mut records = reading.await.map_err(|_| Refusal::new(codes::STORAGE_ERROR, ""))??;
     if let [only] = &records[..] {
         let headers = only.headers().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
         let size = only.bytes.len() + only.key().map_or(0, <[u8]>::len) + headers.sum::<usize>();

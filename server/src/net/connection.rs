@@ -103,6 +103,9 @@ async fn write_replies(
 ) -> Result<(), Hangup> {
     let mut outcome = Ok(());
     while let Some(Pending { reply, is_waiting, _shares }) = queue.recv().await {
+        if is_waiting && outcome.is_err() {
+            continue;
+        }
         let reply = tokio::select! {
             biased;
             reply = reply => reply,
