@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use stonelog::disk::{Disk, OsDisk};
 
-use crate::error::{Error, Result};
 use crate::net::tls::Tls;
 use crate::net::transport::{Tcp, Transport};
-use crate::retention::Retention;
-use crate::rules::{Rule, broken};
+use crate::support::error::{Error, Result};
+use crate::support::retention::Retention;
+use crate::support::rules::{Rule, broken};
 
 /// A builder for the configuration of a node.
 #[derive(Debug, Clone)]

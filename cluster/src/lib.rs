@@ -32,14 +32,18 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `node`, `log`, `reading`, `follower`, `consumer`, `messages`, `values`, `status` | the API |
+//! | [`offline`] | tools for the directory of a node |
+//! | `api` | the node, its logs, and their readers |
 //! | `host` | runs the logs of one node, joins a cluster, and finds the leader of each log |
 //! | `heal` | notices lost and damaged data, and fetches it from the other nodes |
 //! | `replica` | one log on this node: storage, state machine, consensus, and proposer |
-//! | `format` | the encodings of files and messages, and the replicated state (no I/O) |
+//! | `config` | the settings of a node |
 //! | `net` | sockets, TLS, frames, and which nodes may connect |
 //! | `files` | small files next to the logs |
-//! | [`offline`], `backup` | tools for the directory of a node |
+//! | `format` | the encodings of files and messages, and the replicated state (no I/O) |
+//! | `support` | errors, retention limits, blocking I/O, and the runtime |
+//!
+//! A module imports only from the rows below it. `tests/layering` checks that.
 //!
 //! The public API exposes no openraft types. Files and messages use this crate's own encodings, not
 //! openraft's.
@@ -58,41 +62,28 @@
     clippy::disallowed_methods
 )]
 
-mod backup;
+mod api;
 mod config;
-mod consumer;
-mod error;
 mod files;
-mod follower;
 mod format;
 mod heal;
 mod host;
-mod io;
-mod log;
-mod messages;
 mod net;
-mod node;
 pub mod offline;
-mod reading;
-mod record;
 mod replica;
-mod retention;
-mod rules;
-mod runtime;
-mod status;
-mod values;
+mod support;
 
+pub use api::consumer::Consumer;
+pub use api::follower::Follower;
+pub use api::log::{AppendOptions, MAX_APPEND_BYTES, Position, ReplicatedLog};
+pub use api::messages::Messages;
+pub use api::node::Node;
+pub use api::record::Record;
+pub use api::status::{FollowerStatus, Health, LogStatus, Role, Status};
+pub use api::values::Change;
 pub use config::Config;
-pub use consumer::Consumer;
-pub use error::{Error, Result, Unresolved};
-pub use follower::Follower;
-pub use log::{AppendOptions, MAX_APPEND_BYTES, Position, ReplicatedLog};
-pub use messages::Messages;
-pub use node::Node;
-pub use record::Record;
-pub use retention::Retention;
-pub use status::{FollowerStatus, Health, LogStatus, Role, Status};
-pub use values::Change;
+pub use support::error::{Error, Result, Unresolved};
+pub use support::retention::Retention;
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! The rules for the folders of `src`.
+//! The rules for the folders of `src` and `cluster/src`.
 //!
 //! A pattern names source files: `disk/os/` is a folder, `plan.rs` is that file in any folder, and
 //! `repair/plan.rs` is that file at any depth below `repair`.
@@ -15,6 +15,21 @@ pub(super) const LAYERS: &[&[&str]] = &[
     &["error"],
     &["disk", "format"],
     &["support", "position", "change"],
+];
+
+/// The layers of `cluster/src`.
+pub(super) const CLUSTER_LAYERS: &[&[&str]] = &[
+    &["main"],
+    &["offline"],
+    &["api"],
+    &["host"],
+    &["heal"],
+    &["replica"],
+    &["config"],
+    &["net"],
+    &["files"],
+    &["format"],
+    &["support"],
 ];
 
 /// The names that only some files may use.

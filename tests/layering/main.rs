@@ -1,4 +1,4 @@
-//! Checks that the folders of `src` follow the layers in docs/ARCHITECTURE.md. A folder may use only
+//! Checks that the folders of `src` and `cluster/src` follow their layers. A folder may use only
 //! lower layers. Modules must not use each other in a cycle. Some modules must not do any I/O.
 //!
 //! The tests read the source files as text. Each path that starts with `crate` or `super` counts as
@@ -9,7 +9,7 @@ mod allowed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use allowed::{LAYERS, PURE, RESERVED};
+use allowed::{CLUSTER_LAYERS, LAYERS, PURE, RESERVED};
 
 /// A path below the crate's root, such as `["engine", "core", "Core"]`.
 type Names = Vec<String>;
@@ -82,7 +82,11 @@ fn expand(
 }
 
 fn sources() -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src");
+    sources_in("../src")
+}
+
+fn sources_in(folder: &str) -> Vec<Source> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let mut files = Vec::new();
     collect(&root, &mut files);
     files.sort();
@@ -96,7 +100,7 @@ fn sources() -> Vec<Source> {
 fn collect(directory: &Path, files: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() {
+        if path.is_dir() && !path.ends_with("tests") {
             collect(&path, files);
         } else if path.extension().is_some_and(|extension| extension == "rs") && !path.ends_with("tests.rs") {
             files.push(path);
@@ -133,8 +137,8 @@ fn code_of(text: &str) -> String {
 }
 
 /// Returns the imports that do not lead to a lower layer.
-fn upward_imports(sources: &[Source]) -> BTreeSet<String> {
-    let row = |folder: &str| LAYERS.iter().position(|row| row.contains(&folder));
+fn upward_imports(sources: &[Source], layers: &[&[&str]]) -> BTreeSet<String> {
+    let row = |folder: &str| layers.iter().position(|row| row.contains(&folder));
     let mut wrong = BTreeSet::new();
     for source in sources.iter().filter(|source| source.path != "lib.rs") {
         let from = &source.module[0];
@@ -181,12 +185,20 @@ fn cycles(sources: &[Source]) -> BTreeSet<String> {
 
 #[test]
 fn folders_import_only_lower_layers() {
-    assert_eq!(upward_imports(&sources()), BTreeSet::new());
+    assert_eq!(upward_imports(&sources(), LAYERS), BTreeSet::new());
 }
 
 #[test]
 fn no_circles() {
     assert_eq!(cycles(&sources()), BTreeSet::new());
+}
+
+#[test]
+fn the_cluster_has_layers_and_no_circles() {
+    let sources = sources_in("../cluster/src");
+    assert!(sources.len() > 20);
+    assert_eq!(upward_imports(&sources, CLUSTER_LAYERS), BTreeSet::new());
+    assert_eq!(cycles(&sources), BTreeSet::new());
 }
 
 #[test]
@@ -283,7 +295,7 @@ fn the_rules_refuse_wrong_imports() {
         ("segment/store/new.rs", "use ROOT::{disk, log::Log};", "segment/store/new.rs imports log"),
         ("new/mod.rs", "", "new is in no layer"),
     ] {
-        assert_eq!(Vec::from_iter(upward_imports(&[file(path, text)])), [wrong]);
+        assert_eq!(Vec::from_iter(upward_imports(&[file(path, text)], LAYERS)), [wrong]);
     }
     let circle = [
         file("engine/a/mod.rs", "use ROOT::engine::b::B;"),

@@ -13,7 +13,7 @@ use stonelog::disk::Disk;
 
 use crate::files::sidecar::Sidecar;
 use crate::format::codec::{Malformed, Put, Reader, length};
-use crate::io::damaged;
+use crate::support::io::damaged;
 
 /// What this node knows about another node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

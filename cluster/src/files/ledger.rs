@@ -18,9 +18,9 @@ use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::health::Generation;
 use crate::format::ids::{LogId, log_id, put_log_id};
 use crate::format::state::CATALOGUE;
-use crate::io::{damaged, is_damage};
-use crate::rules::{Rule, broken};
-use crate::runtime::watch;
+use crate::support::io::{damaged, is_damage};
+use crate::support::rules::{Rule, broken};
+use crate::support::runtime::watch;
 
 const VERSION: u8 = 1;
 /// The number of runs whose last generation the ledger keeps.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
 
-use crate::error::{Error, Result};
+use crate::support::error::{Error, Result};
 
 /// The names of the logs in a node's data directory.
 ///

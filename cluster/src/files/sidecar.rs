@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use stonelog::disk::{Disk, OpenMode, read_exact_at, retry_interrupted, sync_dir, sync_file, write_all_at};
 
-use crate::io::damage;
+use crate::support::io::damage;
 
 const MAGIC: &[u8; 8] = b"STONSTAT";
 const HEADER_BYTES: usize = 12;
@@ -111,7 +111,7 @@ impl Sidecar {
     /// The file's content, if the file exists.
     pub(crate) fn load(&self) -> io::Result<Option<Bytes>> {
         let first = self.read(self.path());
-        if !self.has_copy || !first.as_ref().map_or_else(crate::io::is_damage, Option::is_none) {
+        if !self.has_copy || !first.as_ref().map_or_else(crate::support::io::is_damage, Option::is_none) {
             return first;
         }
         self.read(self.directory.join(self.copy()))?.map_or(first, |copy| Ok(Some(copy)))

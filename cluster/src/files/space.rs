@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use stonelog::disk::{Disk, OpenMode, retry_interrupted};
 
-use crate::io::Io;
+use crate::support::io::Io;
 
 /// The pause between two checks of the disk.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::health::{put_some_vote, some_vote};
 use crate::format::ids::{LogId, Vote, log_id, put_log_id};
-use crate::io::{damage, damaged};
+use crate::support::io::{damage, damaged};
 
 const MAGIC: &[u8; 8] = b"STONWITN";
 const VERSION: u8 = 1;

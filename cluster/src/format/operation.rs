@@ -9,12 +9,12 @@ use std::time::Duration;
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::senders::Sequence;
 use crate::format::values::{Pair, pairs, put_pairs};
-use crate::retention::{Limits, Retention};
+use crate::support::retention::{Limits, Retention};
 
 /// The highest encoding level (format version) that this build can read. Raise the level when you
 /// add a kind of operation or change the entry format. The catalogue stores each member's level, so
 /// that leaders write only what all members can read.
-pub(crate) const LEVEL: u32 = 3;
+pub(crate) const LEVEL: u32 = 4;
 
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use crate::format::names::{self, Deletions};
 use crate::format::operation::{Operation, put_retention, retention};
 use crate::format::senders::Senders;
 use crate::format::values::{self, Pair, Values};
-use crate::retention::Retention;
+use crate::support::retention::Retention;
 
 /// The maximum number of producers that `State` tracks. Above this limit, the least recently used
 /// producer is evicted.

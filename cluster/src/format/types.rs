@@ -7,7 +7,7 @@ use openraft::EmptyNode;
 
 use crate::format::entry::{Entry, Operations};
 use crate::format::state::Outcome;
-use crate::runtime::Runtime;
+use crate::support::runtime::Runtime;
 
 openraft::declare_raft_types!(
     /// One replicated log.

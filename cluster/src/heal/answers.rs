@@ -17,12 +17,12 @@ use crate::format::health::{Question, Report, Told};
 use crate::format::ids::{LogId, Vote, higher};
 use crate::heal::inspect::Found;
 use crate::heal::remains;
-use crate::io::{Io, is_damage};
 use crate::replica::group::Shared;
 use crate::replica::machine::{load, replay};
 use crate::replica::storage::PIECE_BYTES;
 use crate::replica::store::{Store, intact};
-use crate::rules::{Rule, broken};
+use crate::support::io::{Io, is_damage};
+use crate::support::rules::{Rule, broken};
 
 /// Answers a question of the node `member` about the log `found`.
 pub(crate) async fn answer(

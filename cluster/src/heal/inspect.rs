@@ -13,17 +13,17 @@ use stonelog::disk::{Disk, retry_interrupted, sync_dir};
 use stonelog::{DamagePolicy, Options, ReadMode};
 
 use crate::config::Config;
-use crate::error::Error;
 use crate::files::logs::check_own_directory;
 use crate::files::sidecar::Sidecar;
 use crate::files::witness::{Seen, Witness};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, higher};
 use crate::format::state::State;
-use crate::io::{Io, damage, is_damage};
 use crate::replica::machine::{Applied, Files, load};
 use crate::replica::store::{Store, intact};
-use crate::rules::{Rule, broken};
+use crate::support::error::Error;
+use crate::support::io::{Io, damage, is_damage};
+use crate::support::rules::{Rule, broken};
 
 /// The maximum size of an encoded Raft entry, in bytes. Each entry is stored as one Stonelog
 /// record.

@@ -17,10 +17,10 @@ use crate::format::state::CATALOGUE;
 use crate::heal::inspect::{Found, directory, options};
 use crate::heal::mender::{Remedy, rescue};
 use crate::heal::ward::Ward;
-use crate::io::is_damage;
 use crate::replica::group::Shared;
 use crate::replica::machine::load;
 use crate::replica::store::Store;
+use crate::support::io::is_damage;
 
 /// The bytes per second that a node scrubs, for all its logs together.
 const RATE: u64 = 16 << 20;
@@ -38,7 +38,7 @@ const SEGMENTS: usize = 16;
 pub(crate) async fn scrub(shared: &Shared, ward: &Ward, found: &Arc<Found>, store: &Arc<Store>) -> Remedy {
     // The first pass starts anywhere. A node that restarts often would never reach the end.
     let kept = store.indexes();
-    let anywhere = kept.start + crate::runtime::random() % (kept.end - kept.start).max(1);
+    let anywhere = kept.start + crate::support::runtime::random() % (kept.end - kept.start).max(1);
     // After a mend, the pass goes on where it was. Else lasting damage would restart it for ever.
     let is_urgent = store.was_damaged() && ward.chart().next_mend.is_none();
     let first = if is_urgent { (Instant::now(), 0) } else { (Instant::now() + PAUSE, anywhere) };
@@ -111,10 +111,13 @@ fn open(config: &Config, found: &Found, store: &Store) -> io::Result<Log> {
     found.witness.refresh()?;
     load(&found.files.checkpoint)?;
     if load(&found.files.snapshot)?.end() < purged {
-        return Err(crate::io::damage(format!("{} is missing", found.files.snapshot.path().display())));
+        return Err(crate::support::io::damage(format!(
+            "{} is missing",
+            found.files.snapshot.path().display()
+        )));
     }
     match options(config).open_read_only(directory(config, &found.name)) {
-        Err(error @ stonelog::Error::NoLog { .. }) => Err(crate::io::damage(error.to_string())),
+        Err(error @ stonelog::Error::NoLog { .. }) => Err(crate::support::io::damage(error.to_string())),
         log => Ok(log?),
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::format::health::Report;
 use crate::format::ids::{LogId, Vote, higher};
-use crate::rules::{Rule, broken};
+use crate::support::rules::{Rule, broken};
 
 /// The reports of one round, by raft id. They include the fenced node's own.
 pub(crate) type Reports = BTreeMap<u64, Report>;

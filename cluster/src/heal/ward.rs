@@ -6,7 +6,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::heal::inspect::Found;
-use crate::runtime::watch;
+use crate::support::runtime::watch;
 
 /// The health record of one log.
 #[derive(Debug, Default)]

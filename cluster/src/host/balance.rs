@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use crate::format::state::CATALOGUE;
 use crate::host::core::Host;
-use crate::runtime::random;
+use crate::support::runtime::random;
 
 /// The nodes may differ by this many logs.
 const TOLERATED: u64 = 2;

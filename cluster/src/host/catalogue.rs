@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::error::{Error, Result};
 use crate::format::names;
 use crate::format::operation::Operation;
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::host::core::{Host, Serving};
 use crate::host::router::unexpected;
+use crate::support::error::{Error, Result};
 
 /// The handles that an open log keeps, and the fewest that the rest of a node can work with.
 const HANDLES: (u64, u64) = (3, 88);

@@ -13,13 +13,13 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::error::{Error, Result};
 use crate::format::names::{self, Deletions};
 use crate::format::state::{CATALOGUE, Catalogue};
 use crate::heal::ward::Ward;
 use crate::replica::group::{Group, Shared};
 use crate::replica::machine::Progress;
-use crate::runtime::watch;
+use crate::support::error::{Error, Result};
+use crate::support::runtime::watch;
 
 /// This many logs start or stop at a time. Too many elections at once would make each other fail.
 const AT_A_TIME: usize = 64;
@@ -87,7 +87,7 @@ impl Host {
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         while tasks.try_join_next().is_some() {}
-        crate::runtime::spawn_in(&mut tasks, task);
+        crate::support::runtime::spawn_in(&mut tasks, task);
     }
 
     /// Runs blocking work that opens, changes or closes a log's files. A shutdown waits for it.
@@ -97,7 +97,7 @@ impl Host {
     ) -> std::io::Result<T> {
         let busy = self.files.clone().read_owned().await;
         // If nobody takes the result, its files are closed before `busy` is dropped.
-        let done = crate::io::Io::of(&*self.shared.config.disk).run(move || Ok((work()?, busy)));
+        let done = crate::support::io::Io::of(&*self.shared.config.disk).run(move || Ok((work()?, busy)));
         Ok(done.await?.0)
     }
 
@@ -123,7 +123,7 @@ impl Host {
         let wards = std::mem::take(&mut *self.wards.lock().unwrap_or_else(PoisonError::into_inner));
         let open: Vec<_> = wards.values().filter_map(|ward| ward.chart().found.take()).collect();
         let ledger = self.shared.peers.ledger.clone();
-        let closed = crate::io::Io::of(&*self.shared.config.disk).run(move || {
+        let closed = crate::support::io::Io::of(&*self.shared.config.disk).run(move || {
             open.iter().for_each(|found| found.close());
             if ledger.is_unsaved() { ledger.save().map(drop) } else { Ok(()) }
         });

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::error::{Error, Result};
 use crate::format::operation::{LEVEL, Operation};
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::format::wire::{Answer, Proposed, Reply, Request, STOPPING};
 use crate::host::core::{Host, Serving};
 use crate::net::link::Link;
+use crate::support::error::{Error, Result};
 
 /// The pause before a node asks its peers again.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -10,13 +10,13 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use crate::error::{Error, Result};
 use crate::format::names::split;
 use crate::format::senders::Misfit;
 use crate::format::state::Outcome;
 use crate::format::wire::{Answer, Proposed};
 use crate::host::core::{Host, Serving};
 use crate::replica::group::Group;
+use crate::support::error::{Error, Result};
 
 /// How often a waiting attempt checks whether this node still leads.
 const LOOK: Duration = Duration::from_millis(500);

@@ -15,7 +15,6 @@ use std::time::Duration;
 use openraft::{ChangeMembers, EmptyNode, LogIdOptionExt, RaftMetrics, ServerState};
 use tokio::time::Instant;
 
-use crate::error::{Error, Result};
 use crate::format::operation::Operation;
 use crate::format::state::{CATALOGUE, Catalogue, Outcome};
 use crate::format::types::Types;
@@ -23,6 +22,7 @@ use crate::format::wire::REMOVED;
 use crate::host::core::{Host, Serving};
 use crate::host::router::unexpected;
 use crate::replica::group::Group;
+use crate::support::error::{Error, Result};
 
 /// The pause between two membership checks.
 const PAUSE: Duration = Duration::from_millis(200);

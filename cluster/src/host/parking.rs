@@ -22,7 +22,7 @@ use crate::net::pulses::Heard;
 use crate::replica::group::Group;
 use crate::replica::proposer::{Room, room};
 use crate::replica::rest::{Standstill, standstill};
-use crate::rules::{Rule, broken};
+use crate::support::rules::{Rule, broken};
 
 /// The pause between two logs, when many have to wake. All at once would overload the node.
 const WAKE_PAUSE: Duration = Duration::from_millis(5);

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::error::{Error, Result};
 use crate::format::names::split;
 use crate::format::operation::Operation;
 use crate::format::state::Outcome;
@@ -19,8 +18,9 @@ use crate::host::core::{Host, Serving};
 use crate::net::peers::Lane;
 use crate::replica::group::Group;
 use crate::replica::machine::Progress;
-use crate::rules::{Rule, broken};
-use crate::runtime::random;
+use crate::support::error::{Error, Result};
+use crate::support::rules::{Rule, broken};
+use crate::support::runtime::random;
 
 /// The pause between two attempts while the nodes elect a leader.
 const PAUSE: Duration = Duration::from_millis(15);

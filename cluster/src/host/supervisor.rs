@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::error::Error;
 use crate::format::operation::LEVEL;
 use crate::format::state::{CATALOGUE, Catalogue};
 use crate::host::core::{Host, Serving};
 use crate::host::lifecycle::{Pending, Run};
-use crate::io::Io;
 use crate::replica::store::Failure;
+use crate::support::error::Error;
+use crate::support::io::Io;
 
 /// The pause before a failed log starts again.
 const RESTART: Duration = Duration::from_millis(500);

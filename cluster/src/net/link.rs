@@ -16,9 +16,9 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::format::wire::{Hello, Reply, Request};
-use crate::io::damaged;
 use crate::net::frame::{self, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
 use crate::net::socket::Socket;
+use crate::support::io::damaged;
 
 /// The maximum number of requests that wait to be sent.
 const QUEUE: usize = 64;
@@ -107,8 +107,8 @@ impl Link {
         let (reading, writing) = split(socket);
         let (frames, queue) = mpsc::channel(QUEUE);
         let waiting: Waiting = Arc::new(Mutex::new(Some(Requests::default())));
-        let writer = crate::runtime::spawn(write(writing, queue, waiting.clone())).abort_handle();
-        let reader = crate::runtime::spawn(read(reading, waiting.clone())).abort_handle();
+        let writer = crate::support::runtime::spawn(write(writing, queue, waiting.clone())).abort_handle();
+        let reader = crate::support::runtime::spawn(read(reading, waiting.clone())).abort_handle();
         Ok(Link { peer, frames, waiting, next: AtomicU64::new(1), tasks: [writer, reader] })
     }
 

@@ -23,11 +23,11 @@ use crate::files::sidecar::Sidecar;
 use crate::format::health::{HEALING, Question, Remembered, Told};
 use crate::format::state::Catalogue;
 use crate::format::wire::{Hello, OLD_COPY, PROTOCOL, REMOVED, Reply, Request};
-use crate::io::Io;
 use crate::net::link::Link;
 use crate::net::pulses::{Heard, Pulses};
 use crate::net::transport::{Transport, is_wildcard};
-use crate::runtime::watch;
+use crate::support::io::Io;
+use crate::support::runtime::watch;
 
 /// The time limit for connecting to a node.
 const CONNECTING: Duration = Duration::from_secs(2);
@@ -359,7 +359,7 @@ impl Peers {
         }
         let (file, identity, io) = (self.file.clone(), self.identity.clone(), self.io);
         let is_shut_down = self.is_shut_down.clone();
-        crate::runtime::spawn(async move {
+        crate::support::runtime::spawn(async move {
             let is_shut_down = is_shut_down.lock().await;
             if *is_shut_down {
                 return;
@@ -441,7 +441,7 @@ impl Peers {
         }
         // Dial in a task of its own. A heartbeat may give up sooner than a connection can be made.
         let peers = self.clone();
-        let dialled = crate::runtime::spawn(async move {
+        let dialled = crate::support::runtime::spawn(async move {
             let link = Arc::new(peers.connect(raft).await?);
             *slot = Some(link.clone());
             Ok(link)

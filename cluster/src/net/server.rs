@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::format::wire::{Hello, Reply, Request, UNKNOWN_REQUEST};
-use crate::io::damaged;
 use crate::net::frame::{self, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
 use crate::net::socket::Socket;
 use crate::net::transport::Listener;
+use crate::support::io::damaged;
 
 /// A peer must send its `Hello` within this time after it connects.
 const GREETING: Duration = Duration::from_secs(5);
@@ -77,7 +77,7 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, service: Arc<dyn Serv
         match accepted {
             Ok(ready) => {
                 let (service, open) = (service.clone(), open.clone());
-                crate::runtime::spawn_in(&mut connections, async move {
+                crate::support::runtime::spawn_in(&mut connections, async move {
                     let greeted =
                         tokio::time::timeout(GREETING, async { greet(ready.await?, &*service).await });
                     let greeted = greeted.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
@@ -134,7 +134,7 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
     let room = Arc::new(Semaphore::new(OPEN_KIB as usize));
     // All tasks end when this function returns.
     let mut tasks = JoinSet::new();
-    crate::runtime::spawn_in(&mut tasks, write(writing, queue));
+    crate::support::runtime::spawn_in(&mut tasks, write(writing, queue));
     // A non-member may send only a short join request.
     let limit = if peer.cluster.is_some() { MAX_BYTES } else { MAX_HELLO_BYTES };
     let (mut reported, mut received) = (Instant::now(), 0);
@@ -164,7 +164,7 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
             }
             std::task::Poll::Pending => {
                 let replies = replies.clone();
-                crate::runtime::spawn_in(&mut tasks, async move {
+                crate::support::runtime::spawn_in(&mut tasks, async move {
                     let _ = replies.send((number, answer.await.encode(), permit));
                 });
             }

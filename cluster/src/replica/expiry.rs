@@ -12,10 +12,10 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use crate::config::Config;
-use crate::io::Io;
 use crate::replica::machine::{Applied, Progress, Raft};
 use crate::replica::store::{Store, intact};
-use crate::retention::{Limits, Retention};
+use crate::support::io::Io;
+use crate::support::retention::{Limits, Retention};
 
 /// The pause between two retention checks.
 const PAUSE: Duration = if cfg!(test) { Duration::from_millis(100) } else { Duration::from_secs(5) };

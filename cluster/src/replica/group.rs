@@ -25,7 +25,6 @@ use crate::format::ids::{LogId, Vote};
 use crate::format::state::State;
 use crate::format::types::Types;
 use crate::format::wire::{Answer, Proposed, Reply, Request};
-use crate::io::{Io, damaged};
 use crate::net::peers::Peers;
 use crate::replica::admission::Proposal;
 use crate::replica::machine::{Applied, Closer, Files, Machine, Raft};
@@ -35,8 +34,9 @@ use crate::replica::recent::Budget;
 use crate::replica::rest::{self, Rest};
 use crate::replica::store::Store;
 use crate::replica::{duties, expiry};
-use crate::rules::{Rule, broken};
-use crate::runtime::watch;
+use crate::support::io::{Io, damaged};
+use crate::support::rules::{Rule, broken};
+use crate::support::runtime::watch;
 
 /// A node whose disk is full takes records only if the leader has committed nothing for this long.
 const STUCK: Duration = Duration::from_secs(1);
@@ -320,7 +320,7 @@ impl Group {
     pub(crate) fn retry_soon(&self, node: u64) {
         if self.raft.as_leader().is_ok() {
             let raft = self.raft.clone();
-            crate::runtime::spawn(async move { raft.trigger().reset_backoff([node]).await });
+            crate::support::runtime::spawn(async move { raft.trigger().reset_backoff([node]).await });
         }
     }
 
@@ -359,7 +359,7 @@ fn start_tasks(
     store: &Arc<Store>,
     expiring: mpsc::Sender<expiry::Expired>,
 ) -> JoinSet<()> {
-    use crate::runtime::spawn_in;
+    use crate::support::runtime::spawn_in;
     let (Proposer { raft, applied, rest, .. }, mut tasks) = (&proposer, JoinSet::new());
     let (config, ledger) = (shared.config.clone(), shared.peers.ledger.clone());
     spawn_in(&mut tasks, duties::purge(raft.clone(), applied.clone(), store.clone()));

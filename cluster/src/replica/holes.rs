@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use crate::format::entry::Entry;
-use crate::runtime::watch;
+use crate::support::runtime::watch;
 
 /// The number of holes to remember. A reader reports a forgotten hole again.
 const MOST_WANTED: usize = 4096;

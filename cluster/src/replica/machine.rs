@@ -21,10 +21,10 @@ use crate::files::sidecar::Sidecar;
 use crate::format::ids::{LeaderId, LogId, StoredMembership};
 use crate::format::state::State;
 use crate::format::types::Types;
-use crate::io::{Io, damaged, is_damage};
 use crate::replica::store::Store;
-use crate::rules::{Rule, broken};
-use crate::runtime::watch;
+use crate::support::io::{Io, damaged, is_damage};
+use crate::support::rules::{Rule, broken};
+use crate::support::runtime::watch;
 
 type SnapshotOf = openraft::type_config::alias::SnapshotOf<Types, Bytes>;
 type SnapshotMetaOf = openraft::type_config::alias::SnapshotMetaOf<Types>;

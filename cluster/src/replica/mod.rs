@@ -5,7 +5,8 @@
 //! messages. `expiry` finds the records that exceed the retention limits. `storage` connects
 //! `store` to openraft, and `holes` holds its damaged entries. `duties` has the background tasks.
 //! `recent` caches the newest entries, and `rest` stops the timers of an idle log. `search` finds the
-//! entry of a record. `admission` chooses what goes into an entry, and `handover` moves the leadership.
+//! entry of a record, with the help of `landmarks`. `admission` chooses what goes into an entry, and
+//! `handover` moves the leadership.
 
 pub(crate) mod admission;
 pub(crate) mod duties;
@@ -13,6 +14,7 @@ pub(crate) mod expiry;
 pub(crate) mod group;
 pub(crate) mod handover;
 pub(crate) mod holes;
+pub(crate) mod landmarks;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod proposer;

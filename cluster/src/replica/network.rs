@@ -26,9 +26,9 @@ use crate::format::health::{HEALING, Question};
 use crate::format::ids::{LogId, Vote};
 use crate::format::types::Types;
 use crate::format::wire::{Reply, Request};
-use crate::io::damaged;
 use crate::net::link::Link;
 use crate::net::peers::{Lane, Peers};
+use crate::support::io::damaged;
 
 /// The maximum number of in-flight AppendEntries requests per node. Each request carries at most
 /// about 1 MiB.

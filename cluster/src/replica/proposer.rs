@@ -26,7 +26,7 @@ use crate::replica::admission::{Gathered, Limits, Proposal, gather};
 use crate::replica::expiry::Expired;
 use crate::replica::machine::{Applied, Raft};
 use crate::replica::rest::Rest;
-use crate::rules::{Rule, broken};
+use crate::support::rules::{Rule, broken};
 
 /// The capacity of the proposal queue. When the queue is full, a caller either waits or gets the
 /// answer `Busy`.

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::format::ids::Vote;
 use crate::replica::machine::Raft;
 use crate::replica::store::Store;
-use crate::runtime::watch;
+use crate::support::runtime::watch;
 
 /// The vote of a log, and the index of its last entry.
 pub(crate) type Standstill = (Vote, Option<u64>);

@@ -15,9 +15,9 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote};
 use crate::format::types::Types;
-use crate::io::{Io, damaged, is_damage};
 use crate::replica::store::Store;
-use crate::rules::{Rule, broken};
+use crate::support::io::{Io, damaged, is_damage};
+use crate::support::rules::{Rule, broken};
 
 /// To send entries to a follower, the leader reads them in chunks of about this many bytes.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
@@ -191,7 +191,7 @@ impl RaftLogStorage<Types> for Arc<Store> {
             Io::Threads => ticket.on_done(done),
             Io::Inline => {
                 let io = self.io;
-                crate::runtime::spawn(async move {
+                crate::support::runtime::spawn(async move {
                     io.latency().await;
                     done(ticket.await);
                 });

@@ -20,11 +20,11 @@ use crate::files::witness::Witness;
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
-use crate::io::{Io, damage, damaged, is_damage};
 use crate::replica::holes::Holes;
+use crate::replica::landmarks::Landmarks;
 use crate::replica::recent::{Budget, Recent};
-use crate::replica::search::Landmarks;
-use crate::rules::{Rule, broken};
+use crate::support::io::{Io, damage, damaged, is_damage};
+use crate::support::rules::{Rule, broken};
 
 const VOTE: &str = "raft.vote";
 const PURGED: &str = "raft.purged";

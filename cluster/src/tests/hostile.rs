@@ -15,7 +15,7 @@ use crate::format::senders::Sequence;
 use crate::format::state::{Outcome, State};
 use crate::format::wire::{Hello, Proposed, Reply, Request};
 use crate::net::frame;
-use crate::runtime::{random, seed};
+use crate::support::runtime::{random, seed};
 
 fn operations() -> Vec<Operation> {
     vec![
@@ -78,7 +78,7 @@ fn stored_entries_and_states_of_level_3_stay_readable() {
     assert_eq!(hex(&state.encode()), NEWER_STATE);
     assert_eq!(State::decode(bytes(NEWER_STATE)).unwrap(), state);
     let stored = Entry::decode(9, bytes(NEWER_ENTRY)).unwrap();
-    let [record] = &crate::record::records(&stored).unwrap()[..] else { panic!() };
+    let [record] = &crate::api::record::records(&stored).unwrap()[..] else { panic!() };
     assert_eq!((record.offset, record.timestamp(), record.key()), (2, Some(5), Some(&b"key"[..])));
     assert_eq!(record.value(), Some(&[7; 99][..]));
     assert_eq!(record.headers().collect::<Vec<_>>(), [(&b"a"[..], None), (b"a", Some(&b"b"[..]))]);
@@ -176,7 +176,7 @@ fn decoders_do_not_panic_on_corrupt_input() {
         }
         let bytes = Bytes::from(bytes);
         if let Ok(entry) = Entry::decode(9, bytes.clone()) {
-            let _ = crate::record::records(&entry);
+            let _ = crate::api::record::records(&entry);
             let _ = State::default().apply(&entry);
         }
         let _ = State::decode(bytes.clone());

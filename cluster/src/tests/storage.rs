@@ -19,10 +19,10 @@ use crate::format::entry::{Batch, Entry};
 use crate::format::ids::{LeaderId, LogId, Vote};
 use crate::format::operation::Operation;
 use crate::format::types::Types;
-use crate::io::Io;
 use crate::replica::machine::{Applied, Files, Machine};
 use crate::replica::store::Store;
-use crate::runtime::{random, seed};
+use crate::support::io::Io;
+use crate::support::runtime::{random, seed};
 
 /// Opens the log in `directory`, just as a real node does.
 pub(super) fn open(disk: Arc<dyn Disk>, directory: &Path) -> std::io::Result<(Arc<Store>, Machine)> {
@@ -159,7 +159,7 @@ async fn work(store: &mut Arc<Store>, model: &mut Model, term: &mut u64) -> std:
 #[test]
 #[should_panic(expected = "a power cut looks like a loss")]
 fn a_truncation_that_leaves_the_witness_alone_is_caught() {
-    crate::rules::break_rule(Some(crate::rules::Rule::WitnessLowered));
+    crate::support::rules::break_rule(Some(crate::support::rules::Rule::WitnessLowered));
     the_storage_keeps_its_promises_through_power_cuts();
 }
 

@@ -3,7 +3,7 @@
 
 use super::faults::Fault::{self, *};
 use super::{PLAN, Plan, simulate};
-use crate::rules::{Rule, break_rule};
+use crate::support::rules::{Rule, break_rule};
 use crate::tests::sized;
 
 /// Runs the simulation with different seeds until a run fails.

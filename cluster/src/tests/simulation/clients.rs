@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::history::{History, Outcome};
 use super::{between, chance};
-use crate::runtime::{random, spawn};
+use crate::support::runtime::{random, spawn};
 use crate::{AppendOptions, Error, Node, ReplicatedLog};
 
 /// Starts the clients that run on a node. `pace` stretches the pauses between their appends.

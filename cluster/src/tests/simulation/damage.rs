@@ -21,7 +21,7 @@ use crate::Health;
 use crate::files::sidecar::Sidecar;
 use crate::format::state::CATALOGUE;
 use crate::replica::group::Group;
-use crate::runtime::random;
+use crate::support::runtime::random;
 
 fn pick<T: Clone>(items: &[T]) -> Option<T> {
     items.get(random() as usize % items.len().max(1)).cloned()

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::world::World;
 use super::{between, chance};
-use crate::runtime::random;
+use crate::support::runtime::random;
 
 /// A fault that lasts for some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

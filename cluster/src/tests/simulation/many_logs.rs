@@ -9,7 +9,7 @@ use super::damage::files;
 use super::scenarios::{SECOND, Scene, record};
 use super::world::{LOG, World};
 use super::{PLAN, Plan, faults, seeded, seeds, simulate_all};
-use crate::rules::{Rule, break_rule};
+use crate::support::rules::{Rule, break_rule};
 use crate::{Error, Node, Retention, Role};
 
 fn node(world: &World, id: usize) -> Arc<Node> {

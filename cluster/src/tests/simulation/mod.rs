@@ -35,7 +35,7 @@ use tokio::time::{sleep, timeout};
 
 use self::faults::Fault;
 use self::world::World;
-use crate::runtime::{random, seed};
+use crate::support::runtime::{random, seed};
 
 /// After the faults end, the cluster must serve all records within this simulated time.
 const RECOVERY: Duration = Duration::from_secs(120);

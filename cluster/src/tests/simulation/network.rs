@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use crate::net::socket::Socket;
 use crate::net::transport::{Listener, Transport};
-use crate::runtime::random;
+use crate::support::runtime::random;
 
 /// The maximum delay of a message while the network has no faults.
 const LATENCY: Duration = Duration::from_millis(2);

@@ -11,7 +11,7 @@ use super::damage::{active_store, files, flip_entry, used};
 use super::world::{LOG, World};
 use super::{PLAN, Plan, finish, seeded};
 use crate::format::state::CATALOGUE;
-use crate::rules::{Rule, break_rule};
+use crate::support::rules::{Rule, break_rule};
 use crate::tests::sized;
 use crate::{AppendOptions, Error, Health, LogStatus, ReplicatedLog};
 

@@ -13,9 +13,9 @@ use super::faults::Fault;
 use super::history::History;
 use super::network::{Cable, Network};
 use super::{Plan, chance, clients};
+use crate::api::status::Role;
 use crate::format::state::CATALOGUE;
-use crate::runtime::{Tasks, random};
-use crate::status::Role;
+use crate::support::runtime::{Tasks, random};
 use crate::{Config, Error, Node, ReplicatedLog};
 
 /// The log that the clients use.
@@ -152,7 +152,7 @@ impl World {
             for name in [LOG, CATALOGUE] {
                 let (ledger, history) = (node.host.shared.peers.ledger.clone(), history.clone());
                 let was_damaged = was_damaged.clone();
-                crate::runtime::spawn(async move {
+                crate::support::runtime::spawn(async move {
                     ledger.fenced(name).await;
                     if !was_damaged.load(Ordering::Relaxed) {
                         history
@@ -171,7 +171,7 @@ impl World {
             }
             clients::start(&log, &history, id, if is_long { 6 } else { 1 });
             if plan.truncate {
-                crate::runtime::spawn(clients::truncate(log, history));
+                crate::support::runtime::spawn(clients::truncate(log, history));
             }
         });
     }

@@ -12,14 +12,14 @@ use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::error::{Error, Result};
-use crate::io::damaged;
-use crate::log::ReplicatedLog;
-use crate::record::{Record, each_record};
+use crate::api::log::ReplicatedLog;
+use crate::api::record::{Record, each_record};
 use crate::replica::group::Group;
 use crate::replica::machine::Progress;
 use crate::replica::store::Store;
-use crate::runtime::watch;
+use crate::support::error::{Error, Result};
+use crate::support::io::damaged;
+use crate::support::runtime::watch;
 
 /// The follower reads entries in chunks of roughly this many bytes.
 const PIECE_BYTES: usize = 1 << 20;

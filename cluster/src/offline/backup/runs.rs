@@ -15,7 +15,7 @@ use stonelog::{BackupInfo, Backups, Options};
 use crate::files::logs::logs;
 use crate::files::sidecar::Sidecar;
 use crate::format::codec::{Malformed, Put, Reader, length};
-use crate::io::damaged;
+use crate::support::io::damaged;
 
 pub(super) const HISTORY: &str = "history";
 /// How long a run stays after the next one has replaced it: 7 days.

@@ -15,7 +15,6 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::error::{Error, Result, Retry, Unresolved};
 use crate::format::names::split;
 use crate::format::operation::Operation;
 use crate::format::payloads::Payloads;
@@ -25,7 +24,8 @@ use crate::host::core::Host;
 use crate::host::router::{Failure, unexpected};
 use crate::replica::group::Group;
 use crate::replica::machine::Progress;
-use crate::retention::Retention;
+use crate::support::error::{Error, Result, Retry, Unresolved};
+use crate::support::retention::Retention;
 
 /// The maximum size of an append in bytes. The whole append must fit into one message between
 /// nodes.

@@ -3,13 +3,13 @@
 //! Invariant: a change with a term is made once, by the leader of that term, in the order of the calls.
 //! Any other change is repeated until a leader answers.
 
-use crate::error::{Error, Result};
+use crate::api::log::ReplicatedLog;
 use crate::format::operation::Operation;
 use crate::format::state::Outcome;
 use crate::format::values::{MOST_BYTES, Pair};
 use crate::format::wire::Proposed;
 use crate::host::router::unexpected;
-use crate::log::ReplicatedLog;
+use crate::support::error::{Error, Result};
 
 /// An atomic change of named values. See [`ReplicatedLog::change`].
 #[derive(Debug, Clone, Default)]

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use crate::error::{Error, Result};
+use crate::api::log::{MAX_APPEND_BYTES, ReplicatedLog};
 use crate::format::codec::{Put, length};
 use crate::format::operation::Operation;
 use crate::format::payloads::{Payloads, put_record};
@@ -14,7 +14,7 @@ use crate::format::senders::{LAST_NUMBER, Sequence};
 use crate::format::state::Outcome;
 use crate::format::wire::Proposed;
 use crate::host::router::unexpected;
-use crate::log::{MAX_APPEND_BYTES, ReplicatedLog};
+use crate::support::error::{Error, Result};
 
 /// A batch of records with attributes. See [`ReplicatedLog::send`].
 #[derive(Debug, Clone, Default)]

@@ -7,6 +7,8 @@
 //! The leader appends a new batch of operations only after the previous batch is committed and
 //! applied. So if a batch is in the log, all earlier records are committed.
 
+mod backup;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
@@ -16,8 +18,8 @@ use openraft::{EmptyNode, EntryPayload, LogIdOptionExt};
 use stonelog::Options;
 use stonelog::disk::{Disk, LockAttempt, retry_interrupted};
 
+use crate::api::record::{Record, records};
 use crate::config::Config;
-use crate::error::{Error, Result};
 use crate::files::identity::Identity;
 use crate::files::ledger::Ledger;
 use crate::files::sidecar::Sidecar;
@@ -28,12 +30,12 @@ use crate::format::operation::Operation;
 use crate::format::payloads::Payloads;
 use crate::format::state::{CATALOGUE, State};
 use crate::heal::inspect::{Found, Need, Usable, accept_loss, inspect};
-use crate::io::damaged;
-use crate::record::{Record, records};
 use crate::replica::store::{Store, intact};
+use crate::support::error::{Error, Result};
+use crate::support::io::damaged;
 
-pub use crate::backup::{backup, backups, force_backup, restore};
 pub use crate::files::logs::logs;
+pub use crate::offline::backup::{backup, backups, force_backup, restore};
 
 /// A record from the data directory of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]

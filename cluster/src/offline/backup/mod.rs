@@ -16,12 +16,12 @@ use bytes::Bytes;
 use stonelog::disk::{Disk, LockAttempt, retry_interrupted, sync_dir};
 use stonelog::{DamagePolicy, Log, Misfit, Options, ReadMode, RestorePoint};
 
-use crate::error::{Error, Result};
 use crate::files::identity::Identity;
 use crate::files::ledger::is_incomplete;
 use crate::files::logs::logs;
 use crate::files::sidecar::Sidecar;
-use crate::io::{damaged, is_damage};
+use crate::support::error::{Error, Result};
+use crate::support::io::{damaged, is_damage};
 use runs::{HISTORY, History, Run, Saved};
 
 /// The maximum number of attempts to copy a log. If the node removes entries during the copy, a new

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::error::{Error, Result};
+use crate::support::error::{Error, Result};
 
 /// The retention limits for each log of a cluster. When a log exceeds a limit, all nodes delete the
 /// oldest records of that log. Without a limit, a log keeps all records. See

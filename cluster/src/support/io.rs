@@ -26,7 +26,7 @@ impl Io {
     /// On a real disk, this function returns immediately.
     pub(crate) async fn latency(self) {
         if let Io::Inline = self {
-            let micros = crate::runtime::random() % crate::runtime::sync_micros();
+            let micros = crate::support::runtime::random() % crate::support::runtime::sync_micros();
             tokio::time::sleep(std::time::Duration::from_micros(micros)).await;
         }
     }

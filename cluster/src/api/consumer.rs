@@ -1,10 +1,10 @@
 //! Consumers: named positions in a log. The positions are replicated together with the log.
 
-use crate::error::{Error, Result};
+use crate::api::log::ReplicatedLog;
 use crate::format::operation::Operation;
 use crate::format::state::Outcome;
 use crate::host::router::unexpected;
-use crate::log::ReplicatedLog;
+use crate::support::error::{Error, Result};
 
 /// A named position in a log. See [`ReplicatedLog::consumer`].
 ///

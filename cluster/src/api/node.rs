@@ -6,8 +6,9 @@ use std::sync::Arc;
 use stonelog::disk::{Disk, DiskLock, LockAttempt, retry_interrupted};
 use tokio::time::Instant;
 
+use crate::api::log::ReplicatedLog;
+use crate::api::status::Status;
 use crate::config::Config;
-use crate::error::{Error, Result};
 use crate::files::identity::Identity;
 use crate::files::ledger::{Fence, Ledger};
 use crate::files::space::Space;
@@ -17,14 +18,13 @@ use crate::host::core::Host;
 use crate::host::service::Requests;
 use crate::host::supervisor::{advertise, attend};
 use crate::host::{deletion, parking};
-use crate::io::Io;
-use crate::log::ReplicatedLog;
 use crate::net::peers::Peers;
 use crate::net::server::serve;
 use crate::net::transport::reachable_address;
 use crate::replica::group::Shared;
 use crate::replica::recent::Budget;
-use crate::status::Status;
+use crate::support::error::{Error, Result};
+use crate::support::io::Io;
 
 /// A cluster node that runs inside your process.
 ///
@@ -96,7 +96,7 @@ impl Node {
         host.spawn(attend(Arc::downgrade(&host)));
         host.spawn(advertise(Arc::downgrade(&host)));
         host.settle().await?;
-        host.spawn(crate::status::report(Arc::downgrade(&host)));
+        host.spawn(crate::api::status::report(Arc::downgrade(&host)));
         Ok(node)
     }
 
@@ -145,7 +145,7 @@ impl Node {
 
     /// The state of this node, its logs, and the members of each log. The result may be stale.
     pub fn status(&self) -> Status {
-        crate::status::status(&self.host)
+        crate::api::status::status(&self.host)
     }
 
     /// Permanently removes a member from the cluster and from all logs. The removed member cannot

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::error::{Error, Result};
-use crate::io::damaged;
-use crate::log::ReplicatedLog;
-use crate::record::{Record, each_record, record};
+use crate::api::log::ReplicatedLog;
+use crate::api::record::{Record, each_record, record};
 use crate::replica::machine::Progress;
 use crate::replica::store::Store;
+use crate::support::error::{Error, Result};
+use crate::support::io::damaged;
 
 impl ReplicatedLog {
     /// Reads the committed record at `offset` from this node's disk. If the record is damaged

@@ -1,0 +1,13 @@
+//! What a program calls: the node, its logs, and their readers.
+//!
+//! Invariant: `lib.rs` exports each public name at the root, so these modules can move.
+
+pub(crate) mod consumer;
+pub(crate) mod follower;
+pub(crate) mod log;
+pub(crate) mod messages;
+pub(crate) mod node;
+pub(crate) mod reading;
+pub(crate) mod record;
+pub(crate) mod status;
+pub(crate) mod values;

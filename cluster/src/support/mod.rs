@@ -1,0 +1,9 @@
+//! What every layer uses: errors, retention limits, blocking I/O, the runtime, and breakable rules.
+//!
+//! Invariant: nothing here imports another folder.
+
+pub(crate) mod error;
+pub(crate) mod io;
+pub(crate) mod retention;
+pub(crate) mod rules;
+pub(crate) mod runtime;
