@@ -51,6 +51,11 @@ impl History {
         History { first: Epoch { id, start: first_offset }, later: Vec::new() }
     }
 
+    /// The epoch in which the log was created.
+    pub fn first(&self) -> Epoch {
+        self.first
+    }
+
     /// The current epoch.
     pub fn current(&self) -> Epoch {
         self.later.last().copied().unwrap_or(self.first)

@@ -131,6 +131,10 @@ mutants! {
     RepairOpenUnrefused "repair-open-unrefused" "a log can be opened although a repair is unfinished",
     RepairLostMissed "repair-lost-missed" "after a repair declared records lost, these records are reported as missing again",
     RepairWithoutClose "repair-without-close" "the repair does not close the log, so the next offset is unknown",
+    RetainPastOlderSnapshot "retain-past-older-snapshot" "retention deletes the records that the older snapshot needs",
+    RepairRefusalIgnored "repair-refusal-ignored" "a repair or a salvage takes a refused read for damage",
+    RepairSnapshotUnchecked "repair-snapshot-unchecked" "a repair takes a copy of a snapshot without reading it",
+    ImportUnmarked "import-unmarked" "an import writes stores without the marker that makes a repair refuse them",
 }
 
 /// Whether this mutant is on.
