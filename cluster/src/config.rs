@@ -30,6 +30,7 @@ pub struct Config {
     pub(crate) reserve_bytes: u64,
     pub(crate) cache_bytes: usize,
     pub(crate) retention: Retention,
+    pub(crate) keeps_max_bytes: bool,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) transport: Option<Arc<dyn Transport>>,
 }
@@ -54,6 +55,7 @@ impl Config {
             reserve_bytes: 16 << 20,
             cache_bytes: 128 << 20,
             retention: Retention::default(),
+            keeps_max_bytes: false,
             disk: Arc::new(OsDisk),
             transport: None,
         }
@@ -146,7 +148,8 @@ impl Config {
     }
 
     /// The size of a log's segments. See `stonelog::Options::segment_bytes`. When records are
-    /// truncated, the node frees only whole segments.
+    /// truncated, the node frees only whole segments. So it makes them smaller for a log that
+    /// retention or truncations keep small.
     pub fn segment_bytes(mut self, bytes: u64) -> Config {
         self.segment_bytes = bytes;
         self
@@ -171,6 +174,13 @@ impl Config {
     /// leader's limits apply. Any node can become the leader, so set the same limits on all nodes.
     pub fn retention(mut self, retention: Retention) -> Config {
         self.retention = retention;
+        self
+    }
+
+    /// Makes [`Retention::max_bytes`] work like `retention.bytes` in Kafka: a segment is deleted only
+    /// if the rest of the log still has that size. By default, a log is cut to below the limit.
+    pub fn keep_max_bytes(mut self) -> Config {
+        self.keeps_max_bytes = true;
         self
     }
 

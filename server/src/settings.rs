@@ -251,7 +251,8 @@ impl Flags {
         }
         let segment_bytes =
             within("segment-bytes", self.segment_bytes.unwrap_or(64 << 20), 64 << 10, 1 << 30)?;
-        let mut config = Config::new(data).listen(own).peers(peers).segment_bytes(segment_bytes);
+        let mut config =
+            Config::new(data).listen(own).peers(peers).segment_bytes(segment_bytes).keep_max_bytes();
         let has_name = own.port() != 0 && (!own.ip().is_loopback() || self.peer_ca.is_some());
         if let Some(address) =
             self.peer_advertise.clone().or(has_name.then(|| format!("{host}:{}", own.port())))

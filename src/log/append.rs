@@ -136,10 +136,21 @@ impl Log {
     }
 
     /// Frees the buffers that the log keeps for later appends: up to 8 MiB. Call it when one of many
-    /// logs becomes idle. It never waits for the disk.
+    /// logs becomes idle. It never waits for the disk. With
+    /// [`Options::save_space`](crate::Options::save_space), it also frees reserved disk space, in
+    /// the background.
     pub fn shrink_to_fit(&self) {
         if let Ok(core) = self.core() {
-            core.free_buffers();
+            core.shrink_to_fit();
+        }
+    }
+
+    /// Lowers [`Options::segment_bytes`](crate::Options::segment_bytes) until the next call, or until
+    /// the log is closed. `u64::MAX` removes the limit. If the active segment is too large for it, the
+    /// next record starts a new one. The log frees only whole segments, so smaller ones free space sooner.
+    pub fn limit_segments(&self, bytes: u64) {
+        if let Ok(core) = self.core() {
+            core.limit_segments(bytes);
         }
     }
 

@@ -76,6 +76,7 @@ pub enum DamagePolicy {
 #[derive(Debug, Clone)]
 pub struct Options {
     pub(crate) segment_bytes: u64,
+    pub(crate) saves_space: bool,
     pub(crate) durability: Durability,
     pub(crate) max_record_bytes: u32,
     pub(crate) verify_reads: bool,
@@ -101,6 +102,7 @@ impl Options {
     pub fn new() -> Options {
         Options {
             segment_bytes: 64 << 20,
+            saves_space: false,
             durability: Durability::Always,
             max_record_bytes: 16 << 20,
             verify_reads: true,
@@ -119,6 +121,14 @@ impl Options {
     /// open the log.
     pub fn segment_bytes(mut self, bytes: u64) -> Options {
         self.segment_bytes = bytes;
+        self
+    }
+
+    /// Sets whether the log reserves little disk space in advance: an eighth of its active segment,
+    /// and room for a few batches. By default, a busy log reserves up to 72 MiB, so that appends rarely
+    /// wait. Use this option if many logs share a disk.
+    pub fn save_space(mut self, save: bool) -> Options {
+        self.saves_space = save;
         self
     }
 

@@ -333,6 +333,15 @@ impl Store {
         Ok(())
     }
 
+    /// Frees preallocated space of a store that can get its first frames at any time. `decide` may
+    /// call its argument with the new size. The store cannot grow until the file has that size.
+    pub(crate) fn shrink(&self, decide: impl FnOnce(&dyn Fn(u64))) -> Result<()> {
+        let _growing = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.reserved();
+        decide(&|size| self.reserved.store(size, Ordering::Relaxed));
+        if self.reserved() < before { self.trim(self.reserved()) } else { Ok(()) }
+    }
+
     /// Marks the bytes below `end` as published. These bytes must never change again.
     pub(crate) fn publish(&self, end: u64) {
         self.published.fetch_max(end, Ordering::AcqRel);

@@ -33,6 +33,7 @@ mod opening;
 mod outside;
 mod refusals;
 mod retention;
+mod saving_space;
 mod scrub;
 mod shelf;
 mod snapshots;

@@ -441,6 +441,30 @@ impl ReplicatedLog {
         }
     }
 
+    /// Like [`ReplicatedLog::set_retention`], for limits that several nodes copy from one place. Awaits
+    /// `limits`, and sets them only if no other call of this function has set limits since this call
+    /// began. So a slow node never replaces newer limits. After `false`, call it again.
+    ///
+    /// While a member has a format level below 4, the limits are set without that check.
+    ///
+    /// # Errors
+    /// Those of `limits`, and of [`ReplicatedLog::set_retention`].
+    pub async fn set_retention_from<E: From<Error>>(
+        &self,
+        limits: impl Future<Output = Result<Option<Retention>, E>>,
+    ) -> Result<bool, E> {
+        let version = self.up_to_date().await?.0.applied.state().retention_version;
+        let retention = limits.await?;
+        retention.as_ref().map_or(Ok(()), Retention::check)?;
+        let operation = Some(Operation::RetainIf { version, retention })
+            .filter(|checked| checked.level() <= self.host().shared.peers.level());
+        match self.operate(operation.unwrap_or(Operation::Retain { retention }), self.deadline()).await? {
+            Outcome::Done => Ok(true),
+            Outcome::Moved(_) => Ok(false),
+            outcome => Err(unexpected(&outcome).into()),
+        }
+    }
+
     /// The limits from [`ReplicatedLog::set_retention`].
     ///
     /// # Errors

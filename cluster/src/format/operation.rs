@@ -45,6 +45,8 @@ pub(crate) enum Operation {
     Delete { log: String },
     /// Sets the log's own retention limits, or removes them.
     Retain { retention: Option<Retention> },
+    /// Like `Retain`, if the limits still have this `version`. Raises the version by one.
+    RetainIf { version: u64, retention: Option<Retention> },
     /// Appends records with attributes. In an entry, `latest` is the highest timestamp of the log up
     /// to these records. In a proposal, it is the highest of these records.
     Send { sequence: Option<Sequence>, records: u32, latest: Option<i64> },
@@ -65,6 +67,7 @@ const DELETE: u8 = 10;
 const RETAIN: u8 = 11;
 const SEND: u8 = 12;
 const PUT: u8 = 13;
+const RETAIN_IF: u8 = 14;
 
 impl Operation {
     /// The number of records that the operation appends.
@@ -90,6 +93,7 @@ impl Operation {
             | Operation::Create { .. } => 1,
             Operation::Delete { .. } | Operation::Retain { .. } => 2,
             Operation::Send { .. } | Operation::Put { .. } => 3,
+            Operation::RetainIf { .. } => 4,
         }
     }
 
@@ -110,6 +114,7 @@ impl Operation {
                 | Operation::Leave { .. }
                 | Operation::Delete { .. }
                 | Operation::Retain { .. }
+                | Operation::RetainIf { .. }
         )
     }
 
@@ -173,6 +178,11 @@ impl Operation {
                 bytes.put_u8(RETAIN);
                 put_retention(bytes, *retention);
             }
+            Operation::RetainIf { version, retention } => {
+                bytes.put_u8(RETAIN_IF);
+                bytes.put_u64(*version);
+                put_retention(bytes, *retention);
+            }
             Operation::Send { sequence, records, latest } => put_send(bytes, *sequence, *records, *latest),
             Operation::Put { conditions, changes } => {
                 bytes.put_u8(PUT);
@@ -211,6 +221,7 @@ impl Operation {
             CREATE => Operation::Create { log: reader.string()? },
             DELETE => Operation::Delete { log: reader.string()? },
             RETAIN => Operation::Retain { retention: retention(reader)? },
+            RETAIN_IF => Operation::RetainIf { version: reader.u64()?, retention: retention(reader)? },
             SEND => Operation::Send {
                 records: reader.u32()?,
                 latest: reader.option()?.map(u64::cast_signed),

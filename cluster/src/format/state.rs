@@ -31,9 +31,10 @@ pub(crate) const CATALOGUE: &str = "_catalogue";
 /// The most logs that a cluster can have.
 pub(crate) const MAX_LOGS: usize = 1024;
 /// The newest format version of an encoded `State`. Version 2 appends the retention and the
-/// deletions, and version 3 the senders, the latest timestamp and the values. A state has the lowest
-/// version that fits, because older members must read its snapshot.
-const VERSION: u8 = 3;
+/// deletions, and version 3 the senders, the latest timestamp and the values. Version 4 appends the
+/// version of the limits. A state has the lowest version that fits, because older members must read
+/// its snapshot.
+const VERSION: u8 = 4;
 
 /// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +46,7 @@ pub(crate) enum Outcome {
     /// The operation was done.
     Done,
     /// The consumer is not at the expected position. The value is its actual position. For
-    /// `Put`: a condition does not hold.
+    /// `Put` and `RetainIf`: a condition does not hold.
     Moved(Option<u64>),
     /// The operation cannot be done.
     Refused(String),
@@ -100,6 +101,8 @@ pub(crate) struct State {
     pub(crate) catalogue: Catalogue,
     /// The log's own limits. They replace those of the leader's `Config`.
     pub(crate) retention: Option<Retention>,
+    /// The number of `RetainIf` operations that have set the limits.
+    pub(crate) retention_version: u64,
     pub(crate) senders: Senders,
     /// The highest timestamp that a record has ever had.
     pub(crate) latest: Option<i64>,
@@ -195,6 +198,11 @@ impl State {
                 self.retention = retention;
                 Outcome::Done
             }
+            Operation::RetainIf { version, .. } if version != self.retention_version => Outcome::Moved(None),
+            Operation::RetainIf { version, retention } => {
+                (self.retention, self.retention_version) = (retention, version.saturating_add(1));
+                Outcome::Done
+            }
             Operation::Send { sequence, records, latest } => {
                 let first = self.next_offset;
                 self.next_offset = first.saturating_add(u64::from(records));
@@ -254,8 +262,10 @@ impl State {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let version = if !self.senders.is_empty() || self.latest.is_some() || !self.values.is_empty() {
+        let version = if self.retention_version > 0 {
             VERSION
+        } else if !self.senders.is_empty() || self.latest.is_some() || !self.values.is_empty() {
+            3
         } else {
             1 + u8::from(self.retention.is_some() || !self.catalogue.deletions.is_empty())
         };
@@ -295,6 +305,9 @@ impl State {
             self.senders.encode(&mut bytes);
             bytes.put_option(self.latest.map(i64::cast_unsigned));
             self.values.encode(&mut bytes);
+        }
+        if version > 3 {
+            bytes.put_u64(self.retention_version);
         }
         bytes
     }
@@ -338,6 +351,9 @@ impl State {
             state.senders = Senders::decode(&mut reader)?;
             state.latest = reader.option()?.map(u64::cast_signed);
             state.values = Values::decode(&mut reader)?;
+        }
+        if version > 3 {
+            state.retention_version = reader.u64()?;
         }
         reader.end()?;
         Ok(state)

@@ -33,6 +33,10 @@ impl Values {
         self.map.is_empty()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn get(&self, name: &str) -> Option<&Vec<u8>> {
         self.map.get(name)
     }

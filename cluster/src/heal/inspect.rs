@@ -71,6 +71,7 @@ pub(crate) fn directory(config: &Config, name: &str) -> PathBuf {
 pub(crate) fn options(config: &Config) -> Options {
     Options::new()
         .segment_bytes(config.segment_bytes)
+        .save_space(true)
         .max_record_bytes(ENTRY_LIMIT)
         .readers_see_appended(true)
         .on_damage(DamagePolicy::Serve)

@@ -10,6 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::files::ledger::Ledger;
+use crate::format::state::State;
 use crate::replica::machine::{Applied, Progress, Raft};
 use crate::replica::rest::Rest;
 use crate::replica::store::Store;
@@ -18,9 +19,16 @@ use crate::replica::store::Store;
 const WITNESS_SYNC: Duration = Duration::from_secs(1);
 /// The shortest pause between two writes of the commit position.
 const COMMIT_PAUSE: Duration = Duration::from_millis(20);
+/// The shortest pause between two attempts to purge.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// A log of named values without records drops its old entries after this many new ones.
 const COMPACT_ENTRIES: u64 = if cfg!(test) { 40 } else { 4096 };
+
+/// It also drops them after this many bytes. Each time, it writes all its values once.
+pub(crate) fn compact_bytes(state: &State) -> u64 {
+    (state.values.bytes() as u64).max(8 << 20)
+}
 
 /// Writes new commit positions to the witness, and syncs it regularly.
 pub(crate) async fn keep_witness(store: Arc<Store>, ledger: Arc<Ledger>, rest: Arc<Rest>) {
@@ -57,19 +65,26 @@ pub(crate) async fn keep_witness(store: Arc<Store>, ledger: Arc<Ledger>, rest: A
 /// a follower, it purges nothing. So this function retries the purge.
 pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) {
     let mut progress = applied.progress();
-    let (mut done, mut compacted) = (0, store.indexes().start);
-    let mut pause = Duration::from_millis(50);
+    let (mut done, mut compacted, mut compacted_bytes) = (0, store.indexes().start, 0);
+    // The goal of a compaction must stand still, or a busy log would never reach it.
+    let (mut goal, mut start) = (None, compacted);
+    let mut pause = SHORTEST_PAUSE;
     loop {
-        let is_due = |now: &Progress| now.offsets().is_empty() && now.end >= compacted + COMPACT_ENTRIES;
+        let due_bytes = compacted_bytes + compact_bytes(&applied.state());
+        let is_large =
+            |now: &Progress| now.end >= compacted + COMPACT_ENTRIES || store.growth.bytes() >= due_bytes;
+        let is_due = |now: &Progress| now.offsets().is_empty() && (goal.is_some() || is_large(now));
         let changed = progress.wait_for(|now| now.first_offset > done || is_due(now) || now.stopped);
         let Some(mut now) = changed.await.ok().map(|now| *now).filter(|now| !now.stopped) else { return };
         if now.first_offset <= done {
+            if goal.is_none() {
+                compacted_bytes = store.growth.bytes();
+            }
             if applied.state().values.is_empty() {
-                compacted = now.end;
+                (compacted, goal) = (now.end, None);
                 continue;
             }
-            // The goal must stand still, or a busy log would never reach it.
-            now.end = compacted + COMPACT_ENTRIES / 2;
+            now.end = *goal.get_or_insert(now.end);
         }
         let reading = store.clone();
         let cut = match store.io.run(move || reading.cut(now.first_offset, now.end)).await {
@@ -81,10 +96,14 @@ pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) 
             }
         };
         let Some(last) = cut.checked_sub(1).filter(|_| cut > store.indexes().start) else {
-            (done, compacted) = (now.first_offset, now.end.max(store.indexes().start));
-            pause = Duration::from_millis(50);
+            (done, compacted, goal) = (now.first_offset, now.end.max(store.indexes().start), None);
+            pause = SHORTEST_PAUSE;
             continue;
         };
+        // A busy log gets new truncations all the time. Slow down only while nothing is purged.
+        if std::mem::replace(&mut start, store.indexes().start) != start {
+            pause = SHORTEST_PAUSE;
+        }
         let covered = raft.metrics().borrow_watched().snapshot.index() >= Some(last);
         let trigger = raft.trigger();
         let asked = if covered { trigger.purge_log(last).await } else { trigger.snapshot().await };

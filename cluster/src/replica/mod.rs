@@ -6,12 +6,13 @@
 //! `store` to openraft, and `holes` holds its damaged entries. `duties` has the background tasks.
 //! `recent` caches the newest entries, and `rest` stops the timers of an idle log. `search` finds the
 //! entry of a record, with the help of `landmarks`. `admission` chooses what goes into an entry, and
-//! `handover` moves the leadership.
+//! `handover` moves the leadership. `growth` chooses the size of segments.
 
 pub(crate) mod admission;
 pub(crate) mod duties;
 pub(crate) mod expiry;
 pub(crate) mod group;
+pub(crate) mod growth;
 pub(crate) mod handover;
 pub(crate) mod holes;
 pub(crate) mod landmarks;

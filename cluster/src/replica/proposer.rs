@@ -102,7 +102,7 @@ impl Proposer {
         let Ok(leader) = self.lead().await else { return };
         let (end, held) = {
             let state = self.applied.state();
-            let end = expired.end(state.consumers.values().copied());
+            let end = expired.end_in(&state);
             if end <= state.first_offset {
                 return;
             }

@@ -20,6 +20,7 @@ use crate::files::witness::Witness;
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
+use crate::replica::growth::Growth;
 use crate::replica::holes::Holes;
 use crate::replica::landmarks::Landmarks;
 use crate::replica::recent::{Budget, Recent};
@@ -36,6 +37,7 @@ pub(crate) struct Store {
     pub(crate) io: Io,
     pub(crate) witness: Arc<Witness>,
     pub(crate) holes: Holes,
+    pub(crate) growth: Growth,
     pub(super) landmarks: Landmarks,
     tail: Mutex<Tail>,
     failure: Mutex<Option<Failure>>,
@@ -122,6 +124,7 @@ impl Store {
             }
         }
         Ok(Store {
+            growth: Growth::of(&log),
             log,
             io,
             witness,
@@ -157,7 +160,7 @@ impl Store {
         self.tail().recent = Recent::within(budget);
     }
 
-    /// Frees the memory that only a busy log needs.
+    /// Frees the memory and the disk space that only a busy log needs.
     pub(crate) fn free_memory(&self) {
         self.tail().recent.retain(0..0);
         self.log.shrink_to_fit();
@@ -246,6 +249,7 @@ impl Store {
         let entries = self.number(entries)?;
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(None) };
         let last = last.log_id;
+        self.growth.prepare(&self.log, self.offsets().start, &entries);
         // After a failed write, the log ends earlier than `Tail` says. Then this call must fail.
         let ticket = self.log.submit_at(first.index(), entries.iter().map(Entry::encode)).await?;
         self.publish(entries);

@@ -47,8 +47,8 @@ impl Retention {
     }
 
     /// The maximum size of a log on the leader's disk. Retention deletes only whole, sealed
-    /// segments. To keep the log close to this limit, make
-    /// [`Config::segment_bytes`](crate::Config::segment_bytes) much smaller than the limit.
+    /// segments. They have at most a quarter of this size, but at least 1 MiB, unless
+    /// [`Config::segment_bytes`](crate::Config::segment_bytes) is smaller.
     pub fn max_bytes(mut self, bytes: u64) -> Retention {
         self.usual.bytes = Some(bytes);
         self

@@ -20,6 +20,7 @@ mod mending;
 mod ports;
 mod promises;
 mod simulation;
+mod space;
 mod storage;
 pub(crate) mod watch;
 mod watching;

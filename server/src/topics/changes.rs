@@ -108,7 +108,7 @@ impl Topics {
     pub async fn settle(&self, name: &str) -> Answer<()> {
         let (mut outcome, mut built) = (Ok(()), None);
         while let Some(topic) = self.current(name).await? {
-            // This node may have overwritten newer limits with those that it had read.
+            // Until all members are upgraded, this node may have overwritten newer limits.
             let is_outdated = built.is_some_and(|built| built != (topic.id, topic.kept));
             let next = match topic.phase {
                 Phase::Settled if !is_outdated => break,
@@ -141,16 +141,18 @@ impl Topics {
         let names: Vec<String> =
             (0..topic.wanted).map(|index| format!("{}{index}", log_prefix(name))).collect();
         for some in names.chunks(AT_A_TIME) {
-            try_join_all(some.iter().map(|log| self.build_log(log, topic)).collect::<Vec<_>>()).await?;
+            try_join_all(some.iter().map(|log| self.build_log(log, name, topic)).collect::<Vec<_>>()).await?;
         }
         Ok(())
     }
 
-    async fn build_log(&self, name: &str, topic: &Topic) -> Answer<()> {
-        let log = self.node.log(name).await?;
+    async fn build_log(&self, log: &str, name: &str, topic: &Topic) -> Answer<()> {
+        let log = self.node.log(log).await?;
+        // `topic` can be outdated by now, and a shorter limit would delete records for good.
+        let limits = async || -> Answer<_> { Ok(self.current(name).await?.map(|now| now.kept.retention())) };
         // Either way, the log has a leader afterwards.
         if topic.partitions > 0 || topic.kept != Kept::ALL || log.retention().await?.is_some() {
-            log.set_retention(Some(topic.kept.retention())).await?;
+            while !log.set_retention_from(limits()).await? {}
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use crate::engine::write::Counters;
 use crate::error::{Error, Result};
 use crate::manifest::ConsumerInfo;
 use crate::manifest::snapshots::Entry;
+use crate::options::MIN_SEGMENT_BYTES;
 use crate::options::retention::Held;
 
 impl Core {
@@ -133,8 +134,19 @@ impl Core {
     }
 
     /// See [`Log::shrink_to_fit`](crate::Log::shrink_to_fit).
-    pub(crate) fn free_buffers(&self) {
+    pub(crate) fn shrink_to_fit(self: &Arc<Core>) {
         self.writer.free_buffers();
+        if self.shared.options.saves_space && !self.upkeep.large_spares().is_empty() {
+            let core = self.clone();
+            // Nobody waits for the outcome, because unused space does no harm.
+            self.run_job(move || core.upkeep.shrink_spares());
+        }
+    }
+
+    /// See [`Log::limit_segments`](crate::Log::limit_segments).
+    pub(crate) fn limit_segments(&self, bytes: u64) {
+        let bytes = bytes.max(MIN_SEGMENT_BYTES).min(self.shared.options.segment_bytes);
+        self.writer.tail().set_segment_bytes(bytes);
     }
 
     /// Returns an error if the log is read-only, closed or poisoned.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::buffers::{make_capacity, touch_ahead};
 use super::chunk::{Chunk, FrameAt};
-use super::{Hashed, MOST_PENDING_BYTES, Room, Tail, are_large, most_time_bytes, room_for_mark, space_ahead};
+use super::{Hashed, MOST_PENDING_BYTES, Room, Tail, are_large, most_time_bytes, room_for_mark};
 use crate::error::{Error, Result};
 use crate::format::frame::{self, Header, Kind, Lag};
 
@@ -26,7 +26,7 @@ impl Tail {
         fits
     }
 
-    pub(super) fn forget_leeway(&mut self) {
+    pub(crate) fn forget_leeway(&mut self) {
         self.chunks.iter_mut().for_each(|chunk| chunk.leeway = 0);
     }
 
@@ -62,8 +62,8 @@ impl Tail {
             index.has_room(active.position..active.position + most, most_records.saturating_add(1))
         });
         let end = match active.store.reserved() {
-            reserved if reserved >= self.segment_bytes => self.segment_bytes,
-            reserved => reserved.saturating_sub(space_ahead(start + most)),
+            reserved if reserved >= self.sizes.segment_bytes => self.sizes.segment_bytes,
+            reserved => reserved.saturating_sub(self.sizes.ahead(start + most)),
         };
         (if is_indexed { most } else { 0 })
             .min(end.saturating_sub(start))

@@ -11,6 +11,7 @@
 mod buffers;
 mod chunk;
 mod encode;
+mod space;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,13 +24,14 @@ use crate::format::names::LARGEST_END;
 use crate::manifest::Epoch;
 use crate::options::MAX_BATCH_BYTES;
 use crate::segment::index::MemoryIndex;
-use crate::segment::store::{self, Base, FIRST_FRAME, FIRST_RESERVE, Store};
+use crate::segment::store::{self, Base, FIRST_FRAME, Store};
 use crate::segment::{Place, SealedEnd, Segment};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::EXPLORED;
 
 pub(crate) use buffers::Buffers;
 pub(crate) use chunk::Chunk;
+pub(crate) use space::Sizes;
 
 /// When this many encoded bytes are buffered, the log writes them without waiting for a commit.
 const WRITE_EVERY_BYTES: u64 = if EXPLORED { 128 } else { 1 << 20 };
@@ -40,26 +42,12 @@ pub(crate) const MOST_PENDING_BYTES: u64 = if EXPLORED { 256 } else { 3 << 19 };
 /// The maximum number of full segments that wait to be sealed. At this limit, the log starts no new
 /// segment. A log has at most eight unsealed segments: four full, one active and three spare.
 pub(crate) const MOST_ROLLED: usize = 4;
-/// The number of spare segments that a growing log keeps ready.
-const MOST_SPARES: usize = 3;
-/// The initial number of spare segments. The log needs at least one spare segment to accept
-/// records.
-const FIRST_SPARES: usize = 1;
-/// The maximum number of bytes to preallocate per spare segment. The log uses this value after it
-/// has filled a quarter of a segment.
-const SPARE_RESERVE: u64 = 16 << 20;
 
 /// The number of bytes to keep free for a mark at the end of each store. A mark is an empty frame,
 /// which proves that the records before it are durable.
 #[inline]
 fn room_for_mark() -> u64 {
     if mutant::on(Mutant::MarkWithoutRoom) { 0 } else { frame::HEADER_BYTES }
-}
-
-/// Returns how much space must be reserved after `position`. The amount grows with the store's
-/// size, so a small log wastes little space.
-pub(crate) fn space_ahead(position: u64) -> u64 {
-    position.clamp(16 << 10, 8 << 20)
 }
 
 /// A payload and its checksum. The checksum is computed before the tail is locked.
@@ -139,7 +127,7 @@ pub(crate) struct Space {
 /// The end of the log. See the module's documentation.
 pub(crate) struct Tail {
     place: Arc<Place>,
-    segment_bytes: u64,
+    sizes: Sizes,
     next_offset: u64,
     epoch: u64,
     active: Option<Active>,
@@ -173,16 +161,10 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    pub(crate) fn new(
-        place: Arc<Place>,
-        segment_bytes: u64,
-        next_offset: u64,
-        epoch: u64,
-        gate: Gate,
-    ) -> Tail {
+    pub(crate) fn new(place: Arc<Place>, sizes: Sizes, next_offset: u64, epoch: u64, gate: Gate) -> Tail {
         Tail {
             place,
-            segment_bytes,
+            sizes,
             next_offset,
             epoch,
             active: None,
@@ -304,22 +286,6 @@ impl Tail {
         self.active.as_ref().is_some_and(|active| Arc::ptr_eq(&active.store, store))
     }
 
-    /// Returns how many spare segments to create, and how many bytes to preallocate in each. Before
-    /// the first append, the argument `needed` limits the number of spare segments. This saves
-    /// space if a process opens many idle logs. After a log has filled a quarter of a segment, the
-    /// number of spare segments rises to `MOST_SPARES`.
-    pub(crate) fn wants_spares(&self, needed: usize) -> (usize, u64) {
-        let (spares, reserve) =
-            if self.grows { (MOST_SPARES, SPARE_RESERVE) } else { (FIRST_SPARES, FIRST_RESERVE) };
-        // If there is no active segment, one more spare segment is needed.
-        let ahead = if self.accepted_records > 0 { spares + usize::from(self.active.is_none()) } else { 0 };
-        let wanted = ahead.max(needed);
-        (
-            wanted.saturating_sub(self.spares.len()),
-            reserve.min(self.segment_bytes).saturating_sub(FIRST_FRAME),
-        )
-    }
-
     /// Checks three conditions. The log must have at least `needed` spare segments. The number of
     /// full, unsealed segments must be below `MOST_ROLLED`. Space must be reserved for the next
     /// MANIFEST.
@@ -357,7 +323,7 @@ impl Tail {
             let end = active.position + bytes + room_for_mark();
             let empty = active.position == FIRST_FRAME;
             let ordinals = self.next_offset - active.segment.base + records as u64;
-            if (end <= self.segment_bytes || empty) && ordinals < u64::from(u32::MAX) {
+            if (end <= self.sizes.segment_bytes || empty) && ordinals < u64::from(u32::MAX) {
                 if self.spares.is_empty() || !self.has_ballast {
                     return Ok(Room::NeedsSpares(1));
                 }
@@ -370,15 +336,15 @@ impl Tail {
                 }
                 let reserved = active.store.reserved();
                 if end > reserved {
-                    let most = self.segment_bytes.max(end);
+                    let most = self.sizes.most(end);
                     let store = active.store.clone();
                     return Ok(Room::NeedsSpace(Space { store, end, most, or_commit: false }));
                 }
                 self.recycled.prepare(bytes, &active.store)?;
-                if end + space_ahead(end) <= reserved || reserved >= self.segment_bytes {
+                if end + self.sizes.ahead(end) <= reserved || reserved >= self.sizes.segment_bytes {
                     return Ok(Room::Ready);
                 }
-                self.grows |= end > self.segment_bytes / 4;
+                self.grows |= end > self.sizes.segment_bytes / 4;
                 return Ok(Room::ReserveAhead);
             }
         }
@@ -399,7 +365,7 @@ impl Tail {
         }
         let end = FIRST_FRAME + bytes + room_for_mark();
         if let Some(spare) = self.spares.front().filter(|spare| spare.reserved() < end) {
-            let (store, most) = (spare.clone(), self.segment_bytes.max(end));
+            let (store, most) = (spare.clone(), self.sizes.most(end));
             return Ok(Room::NeedsSpace(Space { store, end, most, or_commit: false }));
         }
         if let Some(space) = self.lacks_for_recovery(bytes) {
@@ -412,28 +378,6 @@ impl Tail {
         self.spares.pop_front();
         self.roll(spare, &mut on_roll);
         Ok(Room::Ready)
-    }
-
-    /// Crash recovery needs disk space to copy the newest records. On a full disk, recovery gets
-    /// that space by deleting the last spare segment. This segment must therefore be large enough
-    /// for the copy. If the segment is too small, this function returns how much space to
-    /// preallocate.
-    #[inline]
-    fn lacks_for_recovery(&self, bytes: u64) -> Option<Space> {
-        let spare = self.spares.back()?;
-        let needed = self.bytes_to_copy() + bytes;
-        if needed <= spare.reserved() || mutant::on(Mutant::NoSpareKept) {
-            return None;
-        }
-        // Reserve twice the needed space, so that the log rarely has to reserve again.
-        const LEAST_STEP: u64 = 256 << 10;
-        let most = needed + needed.max(LEAST_STEP);
-        Some(Space { store: spare.clone(), end: needed, most, or_commit: self.appended })
-    }
-
-    /// The size of the store that a recovery would need now for its copy of the newest records.
-    fn bytes_to_copy(&self) -> u64 {
-        self.exposed_bytes + self.last_group_bytes + FIRST_FRAME
     }
 
     /// Activates a spare segment. Its base sector, which contains the segment's first offset, is

@@ -14,7 +14,7 @@ fn an_append_without_an_active_segment_fails() {
         writable: true,
         use_maps: false,
     };
-    let mut tail = Tail::new(Arc::new(place), 4096, 0, 0, Gate::Open);
+    let mut tail = Tail::new(Arc::new(place), Sizes::of(&crate::Options::new()), 0, 0, Gate::Open);
     let encoded = tail.encode(&[(b"paid", PayloadChecksum::of(b"paid"))], 24, 0);
     assert!(matches!(encoded, Err(Error::Internal { .. })), "{encoded:?}");
 }

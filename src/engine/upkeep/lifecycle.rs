@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::disk;
-use crate::engine::tail::{MOST_ROLLED, Rolled, space_ahead};
+use crate::engine::tail::{MOST_ROLLED, Rolled};
 use crate::engine::upkeep::{Guard, Upkeep};
 use crate::error::{Error, Result};
 use crate::manifest::file::{Failure, ManifestFile};
@@ -55,14 +55,29 @@ impl Upkeep {
     /// Reserves space after the last record. Ignores errors. If the disk is full, `append` will
     /// report the error when it needs the space.
     fn reserve_ahead(&self) {
-        let (store, position) = match self.writer.tail().active() {
-            Some(active) => (active.store.clone(), active.position),
-            None => return,
-        };
-        let most = self.shared.options.segment_bytes;
-        if store.reserved() < most && position + space_ahead(position) > store.reserved() {
-            let _ = store.reserve(store.reserved() + 1, most);
+        let lacking = self.writer.tail().lacks_ahead();
+        if let Some(space) = lacking {
+            let _ = space.store.reserve(space.end, space.most);
         }
+    }
+
+    /// Returns the spare segments that have more space than a recovery needs.
+    pub(crate) fn large_spares(&self) -> Vec<Arc<Store>> {
+        let tail = self.writer.tail();
+        tail.spares().iter().filter(|spare| tail.shrunk_size(spare).is_some()).cloned().collect()
+    }
+
+    /// Frees the space in spare segments that a recovery does not need.
+    pub(crate) fn shrink_spares(&self) -> Result<()> {
+        let _manifest = self.changing()?;
+        self.large_spares().iter().try_for_each(|spare| {
+            spare.shrink(|lower| {
+                // Under this lock, no append can count on the space that goes.
+                let mut tail = self.writer.tail();
+                tail.forget_leeway();
+                tail.shrunk_size(spare).into_iter().for_each(lower);
+            })
+        })
     }
 
     /// Creates stores for new segments, and syncs the directory. For each store, adds an edit to

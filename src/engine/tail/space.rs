@@ -1,0 +1,113 @@
+//! Decides how much disk space the log reserves before it needs it.
+//!
+//! Invariant: the last spare segment stays large enough for the copy that a recovery makes.
+
+use std::sync::Arc;
+
+use super::{Space, Tail};
+use crate::options::Options;
+use crate::segment::store::{FIRST_FRAME, FIRST_RESERVE, Store};
+use crate::support::mutant::{self, Mutant};
+
+/// The number of spare segments that a growing log keeps ready.
+const MOST_SPARES: usize = 3;
+/// The number of spare segments that a log needs to begin a new segment.
+const SPARES_TO_ROLL: usize = 2;
+/// The initial number of spare segments. The log needs at least one spare segment to accept
+/// records.
+const FIRST_SPARES: usize = 1;
+/// The maximum number of bytes to preallocate per spare segment. The log uses this value after it
+/// has filled a quarter of a segment.
+const SPARE_RESERVE: u64 = 16 << 20;
+
+/// The size of segments, and of the space that is reserved in them.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sizes {
+    pub(super) segment_bytes: u64,
+    /// See [`Options::save_space`].
+    saves_space: bool,
+}
+
+impl Sizes {
+    pub(crate) fn of(options: &Options) -> Sizes {
+        Sizes { segment_bytes: options.segment_bytes, saves_space: options.saves_space }
+    }
+
+    /// Returns how much space must be reserved after `position`. The amount grows with the store's
+    /// size, so a small log wastes little space.
+    #[inline]
+    pub(super) fn ahead(self, position: u64) -> u64 {
+        (if self.saves_space { position / 16 } else { position }).clamp(16 << 10, 8 << 20)
+    }
+
+    /// The largest size to which a store may grow, if it must reach `end`.
+    pub(super) fn most(self, end: u64) -> u64 {
+        let step = if self.saves_space { (end / 8).max(FIRST_RESERVE) } else { u64::MAX };
+        end.saturating_add(step).min(self.segment_bytes).max(end)
+    }
+}
+
+impl Tail {
+    /// See [`Log::limit_segments`](crate::Log::limit_segments).
+    pub(crate) fn set_segment_bytes(&mut self, bytes: u64) {
+        self.forget_leeway();
+        self.sizes.segment_bytes = bytes;
+    }
+
+    /// The space to reserve in the active segment, if it will soon need more.
+    pub(crate) fn lacks_ahead(&self) -> Option<Space> {
+        let active = self.active.as_ref()?;
+        let (reserved, most) = (active.store.reserved(), self.sizes.most(active.position));
+        let is_due = reserved < most && active.position + self.sizes.ahead(active.position) > reserved;
+        is_due.then(|| Space { store: active.store.clone(), end: reserved + 1, most, or_commit: false })
+    }
+
+    /// Returns how many spare segments to create, and how many bytes to preallocate in each. Before
+    /// the first append, the argument `needed` limits the number of spare segments. This saves
+    /// space if a process opens many idle logs. After a log has filled a quarter of a segment, the
+    /// number of spare segments rises.
+    pub(crate) fn wants_spares(&self, needed: usize) -> (usize, u64) {
+        let (spares, reserve) = match (self.grows, self.sizes.saves_space) {
+            (false, _) => (FIRST_SPARES, FIRST_RESERVE.min(self.sizes.segment_bytes)),
+            (true, false) => (MOST_SPARES, SPARE_RESERVE.min(self.sizes.segment_bytes)),
+            (true, true) => (SPARES_TO_ROLL, self.least_spare()),
+        };
+        // If there is no active segment, one more spare segment is needed.
+        let ahead = if self.accepted_records > 0 { spares + usize::from(self.active.is_none()) } else { 0 };
+        (ahead.max(needed).saturating_sub(self.spares.len()), reserve.saturating_sub(FIRST_FRAME))
+    }
+
+    /// Crash recovery needs disk space to copy the newest records. On a full disk, recovery gets
+    /// that space by deleting the last spare segment. This segment must therefore be large enough
+    /// for the copy. If the segment is too small, this function returns how much space to
+    /// preallocate.
+    #[inline]
+    pub(super) fn lacks_for_recovery(&self, bytes: u64) -> Option<Space> {
+        let spare = self.spares.back()?;
+        let needed = self.bytes_to_copy() + bytes;
+        if needed <= spare.reserved() || mutant::on(Mutant::NoSpareKept) {
+            return None;
+        }
+        // Reserve more than the needed space, so that the log rarely has to reserve again.
+        const LEAST_STEP: u64 = 256 << 10;
+        let most = needed + (if self.sizes.saves_space { needed / 8 } else { needed }).max(LEAST_STEP);
+        Some(Space { store: spare.clone(), end: needed, most, or_commit: self.appended })
+    }
+
+    /// The size of the store that a recovery would need now for its copy of the newest records.
+    pub(super) fn bytes_to_copy(&self) -> u64 {
+        self.exposed_bytes + self.last_group_bytes + FIRST_FRAME
+    }
+
+    fn least_spare(&self) -> u64 {
+        self.bytes_to_copy().max(FIRST_RESERVE.min(self.sizes.segment_bytes))
+    }
+
+    /// The size to which the spare segment `store` can shrink, if it is larger.
+    pub(crate) fn shrunk_size(&self, store: &Arc<Store>) -> Option<u64> {
+        let last = self.spares.back().filter(|last| last.reserved() >= self.bytes_to_copy())?;
+        let size = if Arc::ptr_eq(last, store) { self.least_spare() } else { FIRST_RESERVE };
+        let is_spare = self.spares.iter().any(|spare| Arc::ptr_eq(spare, store));
+        (is_spare && store.reserved() > size + FIRST_RESERVE).then_some(size)
+    }
+}
