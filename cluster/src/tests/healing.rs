@@ -89,7 +89,7 @@ async fn a_sole_voter_accepts_a_loss_only_with_start_alone() {
     fill(cluster.start_all().await).await;
     damage(cluster.directory(1), 10, |bytes, place| bytes.truncate(place));
     let node = cluster.start(1).await;
-    until_it_says(&node, "accept the loss with start-alone").await;
+    until_it_says(&node, "No voter has the entries").await;
     node.shutdown().await.unwrap();
 
     offline::start_alone(&disk(), cluster.directory(1)).unwrap();
@@ -201,7 +201,7 @@ async fn an_unknown_request_leaves_the_connection_open() {
     let cluster = Cluster::new(1);
     let node = cluster.start(1).await;
     let mut socket = tokio::net::TcpStream::connect(node.address()).await.unwrap();
-    let hello = Hello { raft: 1, run: 1, protocol: 99, ..node.host.shared.peers.hello() };
+    let hello = Hello { raft: 1, run: 1, protocol: 2, ..node.host.shared.peers.hello() };
     let known = Request::ReadIndex { log: "_catalogue".to_string() }.encode();
     let unknown = [&[200], &known[1..]].concat();
     let mut answers = Vec::new();
