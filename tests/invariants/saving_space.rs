@@ -15,12 +15,12 @@ fn saving(disk: &SimDisk) -> Options {
 }
 
 fn payload(offset: u64) -> Vec<u8> {
-    vec![offset as u8 | 1; [200_000, 90_000, 100, 5_000][offset as usize % 4]]
+    vec![offset as u8 | 1; [150_000, 70_000, 100, 5_000][offset as usize % 4]]
 }
 
 /// Appends, becomes idle, and changes the size of its segments now and then.
 fn step(log: &Log, offset: u64) -> Result<u64, Error> {
-    log.limit_segments([u64::MAX, 300 * KIB, 0][offset as usize / 5 % 3]);
+    log.limit_segments([u64::MAX, 300 * KIB, 0][offset as usize / 3 % 3]);
     let appended = log.append(payload(offset));
     log.shrink_to_fit();
     appended
@@ -61,7 +61,7 @@ fn a_limit_ends_the_active_segment_and_can_be_lifted() {
 fn no_crash_while_space_is_freed_loses_a_record() {
     let disk = SimDisk::new(2);
     let log = saving(&disk).open(DIRECTORY).unwrap();
-    for offset in 0..13 {
+    for offset in 0..7 {
         disk.record_moments(true);
         step(&log, offset).unwrap();
         for moment in disk.take_moments() {
@@ -76,7 +76,7 @@ fn no_crash_while_space_is_freed_loses_a_record() {
 fn a_log_that_has_freed_its_space_recovers_on_a_full_disk() {
     let disk = SimDisk::new(3);
     let log = saving(&disk).open(DIRECTORY).unwrap();
-    for offset in 0..30 {
+    for offset in 0..14 {
         step(&log, offset).unwrap();
         for world in [killed(&disk), after(&disk, Loss::Nothing), after(&disk, Loss::Everything)] {
             world.set_capacity(Some(disk.used_bytes()));

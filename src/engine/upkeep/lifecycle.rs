@@ -70,14 +70,16 @@ impl Upkeep {
     /// Frees the space in spare segments that a recovery does not need.
     pub(crate) fn shrink_spares(&self) -> Result<()> {
         let _manifest = self.changing()?;
-        self.large_spares().iter().try_for_each(|spare| {
-            spare.shrink(|lower| {
+        for spare in self.large_spares() {
+            let decide = |lower: &dyn Fn(u64)| {
                 // Under this lock, no append can count on the space that goes.
                 let mut tail = self.writer.tail();
                 tail.forget_leeway();
-                tail.shrunk_size(spare).into_iter().for_each(lower);
-            })
-        })
+                tail.shrunk_size(&spare).into_iter().for_each(lower);
+            };
+            self.writer.cut_space(&spare, || spare.shrink(decide));
+        }
+        Ok(())
     }
 
     /// Creates stores for new segments, and syncs the directory. For each store, adds an edit to

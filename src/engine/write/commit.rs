@@ -145,11 +145,17 @@ impl Writer {
         if store.reserved().saturating_sub(end) <= end / WORTH {
             return;
         }
+        self.cut_space(store, || store.trim(end));
+    }
+
+    /// Runs `cut`, which frees space of `store`, and then syncs the store. Without the sync, a power
+    /// cut could take back space that something else has used since.
+    pub(crate) fn cut_space(&self, store: &Store, cut: impl FnOnce() -> Result<()>) {
         let mut wakes = self.shared.wakes();
         {
             let leader = Leader::new(self, Some(lock(&self.sync_stage)));
             if self.shared.check_poison().is_ok() {
-                match store.trim(end) {
+                match cut() {
                     Ok(()) => {
                         self.counters.fsyncs.fetch_add(1, Ordering::Relaxed);
                         if let Err(error) = store.sync(self.shared.place.disk.as_ref()) {
