@@ -4,7 +4,7 @@
 use testkit::mutants::{self, Suite};
 
 #[test]
-#[ignore = "starts a process for each mutant; .ci/run runs it"]
+#[ignore = "starts a process for each mutant; .ci/deep runs it"]
 fn every_mutant_is_caught() {
     mutants::every_mutant_is_caught(Suite::Invariants);
 }

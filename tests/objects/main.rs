@@ -519,7 +519,7 @@ fn a_local_directory_works_as_object_storage() {
 }
 
 #[test]
-#[ignore = "starts a process for each mutant; .ci/run runs it"]
+#[ignore = "starts a process for each mutant; .ci/deep runs it"]
 fn every_mutant_is_caught() {
     testkit::mutants::every_mutant_is_caught(testkit::mutants::Suite::Objects);
 }

@@ -1,6 +1,6 @@
 //! The sizes of searches, and the settings for property tests.
 //!
-//! A search is small by default. `STONELOG_FULL=1` gives each search its full size, as in `.ci/run`.
+//! A search is small by default. `STONELOG_FULL=1` gives each search its full size, as in `.ci/deep`.
 //!
 //! By default, all runs use the same cases. So the result depends only on the code. To search for
 //! new failures, set `STONELOG_CASES=n`. Then each test runs n times its full size, and every run

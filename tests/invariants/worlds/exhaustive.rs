@@ -5,6 +5,8 @@
 //! search has shorter sequences, and the recovery crashes too. The third search has the shortest
 //! sequences, with two crashed recoveries.
 //!
+//! Without `STONELOG_FULL=1`, each search ends after a thousand states.
+//!
 //! `STONELOG_DEEP=1` makes all sequences one operation longer. Then the third search ends after
 //! `STONELOG_STATES` distinct states, by default ten million. `STONELOG_SEED` controls the timing
 //! of background work.
@@ -14,6 +16,7 @@ use std::io::Write;
 use testkit::exhaustive::{PRELUDES, search};
 use testkit::explore::Reach;
 use testkit::op::Op;
+use testkit::property::size;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
@@ -24,8 +27,11 @@ fn is_deep() -> bool {
 }
 
 fn explore(length: usize, recoveries: u8, preludes: &[&[Op]]) {
-    let most_states =
-        if is_deep() && recoveries == 2 { number("STONELOG_STATES").unwrap_or(10_000_000) } else { u64::MAX };
+    let most_states = match (is_deep(), recoveries) {
+        (true, 2) => number("STONELOG_STATES").unwrap_or(10_000_000),
+        (true, _) => u64::MAX,
+        (false, _) => size(1_000, u64::MAX),
+    };
     let reach = Reach { recoveries, every_loss: is_deep(), most_states };
     let (search, sequences) = search(number("STONELOG_SEED").unwrap_or(1), preludes, length, reach)
         .unwrap_or_else(|why| panic!("{why}"));
@@ -40,23 +46,20 @@ fn explore(length: usize, recoveries: u8, preludes: &[&[Op]]) {
         preludes.len(),
         if search.has_ended() { " (ended there)" } else { "" },
     );
-    assert!(distinct >= 5_000, "{distinct}");
+    assert!(distinct >= size(1_000, 5_000), "{distinct}");
 }
 
 #[test]
-#[ignore = "takes minutes; .ci/run runs it"]
 fn every_short_sequence() {
-    explore(2 + usize::from(is_deep()), 0, &PRELUDES);
+    explore(size(1, 2) + usize::from(is_deep()), 0, &PRELUDES);
 }
 
 #[test]
-#[ignore = "takes minutes; .ci/run runs it"]
 fn every_recovery_crashed() {
     explore(usize::from(is_deep()), 1, &PRELUDES);
 }
 
 #[test]
-#[ignore = "takes minutes; .ci/run runs it"]
 fn every_recovery_survives_two_nested_crashes() {
     explore(usize::from(is_deep()), 2, if is_deep() { &PRELUDES } else { &PRELUDES[3..4] });
 }
