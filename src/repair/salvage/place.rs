@@ -203,9 +203,17 @@ fn limit(id: u64, found: &Found, layout: &Layout) -> Option<(u64, &'static str)>
 /// records from the original store instead.
 fn copied_end(id: u64, piece: &Piece, found: &Found, layout: &Layout) -> Option<u64> {
     if let Some(state) = found.manifest.state() {
-        state.segments.get(&id)?;
-        let (_, next) = state.segments.range(id.saturating_add(1)..).next()?;
-        return next.born.map(|born| born.durable_end);
+        let sealed_at = state.segments.get(&id)?.seal?.next_offset;
+        let (next_id, next) = state.segments.range(id.saturating_add(1)..).next()?;
+        let (end, store) = (next.born?.durable_end, found.segments.get(next_id));
+        // The active store of a reopened log has a durable end too. If it follows a truncation, the
+        // frames after the Seal are the removed records.
+        let follows_truncation = state.history.later().iter().any(|epoch| epoch.start == sealed_at)
+            || store.and_then(|store| store.head).is_some_and(|head| head.origin == Origin::Roll);
+        let chain = store.and_then(|store| store.pieces.first()).map(|piece| &piece.run.ordinals);
+        let is_whole =
+            chain.is_some_and(|it| it.start == 0 && u64::from(it.end) >= end.saturating_sub(sealed_at));
+        return (!follows_truncation && !is_whole).then_some(end);
     }
     let (next, _) = layout.bases.range(id.saturating_add(1)..).next()?;
     let copied = found.segments.get(next)?.head?.origin == Origin::Copy;
