@@ -9,7 +9,7 @@ use crate::format::frame::Seed;
 use crate::format::names;
 use crate::format::scan::Outcome;
 use crate::manifest::{Reading, SegmentState};
-use crate::segment::store::{self, Base, Head};
+use crate::segment::store::{self, Head};
 
 /// The names of the files in a log directory.
 #[derive(Debug, Clone, Default)]
@@ -78,12 +78,8 @@ impl StoreFindings {
             .ok()
             .and_then(|start| sectors.get(start..))
             .and_then(|sector| store::parse_base(sector, Seed::of_segment(uuid, id)));
-        StoreFindings::present(length, Head::parse(sectors), base)
-    }
-
-    pub(crate) fn present(length: u64, head: Option<Head>, base: Option<Base>) -> StoreFindings {
-        let (base, epoch) = (base.map(|base| base.offset), base.map(|base| base.epoch));
-        StoreFindings::Present { length, head, base, epoch }
+        let (base, epoch) = base.map(|base| (base.offset, store::epoch_in(uuid, base.epoch))).unzip();
+        StoreFindings::Present { length, head: Head::parse(sectors), base, epoch }
     }
 
     /// Returns the file size, or `None` if the file is missing or unreadable.

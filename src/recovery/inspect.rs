@@ -228,7 +228,7 @@ impl Inspector<'_> {
 
     /// Reads the head and the base sector of a store.
     fn sectors(&self, id: u64) -> Result<StoreFindings> {
-        sectors(self.disk, self.directory, id, self.seed(id))
+        sectors(self.disk, self.directory, id, (&self.state.uuid, id))
     }
 
     /// Opens a store. Returns `None` if the file is missing or unreadable. Exception: returns an
@@ -540,11 +540,16 @@ fn open(disk: &dyn Disk, directory: &Path, id: u64) -> std::io::Result<(Arc<dyn 
     Ok((file, length))
 }
 
-/// Reads the head and the base sector of store `id`.
+/// Reads the head and the base sector of store `id`, which should belong to this log and segment.
 ///
 /// # Errors
 /// Returns an error if a newer version of Stonelog wrote the store.
-pub(crate) fn sectors(disk: &dyn Disk, directory: &Path, id: u64, seed: Seed) -> Result<StoreFindings> {
+pub(crate) fn sectors(
+    disk: &dyn Disk,
+    directory: &Path,
+    id: u64,
+    (uuid, segment): (&[u8; 16], u64),
+) -> Result<StoreFindings> {
     let (file, length) = match open(disk, directory, id) {
         Ok(opened) => opened,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(StoreFindings::Missing),
@@ -579,8 +584,7 @@ pub(crate) fn sectors(disk: &dyn Disk, directory: &Path, id: u64, seed: Seed) ->
             supported: store::FORMAT_VERSION,
         });
     }
-    let base = bytes.get(SECTOR..).and_then(|sector| store::parse_base(sector, seed));
-    Ok(StoreFindings::present(length, head, base))
+    Ok(StoreFindings::of_sectors(length, &bytes, uuid, segment))
 }
 
 /// The result of scanning one segment.

@@ -21,7 +21,6 @@ use super::search::skipped::Skipped;
 use super::search::unused_records::{self, Fork};
 use crate::disk::Disk;
 use crate::error::Result;
-use crate::format::frame::Seed;
 use crate::format::names;
 use crate::format::scan::{Defect, Run};
 use crate::manifest::{self, OffsetRanges, Reading, Seal, State, Tail};
@@ -438,7 +437,7 @@ fn rebuild(
     let uuid = hints.uuid.or(uuid).ok_or_else(|| identify::no_identity(&directory))?;
     let mut stores = BTreeMap::new();
     for id in findings.listing.stores.keys() {
-        stores.insert(*id, sectors(disk, &directory, *id, Seed::of_segment(&uuid, *id))?);
+        stores.insert(*id, sectors(disk, &directory, *id, (&uuid, *id))?);
     }
     let guess = rebuild::first_guess(uuid, &hints, &stores);
     let generation = remains.generation.unwrap_or(generation).max(generation);

@@ -27,7 +27,7 @@ use crate::support::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use crate::support::sync::{Mutex, PoisonError};
 
 pub use sectors::{Base, Head, Origin};
-pub(crate) use sectors::{SECTOR, encode_base, parse_base, parse_base_unseeded};
+pub(crate) use sectors::{SECTOR, encode_base, epoch_in, parse_base, parse_base_unseeded};
 
 /// The position of the first frame.
 pub const FIRST_FRAME: u64 = 2 * SECTOR_BYTES;

@@ -542,9 +542,13 @@ fn base(store: &Store, bytes: &[u8]) -> Explained {
     let mut fields = Fields::of(bytes, BASE_POSITION);
     fields.take(8, "magic", |magic| (output::escaped(magic), String::new()));
     fields.long("base", |base| (base.to_string(), "the first offset of the segment".to_string()));
-    fields.long("epoch", |epoch| (format!("{epoch:016x}"), String::new()));
+    // The first release wrote no epoch.
+    let covered = if part(bytes, 20, 28) == [0; 8] && part(bytes, 0, 8) == b"STONBASE" { 16 } else { 24 };
+    if covered == 24 {
+        fields.long("epoch", |epoch| (format!("{epoch:016x}"), String::new()));
+    }
     let sum = store.seed().map(|seed| {
-        let mut hasher = crc32fast::Hasher::new_with_initial(crc32fast::hash(part(bytes, 0, 24)));
+        let mut hasher = crc32fast::Hasher::new_with_initial(crc32fast::hash(part(bytes, 0, covered)));
         hasher.update(&seed.value().to_le_bytes());
         hasher.finalize()
     });
@@ -564,7 +568,7 @@ fn base(store: &Store, bytes: &[u8]) -> Explained {
         return told;
     }
     told.holds(part(bytes, 0, 8) == b"STONBASE", "the sector begins with STONBASE");
-    let stored = word(part(bytes, 24, 28));
+    let stored = word(part(bytes, covered, covered + 4));
     match (sum, store.seed()) {
         (Some(sum), Some(seed)) => told.holds(
             sum == stored,

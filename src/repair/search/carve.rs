@@ -67,7 +67,8 @@ pub struct FoundBase {
     pub seed: Seed,
     /// The offset of the first record in the store.
     pub base: u64,
-    /// The log's epoch at the time when the store got its first record.
+    /// The log's epoch at the time when the store got its first record. `u64::MAX` stands for the
+    /// log's first epoch, in a sector that has no epoch.
     pub epoch: u64,
 }
 

@@ -23,7 +23,7 @@ use crate::manifest::State;
 use crate::recovery::each;
 use crate::repair::files::converted::{Conversion, first_bytes};
 use crate::repair::files::places::{FileAt, Places, Reach};
-use crate::segment::store::{FIRST_FRAME, FileSource};
+use crate::segment::store::{FIRST_FRAME, FileSource, epoch_in};
 
 /// The search keeps at most this many results: blocks, heads, and base sectors. Each result needs
 /// about 200 bytes.
@@ -225,7 +225,8 @@ impl Seeker<'_> {
 
     fn results(&self, searched: Gap, carved: &Carved, epochs: &mut BTreeMap<u64, u64>) -> Found {
         let (file, mut all) = (searched.file.clone(), Found::default());
-        let bases = carved.bases.iter().filter_map(|base| Some((self.id(base.seed)?, *base)));
+        let own = |base: &FoundBase| FoundBase { epoch: epoch_in(&self.state.uuid, base.epoch), ..*base };
+        let bases = carved.bases.iter().filter_map(|base| Some((self.id(base.seed)?, own(base))));
         let mut ahead = bases.clone().peekable();
         for found in carved.runs.iter().filter(|found| !found.run.ordinals.is_empty()) {
             while let Some((id, base)) = ahead.next_if(|(_, base)| base.position < found.run.positions.start)

@@ -12,7 +12,6 @@ use super::renamed;
 use super::uuid::Traces;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{Damage, Error, Result};
-use crate::format::frame::Seed;
 use crate::format::names;
 use crate::manifest::{self, Reading, State};
 use crate::recovery::{Listing, sectors};
@@ -239,7 +238,7 @@ fn identity(
 ) -> Result<Option<[u8; 16]>> {
     let mut heads = Vec::new();
     for id in listing.stores.keys() {
-        let found = sectors(disk, directory, *id, Seed::of_segment(&[0; 16], *id))?;
+        let found = sectors(disk, directory, *id, (&[0; 16], *id))?;
         let head = found.head().copied().or_else(|| head_of_text_copy(disk, directory, *id));
         heads.extend(head.map(|head| (*id, head)));
     }

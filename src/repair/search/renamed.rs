@@ -36,14 +36,14 @@ pub(crate) fn find(
     let mut holds: BTreeMap<u64, u64> = BTreeMap::new();
     let mut nameless = Vec::new();
     for (name, length) in &listing.stores {
-        let found = sectors(disk, directory, *name, Seed::of_segment(uuid, *name))?;
+        let found = sectors(disk, directory, *name, (uuid, *name))?;
         let head = found.head().filter(|head| head.uuid == *uuid);
         let by_head = match head {
             Some(head) if head.id == *name => true,
             // The head and the file name have different segment ids. Trust the id in the head only
             // if a checksum confirms it.
             Some(head) => {
-                let own = sectors(disk, directory, *name, Seed::of_segment(uuid, head.id))?;
+                let own = sectors(disk, directory, *name, (uuid, head.id))?;
                 own.base().is_some() || has_frames(disk, directory, *name, *length, uuid, head.id)
             }
             None => false,

@@ -10,6 +10,10 @@ const HEAD_MAGIC: [u8; 8] = *b"STONELOG";
 const BASE_MAGIC: [u8; 8] = *b"STONBASE";
 const HEAD_BYTES: usize = 52;
 const BASE_BYTES: usize = 28;
+/// The first release had no epochs, so its base sector is shorter.
+const SHORT_BASE_BYTES: usize = 20;
+/// Stands for the log's first epoch in a parsed short base sector. Only the uuid gives its id.
+const FIRST_EPOCH: u64 = u64::MAX;
 pub(crate) const SECTOR: usize = 512;
 
 /// The reason why a store was created.
@@ -90,6 +94,11 @@ pub struct Base {
     pub epoch: u64,
 }
 
+/// Returns the id of the epoch that a parsed base sector of the log `uuid` names.
+pub(crate) fn epoch_in(uuid: &[u8; 16], parsed: u64) -> u64 {
+    uuid.first_chunk().filter(|_| parsed == FIRST_EPOCH).map_or(parsed, |id| u64::from_le_bytes(*id))
+}
+
 /// Returns the bytes of the base sector.
 pub(crate) fn encode_base(base: Base, seed: Seed) -> [u8; SECTOR] {
     let mut bytes = Vec::with_capacity(BASE_BYTES);
@@ -100,23 +109,27 @@ pub(crate) fn encode_base(base: Base, seed: Seed) -> [u8; SECTOR] {
     sector(&bytes, checksum)
 }
 
-/// Reads a base sector. Returns `None` if the sector is damaged.
+/// Reads a base sector. Returns `None` if the sector is damaged. Pass its epoch to [`epoch_in`].
 pub(crate) fn parse_base(bytes: &[u8], seed: Seed) -> Option<Base> {
-    let base = bytes.first_chunk::<BASE_BYTES>()?;
-    let (body, checksum) = base.split_last_chunk::<4>()?;
-    let (magic, rest) = body.split_first_chunk::<8>()?;
-    let (offset, epoch) = rest.split_first_chunk::<8>()?;
-    let holds = *magic == BASE_MAGIC && base_checksum(body, seed) == u32::from_le_bytes(*checksum);
-    let (offset, epoch) = (u64::from_le_bytes(*offset), u64::from_le_bytes(*epoch.first_chunk::<8>()?));
-    (holds && offset <= names::LARGEST_END).then_some(Base { offset, epoch })
+    [BASE_BYTES, SHORT_BASE_BYTES].into_iter().find_map(|length| {
+        let (body, checksum) = bytes.get(..length)?.split_last_chunk::<4>()?;
+        let (offset, epoch) = body.strip_prefix(&BASE_MAGIC)?.split_first_chunk::<8>()?;
+        let offset = u64::from_le_bytes(*offset);
+        let epoch = epoch.first_chunk().map_or(FIRST_EPOCH, |epoch| u64::from_le_bytes(*epoch));
+        let holds = base_checksum(body, seed) == u32::from_le_bytes(*checksum);
+        (holds && offset <= names::LARGEST_END).then_some(Base { offset, epoch })
+    })
 }
 
 /// Parses a base sector without knowing the segment's seed. Returns the `Base`, and a seed computed
 /// from the checksum. The seed is unverified: check it against the store's frames.
 pub(crate) fn parse_base_unseeded(bytes: &[u8]) -> Option<(Base, Seed)> {
-    let (body, checksum) = bytes.first_chunk::<BASE_BYTES>()?.split_last_chunk::<4>()?;
+    // Every checksum fits some seed, so only the zeros tell the two forms apart.
+    let is_short = bytes.get(SHORT_BASE_BYTES..BASE_BYTES)?.iter().all(|byte| *byte == 0);
+    let used = bytes.get(..if is_short { SHORT_BASE_BYTES } else { BASE_BYTES })?;
+    let (body, checksum) = used.split_last_chunk::<4>()?;
     let seed = Seed::of_checksum(body, u32::from_le_bytes(*checksum));
-    parse_base(bytes, seed).map(|base| (base, seed))
+    parse_base(used, seed).map(|base| (base, seed))
 }
 
 fn base_checksum(body: &[u8], seed: Seed) -> u32 {
@@ -154,5 +167,21 @@ mod tests {
         }
         assert_eq!(Head::parse(&[0; 512]), None);
         assert_eq!(parse_base(&[0; 512], seed), None);
+    }
+
+    #[test]
+    fn a_short_base_sector_belongs_to_the_first_epoch_and_is_checked_too() {
+        let (uuid, body) = ([9; 16], [BASE_MAGIC, 500_u64.to_le_bytes()].concat());
+        let seed = Seed::of_segment(&uuid, 12);
+        let short = sector(&body, base_checksum(&body, seed));
+        let base = parse_base(&short, seed).unwrap();
+        assert_eq!((base.offset, epoch_in(&uuid, base.epoch)), (500, 0x0909_0909_0909_0909));
+        assert_eq!(parse_base_unseeded(&short), Some((base, seed)));
+        assert_eq!(parse_base(&short, Seed::of_segment(&uuid, 13)), None);
+        for bit in 0..SHORT_BASE_BYTES * 8 {
+            let mut bad = short;
+            bad[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(parse_base(&bad, seed), None);
+        }
     }
 }

@@ -63,6 +63,11 @@ fn sector<'a>(bytes: &'a [u8], magic: &[u8], length: usize, salt: &[u8]) -> Opti
     holds.then(|| Fields(&covered[magic.len()..]))
 }
 
+/// Reads a base sector, in its long or its short form.
+fn base_sector<'a>(store: &'a [u8], seed: &[u8]) -> Option<Fields<'a>> {
+    [24, 16].into_iter().find_map(|length| sector(store.get(512..)?, b"STONBASE", length, seed))
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Frame {
     position: usize,
@@ -419,7 +424,7 @@ fn base_of(files: &Directory, manifest: &Manifest, id: u64) -> Option<u64> {
     let known = manifest.segments[&id].base;
     let seed = segment_seed(manifest, id).to_le_bytes();
     let store = files.get(&format!("{id:016x}.store"));
-    let sector = store.and_then(|store| sector(store.get(512..)?, b"STONBASE", 24, &seed));
+    let sector = store.and_then(|store| base_sector(store, &seed));
     known.or_else(|| sector?.u64().ok())
 }
 
@@ -450,7 +455,7 @@ fn proven_by_unnamed_stores(files: &Directory, manifest: &Manifest) -> Result<u6
             let (_version, origin) = (head.u32().ok()?, head.u32().ok()?);
             (head.take(16).ok()? == manifest.uuid).then_some(origin)
         });
-        let base = sector(store.get(512..).unwrap_or(&[]), b"STONBASE", 24, &seed.to_le_bytes());
+        let base = base_sector(store, &seed.to_le_bytes());
         let held = frames(store, 1024, seed, None, None);
         let was_named = held.watermark().is_some_and(|watermark| watermark > 0)
             || (!matches!(origin, Some(2) | None) && held.all().next().is_some());
