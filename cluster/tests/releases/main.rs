@@ -1,0 +1,10 @@
+//! The API, the commands and the stored data of every release still work.
+
+#[macro_use]
+#[path = "../released.rs"]
+mod fb34738d;
+
+#[path = "../../../tests/releases/data.rs"]
+mod data;
+mod f9fe43e2;
+mod stored;

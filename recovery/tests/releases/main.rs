@@ -1,0 +1,8 @@
+//! The commands and the stored data of every release still work.
+
+#[path = "../../../tests/releases/data.rs"]
+mod data;
+mod f9fe43e2;
+#[path = "../released.rs"]
+mod fb34738d;
+mod stored;

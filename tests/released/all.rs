@@ -1,0 +1,6 @@
+//! The guards of every release, in one test binary. A new release adds its file here.
+
+#[macro_use]
+#[path = "main.rs"]
+mod fb34738d;
+mod f9fe43e2;
