@@ -25,4 +25,4 @@ jobs:
       - run: rustup update stable --no-self-update
       - run: cargo run --example crash
       - run: cargo run --example cluster
-      - run: cargo test --workspace --no-fail-fast
+      - run: cargo test --workspace --features object-store --no-fail-fast

@@ -115,8 +115,7 @@ class Cluster:
             node.stop()
         panics = [line for node in started for line in node.messages().splitlines() if "panicked" in line]
         shutil.rmtree(self.home, ignore_errors=True)
-        # In a debug build, openraft rarely stops a log with an assertion. The node starts the log again.
-        assert not [line for line in panics if "/openraft-" not in line], panics
+        assert not panics, panics
 
     @property
     def servers(self):
