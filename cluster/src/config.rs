@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use stonelog::disk::{Disk, OsDisk};
 
+use crate::net::gate::Secrets;
 use crate::net::tls::Tls;
 use crate::net::transport::{Tcp, Transport};
 use crate::support::error::{Error, Result};
@@ -24,6 +25,7 @@ pub struct Config {
     pub(crate) strict: bool,
     pub(crate) insecure: bool,
     pub(crate) tls: Option<Tls>,
+    pub(crate) secrets: Option<Secrets>,
     pub(crate) election: Duration,
     pub(crate) timeout: Duration,
     pub(crate) segment_bytes: u64,
@@ -49,6 +51,7 @@ impl Config {
             strict: false,
             insecure: false,
             tls: None,
+            secrets: None,
             election: Duration::from_millis(250),
             timeout: Duration::from_secs(10),
             segment_bytes: 64 << 20,
@@ -126,8 +129,21 @@ impl Config {
         Ok(self)
     }
 
-    /// Allows unencrypted connections to other machines. Without TLS, anyone who can reach the port
-    /// can read and write everything.
+    /// Keeps strangers out without certificates. A new node must have one of its secrets in common
+    /// with each member. Members know each other by keys, so their secrets can change at any time.
+    ///
+    /// The node calls `secrets` for each new connection, on a thread that may block. The port stays
+    /// open to all while a member has not shown a key: see [`Status::without_key`]. With
+    /// [`Config::tls`], this option has no effect.
+    ///
+    /// [`Status::without_key`]: crate::Status::without_key
+    pub fn peer_secrets(mut self, secrets: impl Fn() -> Vec<Vec<u8>> + Send + Sync + 'static) -> Config {
+        self.secrets = Some(Secrets(Arc::new(secrets)));
+        self
+    }
+
+    /// Allows connections to other machines without [`Config::tls`]. Anyone who can reach the port
+    /// can then read and write everything, unless [`Config::peer_secrets`] is set.
     pub fn insecure(mut self) -> Config {
         self.insecure = true;
         self

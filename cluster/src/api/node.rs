@@ -18,8 +18,10 @@ use crate::host::core::Host;
 use crate::host::service::Requests;
 use crate::host::supervisor::{advertise, attend};
 use crate::host::{deletion, parking};
+use crate::net::gate::{Gate, KEYS};
 use crate::net::peers::Peers;
 use crate::net::server::serve;
+use crate::net::tls::Tls;
 use crate::net::transport::reachable_address;
 use crate::replica::group::Shared;
 use crate::replica::recent::Budget;
@@ -44,7 +46,7 @@ impl Node {
     /// Returns [`Error::Config`] if the configuration is invalid. Returns [`Error::Refused`] if the
     /// cluster rejects this node. Returns [`Error::Io`] if the disk or the network fails.
     pub async fn start(config: Config) -> Result<Node> {
-        let config = Arc::new(config);
+        let config = Arc::new(Config { tls: config.tls.as_ref().map(Tls::detached), ..config });
         let raft = config.raft()?;
         config.retention.check()?;
         let io = Io::of(&*config.disk);
@@ -65,19 +67,21 @@ impl Node {
         let run = config.disk.random();
         let prepared = {
             let config = config.clone();
-            io.run(move || prepare(&config, run)).await.map_err(Error::io("opening the data directory"))?
+            io.run(move || Ok((prepare(&config, run)?, open_gate(&config)?)))
+                .await
+                .map_err(Error::io("opening the data directory"))?
         };
-        let (lock, identity, ledger, space) = prepared;
+        let ((lock, identity, ledger, space), gate) = prepared;
         let file = Identity::file(config.disk.clone(), &config.directory);
-        let peers =
-            Arc::new(Peers::new(transport, address.clone(), run, identity, file, Arc::new(ledger), io));
+        let peers = Peers::new(transport, address.clone(), run, identity, file, Arc::new(ledger), io);
+        let peers = Arc::new(peers.with_gate(gate));
         let space = Arc::new(space);
         let (budget, (scrubbing, scrub_queue)) =
             (Arc::new(Budget::new(config.cache_bytes)), Default::default());
         let shared = Shared { config, raft, peers, space: space.clone(), scrubbing, scrub_queue, budget };
         let host = Arc::new(Host::new(shared, address, lock));
         let node = Node { host: host.clone() };
-        host.spawn(serve(listener, Arc::new(Requests(Arc::downgrade(&host)))));
+        host.spawn(serve(listener, host.shared.peers.clone(), Arc::new(Requests(Arc::downgrade(&host)))));
         host.spawn(crate::files::space::watch(space, io));
         let founding = match host.clone().enter().await {
             Ok(founding) => founding,
@@ -161,6 +165,36 @@ impl Node {
         self.host.remove_member(id, Instant::now() + self.host.timeout()).await
     }
 
+    /// Replaces the certificates of [`Config::tls`], and takes the same arguments. Open connections
+    /// stay.
+    ///
+    /// # Errors
+    /// Returns [`Error::Config`] if an argument is invalid, or if the node runs without TLS. The
+    /// node then keeps its certificates.
+    pub fn reload_tls(
+        &self,
+        authority: impl AsRef<[u8]>,
+        certificate: impl AsRef<[u8]>,
+        key: impl AsRef<[u8]>,
+    ) -> Result<()> {
+        let tls = self.host.shared.config.tls.as_ref();
+        let tls =
+            tls.ok_or_else(|| Error::Config("this node was started without Config::tls".to_string()))?;
+        tls.replace(
+            &Tls::new(authority.as_ref(), certificate.as_ref(), key.as_ref()).map_err(Error::Config)?,
+        );
+        Ok(())
+    }
+
+    /// Transfers the leadership of all logs to other nodes, as the first step of [`Node::shutdown`]
+    /// does. The node keeps running, so that a server can send its clients to the new leaders. Call
+    /// `shutdown` soon afterwards.
+    pub async fn hand_over(&self) {
+        for group in self.host.groups() {
+            group.hand_over().await;
+        }
+    }
+
     /// Disconnects this node from its peers (`true`), or reconnects it (`false`). Use this method
     /// to test how an application handles a network failure.
     pub fn cut_off(&self, cut: bool) {
@@ -231,6 +265,19 @@ fn prepare(config: &Config, run: u64) -> io::Result<(Box<dyn DiskLock>, Identity
     let identity = Identity::start(&file, config.id, &**disk)?;
     let space = Space::new(disk.clone(), &config.directory, config.reserve_bytes);
     Ok((lock, identity, ledger, space))
+}
+
+/// A node that once had secrets keeps its key, because the other members may still ask for it.
+fn open_gate(config: &Config) -> io::Result<Option<Gate>> {
+    let (disk, folder) = (&config.disk, config.directory.join(KEYS));
+    if config.tls.is_some() || (config.secrets.is_none() && !retry_interrupted(|| disk.exists(&folder))?) {
+        return Ok(None);
+    }
+    create(&**disk, &folder)?;
+    // `Disk` has no permissions, and not every file system has them either.
+    #[cfg(unix)]
+    let _ = std::fs::set_permissions(&folder, std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    Gate::open(disk, &folder, config.secrets.clone()).map(Some)
 }
 
 fn create(disk: &dyn Disk, directory: &std::path::Path) -> io::Result<()> {

@@ -1,12 +1,13 @@
 //! Reports the state of a node through the `Status` struct, metrics, and events.
 
+use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
 
 use openraft::{LogIdOptionExt, RaftMetrics, ServerState};
 
 use crate::format::names::split;
-use crate::format::state::CATALOGUE;
+use crate::format::state::{CATALOGUE, Member};
 use crate::format::types::Types;
 use crate::host::core::{Host, Serving};
 use crate::replica::group::Group;
@@ -17,6 +18,8 @@ const CLOSE: u64 = 256;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The metrics of a parked log are updated only once in this many rounds.
 const PARKED_ROUNDS: u64 = 10;
+/// A bad state is reported when it has lasted this many rounds. Shorter ones are a part of each start.
+const LASTING_ROUNDS: u32 = 3;
 
 /// The Raft role that a node has for one log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,6 +90,18 @@ pub struct Status {
     pub cluster: Option<u128>,
     /// The ids and addresses of the members.
     pub members: Vec<(u64, String)>,
+    /// The ids of the other nodes, also of those that are leaving. Unlike `members`, this list does
+    /// not need the catalogue.
+    pub peers: Vec<u64>,
+    /// The ids of the nodes that do not answer this node.
+    pub down: Vec<u64>,
+    /// Whether a majority of the voters answers this node. If not, [`LogStatus::leader`] is stale.
+    pub has_majority: bool,
+    /// The ids of the members that keep this node's port open to strangers, because they have not
+    /// shown a key yet. They run an older version, or lack [`Config::peer_secrets`].
+    ///
+    /// [`Config::peer_secrets`]: crate::Config::peer_secrets
+    pub without_key: Vec<u64>,
     /// Whether this node's disk is full, so that it takes no more records.
     pub disk_full: bool,
     /// The logs, sorted by name.
@@ -125,6 +140,8 @@ pub struct LogStatus {
     /// How far each follower is behind the leader. Only the leader fills this list. On other nodes,
     /// it is empty.
     pub followers: Vec<FollowerStatus>,
+    /// The ids of the members that are not yet full voters of this log, as far as this node knows.
+    pub joining: Vec<u64>,
 }
 
 /// How far a member is behind the leader.
@@ -147,25 +164,49 @@ pub(crate) fn status(node: &Host) -> Status {
 /// The state of the node, with the logs that are `wanted`.
 fn status_of(node: &Host, wanted: impl Fn(&Serving) -> bool) -> Status {
     let identity = node.shared.peers.identity();
-    let members = node.catalogue().members.into_iter().map(|(id, member)| (id, member.address)).collect();
+    let (peers, members) = (&node.shared.peers, node.catalogue().members);
+    let down = identity.peers.iter().filter(|(raft, _)| peers.pulses.is_down(**raft));
     let logs = node
         .serving()
         .into_iter()
         .filter(|(key, serving)| key != CATALOGUE && wanted(serving) && !node.is_deleted(key));
-    let mut logs: Vec<_> = logs.map(|(key, serving)| log_status(node, key, serving)).collect();
+    let mut logs: Vec<_> = logs.map(|(key, serving)| log_status(node, &members, key, serving)).collect();
     logs.sort_by(|one, other| one.name.cmp(&other.name));
     Status {
         id: identity.member,
         cluster: identity.cluster,
-        members,
+        members: members.iter().map(|(id, member)| (*id, member.address.clone())).collect(),
+        peers: identity.peers.values().map(|peer| peer.member).collect(),
+        down: down.map(|(_, peer)| peer.member).collect(),
+        has_majority: has_majority(node),
+        without_key: peers.gate.as_ref().map(|gate| gate.waits_for(&identity)).unwrap_or_default(),
         disk_full: node.shared.space.is_full(),
         logs,
         catalogue: log_status(
             node,
+            &members,
             CATALOGUE.to_string(),
             node.state_of(CATALOGUE).unwrap_or(Serving::Starting),
         ),
     }
+}
+
+/// A follower still hears its leader when the other voters are dead. Only the pings show that.
+fn has_majority(node: &Host) -> bool {
+    let Some(Serving::Running(catalogue)) = node.state_of(CATALOGUE) else { return true };
+    let (metrics, pulses) = (catalogue.metrics(), &node.shared.peers.pulses);
+    let mut sets = metrics.membership_config.membership().get_joint_config().iter();
+    sets.all(|voters| voters.iter().filter(|raft| pulses.is_down(**raft)).count() * 2 < voters.len().max(1))
+}
+
+/// The members that some set of voters lacks. Only a committed set counts.
+fn joining(group: &Group, members: &BTreeMap<u64, Member>) -> Vec<u64> {
+    let sets = group.applied.state().membership.membership().get_joint_config().clone();
+    let is_joining = |raft: u64| match sets.is_empty() {
+        true => raft == group.shared.peers.raft(),
+        false => sets.iter().any(|voters| !voters.contains(&raft)),
+    };
+    members.iter().filter(|(_, member)| is_joining(member.raft)).map(|(id, _)| *id).collect()
 }
 
 /// The state of a log, as far as it does not depend on a running Raft.
@@ -200,6 +241,7 @@ fn stopped_status(node: &Host, name: String, serving: &Serving) -> LogStatus {
         first_offset: 0,
         next_offset: 0,
         followers: Vec::new(),
+        joining: Vec::new(),
     }
 }
 
@@ -217,7 +259,7 @@ fn spare_voters(group: &Group, metrics: &RaftMetrics<Types>) -> u64 {
     spare.min().unwrap_or_default() as u64
 }
 
-fn log_status(node: &Host, name: String, serving: Serving) -> LogStatus {
+fn log_status(node: &Host, members: &BTreeMap<u64, Member>, name: String, serving: Serving) -> LogStatus {
     let mut status = stopped_status(node, name, &serving);
     let Serving::Running(group) = serving else { return status };
     let metrics = group.metrics();
@@ -231,6 +273,7 @@ fn log_status(node: &Host, name: String, serving: Serving) -> LogStatus {
     };
     status.spare_voters = (status.role == Role::Leader).then(|| spare_voters(&group, &metrics));
     status.term = metrics.current_term;
+    status.joining = joining(&group, members);
     status.leader = metrics.current_leader.and_then(member);
     let progress = *group.applied.progress().borrow();
     (status.first_offset, status.next_offset) = (progress.first_offset, progress.next_offset);
@@ -245,8 +288,60 @@ fn log_status(node: &Host, name: String, serving: Serving) -> LogStatus {
     status
 }
 
-/// Publishes the health of a log. `spare` is the number of spare voters at the last report.
-fn report_health(log: &LogStatus, spare: &mut Option<u64>) {
+/// Counts the rounds for which a bad state has lasted.
+#[derive(Debug, Default)]
+struct Streak(u32);
+
+impl Streak {
+    /// Returns `Some(true)` once when the state has lasted, and `Some(false)` once when it then ends.
+    fn note(&mut self, is_bad: bool) -> Option<bool> {
+        let had_lasted = self.0 >= LASTING_ROUNDS;
+        self.0 = if is_bad { self.0.saturating_add(1) } else { 0 };
+        (had_lasted != (self.0 >= LASTING_ROUNDS)).then_some(is_bad)
+    }
+}
+
+/// What the events have said about the other nodes.
+#[derive(Debug, Default)]
+struct Told {
+    down: BTreeMap<u64, Streak>,
+    no_majority: Streak,
+    open_port: Streak,
+}
+
+impl Told {
+    /// Emits one event for each change, however many logs it concerns.
+    fn report(&mut self, node: &Host, status: &Status) {
+        let (peers, known) = (&node.shared.peers, node.shared.peers.identity().peers);
+        self.down.retain(|raft, _| known.contains_key(raft));
+        for (raft, peer) in known {
+            let (id, address) = (peer.member, peer.address);
+            match self.down.entry(raft).or_default().note(peers.pulses.is_down(raft)) {
+                Some(true) => tracing::warn!(name: "stonelog.cluster.node_down",
+                    member = id, address, why = peers.failure(raft), "node {id} does not answer"),
+                Some(false) => tracing::info!(name: "stonelog.cluster.node_up",
+                    member = id, address, "node {id} answers again"),
+                None => {}
+            }
+        }
+        match self.no_majority.note(!status.has_majority) {
+            Some(true) => tracing::error!(name: "stonelog.cluster.no_majority", down = ?status.down,
+                "this node reaches no majority, so it takes no records. Start the nodes that are down"),
+            Some(false) => {
+                tracing::info!(name: "stonelog.cluster.majority", "this node reaches a majority again")
+            }
+            None => {}
+        }
+        if self.open_port.note(!status.without_key.is_empty()) == Some(true) {
+            tracing::warn!(name: "stonelog.cluster.port_open", members = ?status.without_key,
+                "the port for peers stays open to strangers until these members have a key. Upgrade them");
+        }
+        metrics::gauge!("stonelog_cluster_nodes_down").set(status.down.len() as f64);
+    }
+}
+
+/// Publishes the health of a log.
+fn report_health(log: &LogStatus, no_redundancy: &mut Streak) {
     let labels = [("log", log.name.clone())];
     for health in Health::ALL {
         let labels = [("log", log.name.clone()), ("health", health.name().to_string())];
@@ -255,9 +350,9 @@ fn report_health(log: &LogStatus, spare: &mut Option<u64>) {
     metrics::gauge!("stonelog_cluster_entries_to_heal", &labels).set(log.entries_to_heal as f64);
     metrics::gauge!("stonelog_cluster_spare_voters", &labels)
         .set(log.spare_voters.map_or(-1.0, |spare| spare as f64));
-    let has_other_voter = log.followers.iter().any(|follower| follower.voter);
-    if std::mem::replace(spare, log.spare_voters) != Some(0) && log.spare_voters == Some(0) && has_other_voter
-    {
+    // Two voters never have a spare one.
+    let should_have_spare = log.followers.iter().filter(|follower| follower.voter).count() >= 2;
+    if no_redundancy.note(should_have_spare && log.spare_voters == Some(0)) == Some(true) {
         tracing::warn!(name: "stonelog.cluster.no_redundancy",
             log = %log.name, "one more failure stops the log");
     }
@@ -265,14 +360,14 @@ fn report_health(log: &LogStatus, spare: &mut Option<u64>) {
 
 /// Updates the metrics once a second. Emits an event when the leader of a log changes.
 pub(crate) async fn report(node: Weak<Host>) {
-    let mut leaders = std::collections::BTreeMap::new();
-    let mut spares = std::collections::BTreeMap::new();
+    let (mut leaders, mut spares, mut told) = (BTreeMap::new(), BTreeMap::new(), Told::default());
     for round in 0_u64.. {
         let Some(inner) = node.upgrade() else { return };
         let is_resting = |group: &Group| group.rest.is_parked_since(PAUSE * 2);
         let status = status_of(&inner, |serving| {
             round % PARKED_ROUNDS == 0 || !matches!(serving, Serving::Running(group) if is_resting(group))
         });
+        told.report(&inner, &status);
         drop(inner);
         for log in status.logs.iter().chain([&status.catalogue]) {
             report_health(log, spares.entry(log.name.clone()).or_default());

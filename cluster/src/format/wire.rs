@@ -24,7 +24,9 @@ use crate::format::types::Types;
 const MAGIC: u64 = u64::from_le_bytes(*b"STONECLU");
 /// The newest protocol version that this build supports. If two nodes support different versions,
 /// they use the lower version.
-pub(crate) const PROTOCOL: u32 = 2;
+pub(crate) const PROTOCOL: u32 = 3;
+/// The first protocol version in which each message has a checksum.
+pub(crate) const CHECKED: u32 = 3;
 
 /// The first message on a connection. It identifies the sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +52,21 @@ pub(crate) struct Hello {
 }
 
 impl Hello {
+    /// The answer for a stranger. It says nothing about the cluster.
+    pub(crate) fn refusing(raft: u64, why: &str) -> Hello {
+        Hello {
+            protocol: PROTOCOL,
+            cluster: None,
+            member: 0,
+            raft,
+            starts: 0,
+            run: 0,
+            address: String::new(),
+            refusal: Some(why.to_string()),
+            remembered: None,
+        }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         bytes.put_u64(MAGIC);
@@ -66,19 +83,21 @@ impl Hello {
         if let Some(remembered) = &self.remembered {
             remembered.encode(&mut bytes);
         }
+        if self.protocol >= CHECKED {
+            bytes.put_u32(crc32fast::hash(&bytes));
+        }
         bytes
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Hello, Malformed> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = Reader::new(bytes.clone());
         if reader.u64()? != MAGIC {
             return Err(Malformed("greeting: this is not a node of a Stonelog cluster"));
         }
         let protocol = reader.u32()?;
         let joined = reader.flag()?;
         let cluster = reader.u128()?;
-        // Ignore trailing bytes, because a later protocol version may add fields.
-        Ok(Hello {
+        let hello = Hello {
             protocol,
             cluster: joined.then_some(cluster),
             member: reader.u64()?,
@@ -92,7 +111,14 @@ impl Hello {
                 true => Some(Remembered::decode(&mut reader)?),
                 false => None,
             },
-        })
+        };
+        // A later protocol version may add fields, but the checksum stays last. Older versions end
+        // here, so more bytes show that the version itself is damaged.
+        let is_whole = |(rest, sum): (&[u8], &[u8; 4])| crc32fast::hash(rest).to_le_bytes() == *sum;
+        if (protocol >= CHECKED || !reader.is_empty()) && !bytes.split_last_chunk().is_some_and(is_whole) {
+            return Err(Malformed("greeting: checksum mismatch"));
+        }
+        Ok(hello)
     }
 }
 
@@ -102,6 +128,9 @@ pub(crate) const STOPPING: &str = "this node is stopping";
 pub(crate) const REMOVED: &str = "was removed from this cluster";
 /// The rejection message for a node whose data directory went back in time.
 pub(crate) const OLD_COPY: &str = "runs on an old copy of its disk";
+/// The rejection message for a node that has neither a secret nor a known key.
+pub(crate) const NO_CREDENTIAL: &str = "the cluster admits only nodes with a credential. The node needs a \
+    secret in common with the members. For stonelogd, that is a copy of their --users file";
 /// The error for a request that a later protocol version has added.
 pub(crate) const UNKNOWN_REQUEST: Malformed = Malformed("request: its kind is unknown");
 

@@ -22,19 +22,6 @@ use crate::net::server::Service;
 pub(crate) struct Requests(pub(crate) Weak<Host>);
 
 impl Service for Requests {
-    fn greet(&self, peer: &Hello) -> Hello {
-        match self.0.upgrade() {
-            None => Hello { refusal: Some(STOPPING.to_string()), remembered: None, ..peer.clone() },
-            Some(node) => {
-                let peers = &node.shared.peers;
-                peers.compare(peer);
-                // `admit` changes what this node remembers.
-                let hello = peers.hello_to(peer.raft);
-                Hello { refusal: peers.admit(peer).err(), ..hello }
-            }
-        }
-    }
-
     fn answer(&self, peer: &Arc<Hello>, request: Request) -> BoxFuture<'static, Reply> {
         let Some(node) = self.0.upgrade() else {
             return Box::pin(async { Reply::Failed(STOPPING.to_string()) });

@@ -1,5 +1,6 @@
 //! Reads and writes network frames. A frame contains the length of one message (32 bits), a request
-//! id (64 bits), and the message. An answer repeats the id of its request.
+//! id (64 bits), and the message. An answer repeats the id of its request. From protocol 3 on, a
+//! CRC-32 of the id and the message follows, and the length counts it.
 //!
 //! Invariant: beyond 2 MiB, the read buffer grows only as bytes arrive. So a peer cannot exhaust
 //! this node's memory by announcing a huge length.
@@ -8,6 +9,9 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::format::wire::CHECKED;
+use crate::support::io::damaged;
 
 /// The maximum size of a message in bytes. The limit is high enough for the largest possible Raft
 /// entry.
@@ -18,19 +22,56 @@ pub(crate) const MAX_HELLO_BYTES: usize = 4 << 10;
 /// server is receiving. A client of protocol 1 takes it for a sign of life.
 pub(crate) const PROGRESS: u64 = 0;
 
-/// Reads a frame. Returns the request id and the message, or `None` if the peer closed the
+/// Whether the frames of a connection have a checksum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Framing {
+    Plain,
+    Checked,
+}
+
+impl Framing {
+    /// The framing after the greetings of two nodes with these protocol versions.
+    pub(crate) fn between(one: u32, other: u32) -> Framing {
+        if one.min(other) >= CHECKED { Framing::Checked } else { Framing::Plain }
+    }
+
+    fn trailer_bytes(self) -> usize {
+        if self == Framing::Checked { 4 } else { 0 }
+    }
+}
+
+fn checksum(number: u64, message: &[u8]) -> [u8; 4] {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&number.to_le_bytes());
+    hasher.update(message);
+    hasher.finalize().to_le_bytes()
+}
+
+/// Explains a length above the limit. Mostly, the other end is no node.
+fn too_long(length: u32, limit: usize) -> io::Error {
+    damaged(match length.to_le_bytes() {
+        [b'H', b'T', b'T', b'P'] => "this is a port for clients, not for peers".to_string(),
+        [0x15 | 0x16, 3, 1..=4, _] => "the other end speaks TLS. It is a port for clients, or a node with \
+            other TLS settings"
+            .to_string(),
+        _ => format!("a message has {length} bytes, but the limit is {limit}"),
+    })
+}
+
+/// Reads a plain frame. Returns the request id and the message, or `None` if the peer closed the
 /// connection.
 pub(crate) async fn read<S>(stream: &mut S, limit: usize) -> io::Result<Option<(u64, Bytes)>>
 where
     S: AsyncRead + Unpin,
 {
-    read_watched(stream, limit, |_, _| {}).await
+    read_watched(stream, Framing::Plain, limit, |_, _| {}).await
 }
 
 /// Like [`read`]. Whenever a part of the message arrives, calls `arrived` with the request id and
 /// the size of the part.
 pub(crate) async fn read_watched<S>(
     stream: &mut S,
+    framing: Framing,
     limit: usize,
     mut arrived: impl FnMut(u64, usize),
 ) -> io::Result<Option<(u64, Bytes)>>
@@ -39,14 +80,11 @@ where
 {
     let length = match stream.read_u32_le().await {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        Ok(length) if length as usize > limit + framing.trailer_bytes() => {
+            return Err(too_long(length, limit));
+        }
         length => length? as usize,
     };
-    if length > limit {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("a message has {length} bytes, but the limit is {limit}"),
-        ));
-    }
     let number = stream.read_u64_le().await?;
     let mut message = BytesMut::with_capacity(if length <= 2 << 20 { length } else { 256 << 10 });
     let mut rest = stream.take(length as u64);
@@ -60,27 +98,76 @@ where
             count => arrived(number, count),
         }
     }
+    if framing == Framing::Checked {
+        let sum = message.split_off(length.saturating_sub(framing.trailer_bytes()));
+        if *sum != checksum(number, &message) {
+            return Err(damaged("checksum mismatch: the network has changed a message"));
+        }
+    }
     Ok(Some((number, message.freeze())))
 }
 
-/// Writes a frame. The caller must flush the stream.
+/// Writes a plain frame. The caller must flush the stream.
 pub(crate) async fn write<S>(stream: &mut S, number: u64, message: &[u8]) -> io::Result<()>
 where
     S: AsyncWrite + Unpin,
 {
-    let length = u32::try_from(message.len())
+    write_framed(stream, Framing::Plain, number, message).await
+}
+
+/// Writes a frame. The caller must flush the stream.
+pub(crate) async fn write_framed<S>(
+    stream: &mut S,
+    framing: Framing,
+    number: u64,
+    message: &[u8],
+) -> io::Result<()>
+where
+    S: AsyncWrite + Unpin,
+{
+    let length = u32::try_from(message.len() + framing.trailer_bytes())
         .ok()
-        .filter(|length| *length as usize <= MAX_BYTES)
+        .filter(|_| message.len() <= MAX_BYTES)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a message is too long"))?;
     stream.write_u32_le(length).await?;
     stream.write_u64_le(number).await?;
-    stream.write_all(message).await
+    stream.write_all(message).await?;
+    match framing {
+        Framing::Plain => Ok(()),
+        Framing::Checked => stream.write_all(&checksum(number, message)).await,
+    }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
+    use crate::format::wire::Hello;
+
+    fn with_each_bit_flipped(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        (0..bytes.len() * 8).map(|bit| {
+            let flip = |(at, byte): (usize, &u8)| byte ^ u8::from(at == bit / 8) << (bit % 8);
+            bytes.iter().enumerate().map(flip).collect()
+        })
+    }
+
+    #[tokio::test]
+    async fn no_flipped_bit_passes_in_a_checked_frame_or_a_greeting() {
+        let mut bytes = Vec::new();
+        for number in [7, 8] {
+            write_framed(&mut bytes, Framing::Checked, number, b"hello").await.unwrap();
+        }
+        let read = async |mut bytes: &[u8]| read_watched(&mut bytes, Framing::Checked, 99, |_, _| {}).await;
+        assert_eq!(read(&bytes).await.unwrap(), Some((7, Bytes::from_static(b"hello"))));
+        for flipped in with_each_bit_flipped(&bytes).take(bytes.len() * 4) {
+            assert!(read(&flipped).await.is_err(), "{flipped:?}");
+        }
+        let hello = Hello::refusing(7, "why");
+        assert_eq!(Hello::decode(hello.encode().into()).unwrap(), hello);
+        for flipped in with_each_bit_flipped(&hello.encode()) {
+            assert!(Hello::decode(flipped.into()).is_err());
+        }
+    }
 
     #[tokio::test]
     async fn a_frame_comes_back_and_an_oversized_one_is_refused_before_it_is_read() {

@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::format::wire::{Hello, Reply, Request};
-use crate::net::frame::{self, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
+use crate::net::frame::{self, Framing, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
 use crate::net::socket::Socket;
 use crate::support::io::damaged;
 
@@ -93,6 +93,14 @@ impl Drop for Pending {
     }
 }
 
+/// Reports a connection that ends because of its bytes. Its requests are repeated on a new one.
+pub(crate) fn report_damage(member: u64, error: &io::Error) {
+    if error.kind() == io::ErrorKind::InvalidData {
+        tracing::warn!(name: "stonelog.cluster.bad_message",
+            member, %error, "a message from another node was dropped");
+    }
+}
+
 fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionReset, "the connection ended")
 }
@@ -104,11 +112,14 @@ impl Link {
         socket.flush().await?;
         let (_, answer) = frame::read(&mut socket, MAX_HELLO_BYTES).await?.ok_or_else(closed)?;
         let peer = Hello::decode(answer).map_err(damaged)?;
+        let framing = Framing::between(hello.protocol, peer.protocol);
         let (reading, writing) = split(socket);
         let (frames, queue) = mpsc::channel(QUEUE);
         let waiting: Waiting = Arc::new(Mutex::new(Some(Requests::default())));
-        let writer = crate::support::runtime::spawn(write(writing, queue, waiting.clone())).abort_handle();
-        let reader = crate::support::runtime::spawn(read(reading, waiting.clone())).abort_handle();
+        let writer =
+            crate::support::runtime::spawn(write(writing, framing, queue, waiting.clone())).abort_handle();
+        let reader = crate::support::runtime::spawn(read(reading, framing, peer.member, waiting.clone()))
+            .abort_handle();
         Ok(Link { peer, frames, waiting, next: AtomicU64::new(1), tasks: [writer, reader] })
     }
 
@@ -156,11 +167,16 @@ fn lock(waiting: &Waiting) -> std::sync::MutexGuard<'_, Option<Requests>> {
     waiting.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::Receiver<(u64, Vec<u8>)>, waiting: Waiting) {
+async fn write(
+    socket: WriteHalf<Socket>,
+    framing: Framing,
+    mut queue: mpsc::Receiver<(u64, Vec<u8>)>,
+    waiting: Waiting,
+) {
     let mut socket = BufWriter::with_capacity(64 << 10, socket);
     while let Some((number, message)) = queue.recv().await {
         let written = async {
-            frame::write(&mut socket, number, &message).await?;
+            frame::write_framed(&mut socket, framing, number, &message).await?;
             if queue.is_empty() { socket.flush().await } else { Ok(()) }
         };
         if written.await.is_err() {
@@ -170,7 +186,7 @@ async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::Receiver<(u64, Vec<u8
     lock(&waiting).take();
 }
 
-async fn read(socket: ReadHalf<Socket>, waiting: Waiting) {
+async fn read(socket: ReadHalf<Socket>, framing: Framing, member: u64, waiting: Waiting) {
     let mut socket = BufReader::with_capacity(64 << 10, socket);
     // The requests from the id `first` on wait behind bytes that are moving.
     let moved = |first: u64| {
@@ -186,7 +202,10 @@ async fn read(socket: ReadHalf<Socket>, waiting: Waiting) {
             moved(0)
         }
     };
-    while let Ok(Some((number, message))) = frame::read_watched(&mut socket, MAX_BYTES, arrived).await {
+    let report = |error: &io::Error| report_damage(member, error);
+    while let Ok(Some((number, message))) =
+        frame::read_watched(&mut socket, framing, MAX_BYTES, arrived).await.inspect_err(report)
+    {
         if let (PROGRESS, Some(receiving)) = (number, message.first_chunk()) {
             moved(u64::from_le_bytes(*receiving));
             continue;

@@ -2,10 +2,14 @@
 //!
 //! `transport` opens sockets (TCP, TLS, or a simulated network). `link` sends requests, and
 //! `server` answers the requests of other nodes. `peers` knows the address of each node. Messages
-//! are sent in frames of a limited length. `pulses` knows which nodes answer.
+//! are sent in frames of a limited length. `pulses` knows which nodes answer. `gate` keeps
+//! strangers out where there are no certificates, and `keys` is its handshake.
 
 pub(crate) mod frame;
+pub(crate) mod gate;
+pub(crate) mod keys;
 pub(crate) mod link;
+pub(crate) mod notices;
 pub(crate) mod peers;
 pub(crate) mod pulses;
 pub(crate) mod server;

@@ -15,8 +15,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::format::wire::{Hello, Reply, Request, UNKNOWN_REQUEST};
-use crate::net::frame::{self, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
+use crate::format::wire::{Hello, NO_CREDENTIAL, PROTOCOL, Reply, Request, UNKNOWN_REQUEST};
+use crate::net::frame::{self, Framing, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
+use crate::net::gate::End;
+use crate::net::keys::Credential;
+use crate::net::link::report_damage;
+use crate::net::peers::Peers;
 use crate::net::socket::Socket;
 use crate::net::transport::Listener;
 use crate::support::io::damaged;
@@ -37,8 +41,6 @@ const PROGRESS_BYTES: usize = 4 << 10;
 
 /// Answers requests.
 pub(crate) trait Service: Send + Sync + 'static {
-    /// Answers a peer's `Hello`. If this node rejects the peer, the answer contains the reason.
-    fn greet(&self, peer: &Hello) -> Hello;
     fn answer(&self, peer: &Arc<Hello>, request: Request) -> BoxFuture<'static, Reply>;
 }
 
@@ -66,7 +68,7 @@ impl Connections {
 }
 
 /// Accepts connections until this future is dropped.
-pub(crate) async fn serve(mut listener: Box<dyn Listener>, service: Arc<dyn Service>) {
+pub(crate) async fn serve(mut listener: Box<dyn Listener>, peers: Arc<Peers>, service: Arc<dyn Service>) {
     let strangers = Arc::new(Semaphore::new(STRANGERS));
     let open = Arc::new(Connections::default());
     let mut connections = JoinSet::new();
@@ -76,17 +78,16 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, service: Arc<dyn Serv
         let Ok(permit) = strangers.clone().acquire_owned().await else { return };
         match accepted {
             Ok(ready) => {
-                let (service, open) = (service.clone(), open.clone());
+                let (peers, service, open) = (peers.clone(), service.clone(), open.clone());
                 crate::support::runtime::spawn_in(&mut connections, async move {
-                    let greeted =
-                        tokio::time::timeout(GREETING, async { greet(ready.await?, &*service).await });
+                    let greeted = tokio::time::timeout(GREETING, async { greet(ready.await?, &peers).await });
                     let greeted = greeted.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
                     drop(permit);
                     let ended = match greeted {
-                        Ok((socket, peer)) => {
-                            let closing = open.add(&peer);
+                        Ok((socket, caller)) => {
+                            let closing = open.add(&caller.hello);
                             tokio::select! {
-                                ended = converse(socket, Arc::new(peer), service) => ended,
+                                ended = converse(socket, caller, &peers, service) => ended,
                                 _ = closing => Err(io::Error::other("the node opened too many connections")),
                             }
                         }
@@ -106,35 +107,46 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, service: Arc<dyn Serv
     }
 }
 
-async fn greet(mut socket: Socket, service: &dyn Service) -> io::Result<(Socket, Hello)> {
+/// A node that was let in.
+struct Caller {
+    hello: Arc<Hello>,
+    shown: Credential,
+    framing: Framing,
+}
+
+async fn greet(socket: Socket, peers: &Peers) -> io::Result<(Socket, Caller)> {
+    let (mut socket, shown) = match &peers.gate {
+        Some(gate) => gate.accept(socket).await?,
+        None => (socket, Credential::default()),
+    };
     let (_, hello) = frame::read(&mut socket, MAX_HELLO_BYTES)
         .await?
         .ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
     let peer = Hello::decode(hello).map_err(damaged)?;
-    let answer = service.greet(&peer);
+    let answer = peers.greet(&peer, &shown);
     frame::write(&mut socket, 0, &answer.encode()).await?;
     socket.flush().await?;
-    match answer.refusal {
-        Some(refusal) => {
-            tracing::warn!(
-                name: "stonelog.cluster.node_rejected",
-                member = peer.member, address = %peer.address, why = %refusal,
-                "another node was rejected"
-            );
-            Err(io::Error::new(io::ErrorKind::PermissionDenied, refusal))
-        }
-        None => Ok((socket, peer)),
+    if let Some(refusal) = answer.refusal {
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, refusal));
     }
+    let framing = Framing::between(PROTOCOL, peer.protocol);
+    Ok((socket, Caller { hello: Arc::new(peer), shown, framing }))
 }
 
-async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -> io::Result<()> {
+async fn converse(
+    socket: Socket,
+    caller: Caller,
+    peers: &Peers,
+    service: Arc<dyn Service>,
+) -> io::Result<()> {
+    let (peer, framing) = (caller.hello, caller.framing);
     let (reading, writing) = split(socket);
     let mut reading = BufReader::with_capacity(64 << 10, reading);
     let (replies, queue) = mpsc::unbounded_channel();
     let room = Arc::new(Semaphore::new(OPEN_KIB as usize));
     // All tasks end when this function returns.
     let mut tasks = JoinSet::new();
-    crate::support::runtime::spawn_in(&mut tasks, write(writing, queue));
+    crate::support::runtime::spawn_in(&mut tasks, write(writing, framing, queue));
     // A non-member may send only a short join request.
     let limit = if peer.cluster.is_some() { MAX_BYTES } else { MAX_HELLO_BYTES };
     let (mut reported, mut received) = (Instant::now(), 0);
@@ -147,7 +159,14 @@ async fn converse(socket: Socket, peer: Arc<Hello>, service: Arc<dyn Service>) -
             }
         }
     };
-    while let Some((number, message)) = frame::read_watched(&mut reading, limit, &mut arrived).await? {
+    let report = |error: &io::Error| report_damage(peer.member, error);
+    while let Some((number, message)) =
+        frame::read_watched(&mut reading, framing, limit, &mut arrived).await.inspect_err(report)?
+    {
+        // The gate may have closed since the greeting.
+        if !peers.allows(&peer, &caller.shown, End::Listener) {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, NO_CREDENTIAL));
+        }
         let kib = u32::try_from(message.len() >> 10).unwrap_or(OPEN_KIB).saturating_add(1).min(OPEN_KIB);
         let permit = room.clone().acquire_many_owned(kib).await.map_err(io::Error::other)?;
         let mut answer = match Request::decode(message) {
@@ -181,11 +200,11 @@ type Answered = (u64, Vec<u8>, OwnedSemaphorePermit);
 /// Writes the replies. A request counts toward the connection's memory limit until its reply is
 /// written. So if a peer stops reading replies, the connection reaches its limit. This node then
 /// stops reading the peer's requests.
-async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::UnboundedReceiver<Answered>) {
+async fn write(socket: WriteHalf<Socket>, framing: Framing, mut queue: mpsc::UnboundedReceiver<Answered>) {
     let mut socket = BufWriter::with_capacity(64 << 10, socket);
     while let Some((number, reply, _permit)) = queue.recv().await {
         let written = async {
-            frame::write(&mut socket, number, &reply).await?;
+            frame::write_framed(&mut socket, framing, number, &reply).await?;
             if queue.is_empty() { socket.flush().await } else { Ok(()) }
         };
         if written.await.is_err() {

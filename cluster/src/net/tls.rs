@@ -2,22 +2,30 @@
 
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig, crypto::ring};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig, crypto::CryptoProvider, crypto::ring};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::net::socket::Socket;
 
-/// The certificates of one node.
+/// The certificates of one node. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Tls {
+pub(crate) struct Tls(Arc<RwLock<Ends>>);
+
+#[derive(Clone)]
+struct Ends {
     acceptor: TlsAcceptor,
     connector: TlsConnector,
+}
+
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    #[allow(deprecated, reason = "the alternative builds a C library")]
+    Arc::new(ring::default_provider())
 }
 
 impl fmt::Debug for Tls {
@@ -40,8 +48,7 @@ impl Tls {
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| format!("this node's certificate: {error}"))?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| format!("this node's key: {error}"))?;
-        #[allow(deprecated, reason = "the alternative builds a C library")]
-        let provider = Arc::new(ring::default_provider());
+        let provider = provider();
         let wrong = |error: &dyn fmt::Display| format!("certificates: {error}");
 
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
@@ -59,11 +66,26 @@ impl Tls {
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)
             .map_err(|error| wrong(&error))?;
-        Ok(Tls { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
+        let ends = Ends { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() };
+        Ok(Tls(Arc::new(RwLock::new(ends))))
+    }
+
+    fn ends(&self) -> Ends {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// A copy that [`Tls::replace`] changes separately.
+    pub(crate) fn detached(&self) -> Tls {
+        Tls(Arc::new(RwLock::new(self.ends())))
+    }
+
+    /// Makes new connections use the certificates of `new`.
+    pub(crate) fn replace(&self, new: &Tls) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = new.ends();
     }
 
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<Socket> {
-        Ok(Box::new(self.acceptor.accept(stream).await?))
+        Ok(Box::new(self.ends().acceptor.accept(stream).await?))
     }
 
     /// Connects as a client. The certificate of the other node must be valid for the host in
@@ -72,6 +94,6 @@ impl Tls {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_string();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        Ok(Box::new(self.connector.connect(name, stream).await?))
+        Ok(Box::new(self.ends().connector.connect(name, stream).await?))
     }
 }

@@ -9,6 +9,8 @@
 //! entries and append requests. `Lane::Control` carries votes and heartbeats, so that large
 //! messages cannot delay them.
 
+mod greeting;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -20,17 +22,16 @@ use tokio::time::Instant;
 use crate::files::identity::{Acquaintance, Identity};
 use crate::files::ledger::{Ledger, older_copy};
 use crate::files::sidecar::Sidecar;
-use crate::format::health::{HEALING, Question, Remembered, Told};
+use crate::format::health::{Question, Remembered, Told};
 use crate::format::state::Catalogue;
 use crate::format::wire::{Hello, OLD_COPY, PROTOCOL, REMOVED, Reply, Request};
+use crate::net::gate::Gate;
 use crate::net::link::Link;
+use crate::net::notices::Notices;
 use crate::net::pulses::{Heard, Pulses};
 use crate::net::transport::{Transport, is_wildcard};
 use crate::support::io::Io;
 use crate::support::runtime::watch;
-
-/// The time limit for connecting to a node.
-const CONNECTING: Duration = Duration::from_secs(2);
 
 /// How long a peer's report about its disk stays valid. Each answer to a heartbeat repeats it.
 const REACHABLE: Duration = Duration::from_secs(3);
@@ -63,6 +64,11 @@ pub(crate) struct Peers {
     file: Sidecar,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) pulses: Pulses,
+    /// `None` if the node has never had secrets, or if it has certificates.
+    pub(crate) gate: Option<Arc<Gate>>,
+    notices: Arc<Notices>,
+    /// Why the last attempt to connect to a node failed.
+    failures: Mutex<BTreeMap<u64, String>>,
     /// The start count that a peer has seen, if this node's own count has not passed it. Else 0.
     outrun: AtomicU64,
     io: Io,
@@ -103,6 +109,9 @@ impl Peers {
             file,
             ledger,
             pulses: Pulses::default(),
+            gate: None,
+            notices: Arc::default(),
+            failures: Mutex::default(),
             outrun: AtomicU64::new(0),
             io,
             is_shut_down: Arc::default(),
@@ -115,6 +124,10 @@ impl Peers {
             level: AtomicU32::new(1),
             cut: watch::Sender::default(),
         }
+    }
+
+    pub(crate) fn with_gate(self, gate: Option<Gate>) -> Peers {
+        Peers { gate: gate.map(Arc::new), ..self }
     }
 
     pub(crate) fn identity(&self) -> Identity {
@@ -308,6 +321,7 @@ impl Peers {
         if changed {
             self.save_soon();
         }
+        self.review_gate(catalogue);
     }
 
     pub(crate) fn removed(&self) -> BTreeSet<u64> {
@@ -324,6 +338,8 @@ impl Peers {
     pub(crate) fn forget(&self, raft: u64) {
         lock(&self.gone).insert(raft);
         lock(&self.full).remove(&raft);
+        lock(&self.failures).remove(&raft);
+        self.gate.iter().for_each(|gate| gate.forget(raft));
         self.ledger.forget(raft);
         self.pulses.hear(raft, Heard { is_down: true, ..Heard::default() });
         lock(&self.links).retain(|(node, _), _| *node != raft);
@@ -357,15 +373,21 @@ impl Peers {
         if lock(&self.identity).cluster.is_none() {
             return;
         }
-        let (file, identity, io) = (self.file.clone(), self.identity.clone(), self.io);
-        let is_shut_down = self.is_shut_down.clone();
+        let (file, identity) = (self.file.clone(), self.identity.clone());
+        self.write_soon(move || file.save_newest(|| lock(&identity).encode()));
+    }
+
+    /// Runs `write` in the background, after all earlier writes, unless the node has shut down.
+    fn write_soon(&self, write: impl FnOnce() -> io::Result<()> + Send + 'static) {
+        let (is_shut_down, notices, io) = (self.is_shut_down.clone(), self.notices.clone(), self.io);
         crate::support::runtime::spawn(async move {
             let is_shut_down = is_shut_down.lock().await;
             if *is_shut_down {
                 return;
             }
-            let saved = io.run(move || file.save_newest(|| lock(&identity).encode()));
-            if let Err(error) = saved.await {
+            if let Err(error) = io.run(write).await
+                && notices.is_news("", &error.to_string())
+            {
                 tracing::warn!(%error, "the data about the other nodes could not be saved");
             }
         });
@@ -382,56 +404,6 @@ impl Peers {
         lock(&self.identity).peers.values().map(|peer| peer.address.clone()).collect()
     }
 
-    /// Connects to the node at `address`.
-    ///
-    /// # Errors
-    /// Returns `PermissionDenied` if the peer rejects this node. Returns `InvalidData` if this node
-    /// rejects the peer, or if the peer belongs to another cluster. Returns `WouldBlock` if the
-    /// peer lets this node in after [`Peers::save_ledger`].
-    pub(crate) async fn dial(&self, address: &str) -> io::Result<Link> {
-        let peers = self.identity().peers;
-        let raft = peers.iter().find(|(_, peer)| peer.address == address).map_or(0, |(raft, _)| *raft);
-        self.dial_node(address, raft).await
-    }
-
-    async fn dial_node(&self, address: &str, raft: u64) -> io::Result<Link> {
-        if *self.cut.borrow() {
-            return Err(io::Error::new(
-                io::ErrorKind::NotConnected,
-                "this node is disconnected from the network",
-            ));
-        }
-        let connected = tokio::time::timeout(CONNECTING, async {
-            let socket = self.transport.connect(address).await?;
-            Link::greet(socket, &self.hello_to(raft)).await
-        });
-        let mut link = connected.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
-        self.compare(&link.peer);
-        if let Some(why) = link.peer.refusal.take() {
-            // A stranger that got a member's address has no say about this node.
-            let is_stranger =
-                link.peer.cluster.zip(self.hello().cluster).is_some_and(|(one, own)| one != own);
-            let kind = match () {
-                () if is_stranger && !why.contains(REMOVED) => io::ErrorKind::InvalidData,
-                () if link.peer.protocol >= HEALING && why.contains(OLD_COPY) => io::ErrorKind::WouldBlock,
-                () => io::ErrorKind::PermissionDenied,
-            };
-            return Err(io::Error::new(kind, why));
-        }
-        if is_wildcard(&link.peer.address) && !is_wildcard(address) {
-            link.peer.address = address.to_string();
-        }
-        if let Err(why) = self.admit(&link.peer) {
-            tracing::warn!(
-                name: "stonelog.cluster.node_rejected",
-                member = link.peer.member, address, %why,
-                "another node was rejected"
-            );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-        }
-        Ok(link)
-    }
-
     /// Returns the connection to a node. Opens a new connection if necessary.
     pub(crate) async fn link(self: &Arc<Self>, raft: u64, lane: Lane) -> io::Result<Arc<Link>> {
         let slot = lock(&self.links).entry((raft, lane)).or_default().clone();
@@ -442,7 +414,12 @@ impl Peers {
         // Dial in a task of its own. A heartbeat may give up sooner than a connection can be made.
         let peers = self.clone();
         let dialled = crate::support::runtime::spawn(async move {
-            let link = Arc::new(peers.connect(raft).await?);
+            let link = peers.connect(raft).await;
+            match &link {
+                Ok(_) => lock(&peers.failures).remove(&raft),
+                Err(error) => lock(&peers.failures).insert(raft, error.to_string()),
+            };
+            let link = Arc::new(link?);
             *slot = Some(link.clone());
             Ok(link)
         });
@@ -461,6 +438,11 @@ impl Peers {
             ));
         }
         Ok(link)
+    }
+
+    /// Why a node is down, as far as this node can tell.
+    pub(crate) fn failure(&self, raft: u64) -> String {
+        lock(&self.failures).get(&raft).map_or("timed out".to_string(), String::clone)
     }
 
     /// Sends a request to a node, and waits for the answer. Fails if the request makes no progress
