@@ -17,6 +17,8 @@ pub const SHARED_BYTES: usize = 256 << 20;
 /// What a connection may send before it has authenticated, and in which time.
 pub const STRANGER_BYTES: usize = 8 << 10;
 pub const STRANGER_TIME: Duration = Duration::from_secs(5);
+/// This many connections above the limit may ask for `/health`.
+pub const SPARE_CONNECTIONS: usize = 8;
 /// A client must finish a request, and must take an answer, within this time.
 pub const SLOW_CLIENT: Duration = Duration::from_secs(30);
 pub const IDLE_CLIENT: Duration = Duration::from_secs(600);

@@ -9,15 +9,28 @@ use std::time::Duration;
 use base64::Engine;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::net::frames::Socket;
 use crate::security::tls;
+use crate::status::{NO_SUCH_MEMBER, STILL_LEAVING, removed};
 
 const MOST_BYTES: u64 = 16 << 20;
+/// `remove` asks this often while the logs change their members. The node answers every ten seconds.
+const REMOVAL_ATTEMPTS: usize = 30;
 
+/// The arguments of `status`.
 #[derive(Debug, clap::Args)]
 pub struct Remote {
+    #[command(flatten)]
+    target: Target,
+    /// Also fails if a node is unhealthy, or has a damaged, fenced or leaderless partition
+    #[arg(long)]
+    strict: bool,
+}
+
+/// A running node, and how to log in there.
+#[derive(Debug, clap::Args)]
+pub struct Target {
     /// The address for clients of any node
     #[arg(long, env = "STONELOGD_SERVER", value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]
     server: String,
@@ -47,26 +60,56 @@ fn print(text: &str) -> Result<(), String> {
 impl Remote {
     /// Shows each node. Fails if one of them does not answer.
     pub async fn status(&self) -> Result<(), String> {
-        let (members, mut silent) = (self.call(&self.server, "GET /members", 5).await?, 0);
+        let target = &self.target;
+        let members = match target.call(&target.server, "GET /members", 5).await {
+            Ok(members) => members,
+            // A node that is too damaged to list the members can still say what helps.
+            Err(why) => {
+                if let Ok(status) = target.call(&target.server, "GET /status", 5).await {
+                    print(&format!("node at {}\n{status}", target.server))?;
+                }
+                return Err(why);
+            }
+        };
+        let (mut silent, mut unhealthy) = (0, 0);
         for member in members.lines() {
             let [id, address, peer] = member.split(' ').collect::<Vec<_>>()[..] else { continue };
             let status = match address {
-                "-" => Err("it has not announced an address for clients".to_string()),
-                address => self.call(address, "GET /status", 5).await,
+                "-" => Err("it is joining, and has no address for clients yet".to_string()),
+                address => target.call(address, "GET /status", 5).await,
             };
             silent += usize::from(status.is_err());
+            if self.strict && status.is_ok() {
+                unhealthy += usize::from(target.call(address, "GET /health?strict", 5).await.is_err());
+            }
             let status = status.unwrap_or_else(|why| format!("  no answer: {why}\n"));
             print(&format!("node {id}: clients {address}, peers {peer}\n{status}"))?;
         }
-        if silent == 0 {
-            Ok(())
-        } else {
-            Err(format!("{silent} of {} nodes did not answer", members.lines().count()))
+        match (silent, unhealthy, members.lines().count()) {
+            (0, 0, _) => Ok(()),
+            (0, _, all) => Err(format!("{unhealthy} of {all} nodes are unhealthy")),
+            (_, _, all) => Err(format!("{silent} of {all} nodes did not answer")),
         }
     }
 
     pub async fn remove(&self, id: u64) -> Result<(), String> {
-        print(&self.call(&self.server, &format!("DELETE /members/{id}"), 30).await?)
+        self.target.remove(id).await
+    }
+}
+
+impl Target {
+    pub async fn remove(&self, id: u64) -> Result<(), String> {
+        let (request, mut attempts) = (format!("DELETE /members/{id}"), 1);
+        loop {
+            match self.call(&self.server, &request, 30).await {
+                Err(why) if why.contains(STILL_LEAVING) && attempts < REMOVAL_ATTEMPTS => {
+                    print(&format!("Node {id} {STILL_LEAVING}.\n"))?;
+                }
+                Err(why) if why.contains(NO_SUCH_MEMBER) && attempts > 1 => return print(&removed(id)),
+                answer => return print(&answer?),
+            }
+            attempts += 1;
+        }
     }
 
     async fn call(&self, address: &str, request: &str, seconds: u64) -> Result<String, String> {
@@ -95,10 +138,9 @@ impl Remote {
         }
         let mut socket: Socket = match &self.ca {
             Some(authority) => {
-                let host =
-                    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+                let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
                 let connector = tls::connector(authority, self.cert.as_deref().zip(self.key.as_deref()))?;
-                Box::new(connector.connect(ServerName::try_from(host.to_string())?, stream).await?)
+                Box::new(connector.connect(tls::server_name(host)?, stream).await?)
             }
             None => Box::new(stream),
         };

@@ -1,7 +1,7 @@
 //! Runs a node from its start to its end.
 //!
-//! Invariant: a node that is told to stop first answers the batches that it has read. Then it hands
-//! its logs over.
+//! Invariant: a node that is told to stop first hands its partitions over. Then it answers the batches
+//! that it has read, and only then closes the connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,62 +9,102 @@ use std::time::Duration;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use stonelog_cluster::{Error, Node};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tracing_subscriber::filter::Targets;
+use tracing::Level;
+use tracing_subscriber::filter::{Targets, filter_fn};
 use tracing_subscriber::prelude::*;
 
 use crate::broker::Broker;
 use crate::limits::Handles;
-use crate::net::door;
+use crate::net::door::Port;
+use crate::net::port::Listener;
 use crate::registry::{self, Registry};
+use crate::security::renewal::Renewal;
 use crate::settings::{Settings, in_flags};
 
-/// How long a stopping node waits for its connections.
-const DRAIN: Duration = Duration::from_secs(1);
+/// After the handover, clients have this long to learn of the new leaders.
+const GRACE: Duration = Duration::from_secs(1);
+/// The pause between two looks at the files of certificates and users.
+const RELOAD: Duration = Duration::from_secs(1);
+
+/// One dead node causes these events for each partition. Another event names that node, once.
+const FOR_EACH_LOG: [&str; 2] = ["stonelog.cluster.leader", "stonelog.cluster.no_redundancy"];
 
 pub async fn run(settings: Settings) -> Result<(), String> {
-    let level = settings.log_level;
-    let targets =
-        [("stonelog", level.min(tracing::Level::WARN)), ("stonelog_cluster", level), ("stonelogd", level)];
-    let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
-        .with_target(false)
-        .log_internal_errors(false);
-    tracing_subscriber::registry().with(lines).with(Targets::new().with_targets(targets)).init();
+    print_events(settings.log_level);
     let metrics = PrometheusBuilder::new().install_recorder().map_err(|error| error.to_string())?;
     let Handles { connections: most, partitions } = share_handles(settings.max_connections);
-    let mut stop = Box::pin(stop_signal().map_err(|error| format!("cannot wait for signals: {error}"))?);
-    let listener = TcpListener::bind(settings.listen).await;
-    let listener = listener
-        .map_err(|error| format!("cannot listen on {}: {error}. Change --listen", settings.listen))?;
+    let signals = stop_signal().and_then(|stop| Ok((Box::pin(stop), Hangups::new()?)));
+    let (mut stop, hangups) = signals.map_err(|error| format!("cannot wait for signals: {error}"))?;
+    let socket = TcpListener::bind(settings.listen).await;
+    let socket =
+        socket.map_err(|error| format!("cannot listen on {}: {error}. Change --listen", settings.listen))?;
     let address = match &settings.advertise {
-        (host, 0) => format!("{host}:{}", listener.local_addr().map_err(|error| error.to_string())?.port()),
+        (host, 0) => format!("{host}:{}", socket.local_addr().map_err(|error| error.to_string())?.port()),
         (host, port) => format!("{host}:{port}"),
     };
-    let (node, registry) = tokio::select! {
-        started = start(&settings, &address) => started.map_err(|error| explain(&error))?,
+    let mut listener = Listener::new(socket, most, &settings, metrics.clone());
+    let port = listener.port.clone();
+    tokio::spawn(reload(port.clone(), hangups));
+    let starting = async {
+        let (node, registry) = start(&settings, &address, &port).await.map_err(|error| explain(&error))?;
+        Ok::<_, String>(Arc::new(Broker::new(settings, node, registry, address, metrics, partitions)))
+    };
+    let broker = tokio::select! {
+        started = listener.during(starting) => started?,
         () = &mut stop => return Ok(()),
     };
-    let broker = Arc::new(Broker::new(settings, node.clone(), registry, address, metrics, partitions));
+    let node = broker.node.clone();
+    port.stage.send_modify(|stage| stage.broker = Some(broker.clone()));
     tracing::info!(
         id = broker.settings.id,
         clients = broker.address,
         peers = node.address(),
         "stonelogd is ready"
     );
-    let (stopping, mut connections) = (watch::Sender::new(()), JoinSet::new());
     tokio::select! {
-        () = accept(&broker, listener, most, &mut connections, &stopping) => {}
-        () = broker.keep_house() => {}
+        () = listener.during(broker.keep_house()) => {}
         () = stop => tracing::info!("stonelogd hands its partitions over, and stops"),
     }
-    stopping.send_replace(());
-    let _ = timeout(DRAIN, async { while connections.join_next().await.is_some() {} }).await;
-    connections.shutdown().await;
+    port.stage.send_modify(|stage| stage.is_stopping = true);
+    let status = node.status();
+    if status.has_majority && !status.peers.is_empty() {
+        let grace = if listener.has_connections() { GRACE } else { Duration::ZERO };
+        listener.during(node.hand_over()).await;
+        listener.during(sleep(grace)).await;
+    }
+    listener.drain().await;
     drop(broker);
-    shut_down(node).await
+    listener.during(shut_down(node)).await
+}
+
+fn print_events(level: Level) {
+    let targets = [("stonelog", level.min(Level::WARN)), ("stonelog_cluster", level), ("stonelogd", level)];
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(std::io::stderr)
+        .with_target(false)
+        .log_internal_errors(false);
+    let is_wanted = filter_fn(move |event| level >= Level::DEBUG || !FOR_EACH_LOG.contains(&event.name()));
+    let targets = Targets::new().with_targets(targets);
+    tracing_subscriber::registry().with(lines).with(is_wanted).with(targets).init();
+}
+
+/// Looks for new users and certificates regularly, and at each SIGHUP.
+async fn reload(port: Arc<Port>, mut hangups: Hangups) {
+    let (mut renewal, mut is_forced) = (port.tls.clone().map(Renewal::new), false);
+    loop {
+        let port = port.clone();
+        let round = tokio::task::spawn_blocking(move || {
+            port.users.iter().for_each(|users| drop(users.current()));
+            if let Some(renewal) = &mut renewal {
+                let node = port.stage.borrow().node.clone();
+                renewal.round(node.as_deref(), is_forced);
+            }
+            renewal
+        });
+        let Ok(done) = round.await else { return };
+        (renewal, is_forced) = (done, timeout(RELOAD, hangups.next()).await.is_ok());
+    }
 }
 
 fn explain(error: &Error) -> String {
@@ -76,54 +116,26 @@ fn explain(error: &Error) -> String {
     }
 }
 
-async fn start(settings: &Settings, address: &str) -> Result<(Arc<Node>, Registry), Error> {
-    let node = Node::start(settings.node.clone()).await?;
+async fn start(settings: &Settings, address: &str, port: &Port) -> Result<(Arc<Node>, Registry), Error> {
+    let node = Arc::new(Node::start(settings.node.clone()).await?);
+    port.stage.send_modify(|stage| stage.node = Some(node.clone()));
+    let mut told = String::new();
     let log = loop {
         match node.log(registry::NAME).await {
             Ok(log) => break log,
             Err(error @ (Error::Config(_) | Error::Closed)) => return Err(error),
-            Err(error) => tracing::warn!(why = explain(&error), "this node waits for the registry"),
+            Err(error) if explain(&error) == told => {}
+            Err(error) => {
+                told = explain(&error);
+                tracing::warn!(why = told, "this node waits for the registry");
+            }
         }
         sleep(Duration::from_secs(1)).await;
     };
     let registry = Registry { log, own: settings.id };
     // Without a majority, the node starts anyway, and does this later.
     let _ = timeout(Duration::from_secs(1), registry.announce(&node, address)).await;
-    Ok((Arc::new(node), registry))
-}
-
-async fn accept(
-    broker: &Arc<Broker>,
-    listener: TcpListener,
-    most: usize,
-    connections: &mut JoinSet<()>,
-    stopping: &watch::Sender<()>,
-) {
-    let mut is_full = false;
-    loop {
-        metrics::gauge!("stonelogd_connections").set(connections.len() as f64);
-        let accepted = tokio::select! {
-            biased;
-            Some(_) = connections.join_next() => continue,
-            accepted = listener.accept() => accepted,
-        };
-        let was_full = std::mem::replace(&mut is_full, connections.len() >= most);
-        match accepted {
-            Ok(_) if is_full => {
-                metrics::counter!("stonelogd_refused_connections_total").increment(1);
-                if !was_full {
-                    tracing::warn!(most, "connections are refused. Raise --max-connections and `ulimit -n`");
-                }
-            }
-            Ok((stream, from)) => {
-                drop(connections.spawn(door::serve(broker.clone(), stream, from, stopping.subscribe())))
-            }
-            Err(error) => {
-                tracing::warn!(%error, "a connection was not accepted");
-                sleep(Duration::from_millis(100)).await;
-            }
-        }
-    }
+    Ok((node, registry))
 }
 
 async fn shut_down(mut node: Arc<Node>) -> Result<(), String> {
@@ -176,4 +188,33 @@ fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
 #[cfg(not(unix))]
 fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     Ok(async { drop(tokio::signal::ctrl_c().await) })
+}
+
+/// The signal SIGHUP. Without a handler, it would end the process.
+#[cfg(unix)]
+struct Hangups(tokio::signal::unix::Signal);
+
+#[cfg(unix)]
+impl Hangups {
+    fn new() -> std::io::Result<Hangups> {
+        tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup()).map(Hangups)
+    }
+
+    async fn next(&mut self) {
+        self.0.recv().await;
+    }
+}
+
+#[cfg(not(unix))]
+struct Hangups;
+
+#[cfg(not(unix))]
+impl Hangups {
+    fn new() -> std::io::Result<Hangups> {
+        Ok(Hangups)
+    }
+
+    async fn next(&mut self) {
+        std::future::pending().await
+    }
 }

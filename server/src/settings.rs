@@ -2,16 +2,18 @@
 //!
 //! Invariant: a node listens beyond loopback only with TLS and authentication, or with `--insecure`.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog_cluster::Config;
-use tokio_rustls::TlsAcceptor;
 
 use crate::limits::PARTITIONS;
+use crate::security::renewal::{Certificates, Files};
 use crate::security::tls::{self, read};
-use crate::security::users::Users;
+use crate::security::users::UsersFile;
 use crate::topics::topic::Kept;
 
 /// By default, the port for peers is this much above the port for clients.
@@ -64,7 +66,7 @@ flags! {
     client_ca: PathBuf = "STONELOGD_CLIENT_CA", "FILE";
     /// Peers need a certificate from this authority. It must not sign those of clients
     peer_ca: PathBuf = "STONELOGD_PEER_CA", "FILE";
-    /// Clients need a password from this file. See add-user
+    /// Clients need a password from this file, and new nodes a copy of it. See add-user
     users: PathBuf = "STONELOGD_USERS", "FILE";
     /// Allows other addresses than loopback without TLS or without authentication
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -92,12 +94,13 @@ flags! {
 /// Checked settings.
 pub struct Settings {
     pub node: Config,
+    pub data: PathBuf,
     pub id: u64,
     pub listen: SocketAddr,
     /// Its port is 0 if the system chooses the port.
     pub advertise: (String, u16),
-    pub tls: Option<TlsAcceptor>,
-    pub users: Option<PathBuf>,
+    pub tls: Option<Arc<Certificates>>,
+    pub users: Option<Arc<UsersFile>>,
     pub auto_create: bool,
     pub partitions: i32,
     pub kept: Kept,
@@ -108,8 +111,12 @@ pub struct Settings {
 
 /// Replaces the names of the library's options in one of its messages.
 pub fn in_flags(message: &str) -> String {
-    let names =
-        [("Config::replace_member", "`stonelogd replace`"), ("Config::advertise", "--peer-advertise")];
+    let names = [
+        ("Config::replace_member", "`stonelogd replace`"),
+        ("Config::advertise", "--peer-advertise"),
+        ("Config::tls", "--peer-ca"),
+        ("Config::insecure", "--insecure"),
+    ];
     names.iter().fold(message.to_string(), |message, (old, new)| message.replace(old, new))
 }
 
@@ -117,6 +124,26 @@ fn split(flag: &str, address: &str) -> Result<(String, u16), String> {
     let parts = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains(['/', ' ']));
     let parts = parts.and_then(|(host, port)| Some((host.to_string(), port.parse().ok()?)));
     parts.ok_or(format!("--{flag} {address:?}: write HOST:PORT, for example 127.0.0.1:9092"))
+}
+
+/// Splits an address that others are told to connect to.
+fn advertised(flag: &str, address: &str) -> Result<(String, u16), String> {
+    let (host, port) = split(flag, address)?;
+    let name = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(&host);
+    // An IPv6 address may have a zone.
+    let is_ip = name.split('%').next().is_some_and(|ip| ip.parse::<IpAddr>().is_ok());
+    match is_ip || name.chars().all(|it| it.is_alphanumeric() || ".-_".contains(it)) {
+        true => Ok((host, port)),
+        false => Err(format!("--{flag} {address:?}: write one HOST:PORT, for example one.example:9092")),
+    }
+}
+
+/// Whether the host stands for many machines, or for none.
+fn is_no_machine(host: &str) -> bool {
+    match host.trim_matches(['[', ']']).parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+        Ok(ip) => ip.is_unspecified() || ip.is_multicast() || ip == std::net::Ipv4Addr::BROADCAST,
+        Err(_) => host.chars().all(|it| "0.[]".contains(it)),
+    }
 }
 
 fn resolve(flag: &str, address: &str) -> Result<SocketAddr, String> {
@@ -134,7 +161,12 @@ fn within<T: PartialOrd + std::fmt::Display>(flag: &str, value: T, low: T, high:
 
 /// Refuses a directory that has other files than those of a node.
 fn check_directory(data: &Path) -> Result<(), String> {
-    let names = std::fs::read_dir(data).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let entries = std::fs::read_dir(data);
+    if entries.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotADirectory) {
+        let file = data.ancestors().find(|path| path.exists()).unwrap_or(data);
+        return Err(format!("--data: {} is a file. Give --data a directory", file.display()));
+    }
+    let names = entries.into_iter().flatten().flatten().map(|entry| entry.file_name());
     let mut names = names.map(|name| name.to_string_lossy().into_owned());
     match names.find(|name| name != "lost+found" && !name.starts_with('.')) {
         Some(name) if !data.join("logs").is_dir() && !data.join("node").is_file() => Err(format!(
@@ -171,7 +203,9 @@ impl Flags {
     pub fn check(self) -> Result<Settings, String> {
         let flags = self.with_file()?;
         let listen_text = flags.listen.as_deref().unwrap_or("127.0.0.1:9092");
-        let (listen, tls) = (resolve("listen", listen_text)?, flags.tls()?);
+        let listen = resolve("listen", listen_text)?;
+        let advertise = advertised("advertise", flags.advertise.as_deref().unwrap_or(listen_text))?;
+        let tls = flags.tls(&advertise.0)?;
         let is_guarded = tls.is_some() && (flags.users.is_some() || flags.client_ca.is_some());
         if !listen.ip().is_loopback() && !is_guarded && flags.insecure != Some(true) {
             return Err(format!(
@@ -179,20 +213,25 @@ impl Flags {
                  Set --tls-cert and --tls-key, and --users or --client-ca. Or accept the risk with --insecure"
             ));
         }
-        if listen.ip().is_unspecified() && flags.advertise.is_none() {
+        if is_no_machine(&advertise.0) || (listen.ip().is_unspecified() && flags.advertise.is_none()) {
             return Err(format!(
-                "clients cannot connect to {listen}. Set --advertise to this machine's name and port"
+                "clients cannot connect to {}:{}. Set --advertise to this machine's name and port",
+                advertise.0, advertise.1
             ));
         }
-        let advertise = split("advertise", flags.advertise.as_deref().unwrap_or(listen_text))?;
-        flags.users.as_deref().map(Users::load).transpose()?;
+        let users = flags.users.as_deref().map(UsersFile::open).transpose()?.map(Arc::new);
         let limit = |flag, value: Option<i64>| within(flag, value.unwrap_or(-1), -1, i64::MAX);
         let id = within("id", flags.id.unwrap_or(1), 0, i32::MAX.cast_unsigned())?.into();
         let days =
             within("offsets-retention-days", flags.offsets_retention_days.unwrap_or(30), 1, 1_000_000)?;
         let level = flags.log_level.as_deref().unwrap_or("info");
+        let mut node = flags.node(listen, &advertise.0)?.id(id);
+        if let Some(users) = users.clone() {
+            node = node.peer_secrets(move || users.current().secrets());
+        }
         Ok(Settings {
-            node: flags.node(listen, &advertise.0)?.id(id),
+            node,
+            data: flags.data().to_path_buf(),
             id,
             listen,
             advertise,
@@ -211,26 +250,37 @@ impl Flags {
             log_level: level
                 .parse()
                 .map_err(|_| format!("--log-level {level:?}: use error, warn, info or debug"))?,
-            users: flags.users,
+            users,
         })
     }
 
-    fn tls(&self) -> Result<Option<TlsAcceptor>, String> {
-        if let (Some(clients), Some(peers)) = (&self.client_ca, &self.peer_ca)
-            && read(clients)?.trim() == read(peers)?.trim()
-        {
-            return Err("--client-ca and --peer-ca must differ, or each client could join the cluster".into());
-        }
-        match (&self.tls_cert, &self.tls_key) {
-            (Some(chain), Some(key)) => tls::acceptor((chain, key), self.client_ca.as_deref()).map(Some),
-            (None, None) if self.client_ca.is_none() && self.peer_ca.is_none() => Ok(None),
-            _ => Err("TLS needs both --tls-cert and --tls-key".to_string()),
-        }
+    fn data(&self) -> &Path {
+        self.data.as_deref().unwrap_or(Path::new("data"))
+    }
+
+    /// `host` is the name under which clients know this machine.
+    fn tls(&self, host: &str) -> Result<Option<Arc<Certificates>>, String> {
+        tls::check_authorities(self.client_ca.as_deref(), self.peer_ca.as_deref())?;
+        let (chain, key) = match (self.tls_cert.clone(), self.tls_key.clone()) {
+            (Some(chain), Some(key)) => (chain, key),
+            (None, None) if self.client_ca.is_none() && self.peer_ca.is_none() => return Ok(None),
+            _ => return Err("TLS needs both --tls-cert and --tls-key".to_string()),
+        };
+        let for_peers = self.peer_advertise.as_deref().and_then(|address| address.rsplit_once(':'));
+        let files = Files {
+            chain,
+            key,
+            client_ca: self.client_ca.clone(),
+            peer_ca: self.peer_ca.clone(),
+            client_host: host.to_string(),
+            peer_host: for_peers.map_or(host, |(host, _)| host).to_string(),
+        };
+        Ok(Some(Arc::new(Certificates::load(files)?)))
     }
 
     /// The settings of the library's node. `host` is the name under which clients know this machine.
     fn node(&self, listen: SocketAddr, host: &str) -> Result<Config, String> {
-        let data = self.data.as_deref().unwrap_or(Path::new("data"));
+        let data = self.data();
         check_directory(data)?;
         let peers: Vec<&String> = self.peers.iter().flatten().filter(|peer| !peer.is_empty()).collect();
         peers.iter().try_for_each(|peer| split("peers", peer).map(drop))?;
@@ -257,7 +307,7 @@ impl Flags {
         if let Some(address) =
             self.peer_advertise.clone().or(has_name.then(|| format!("{host}:{}", own.port())))
         {
-            config = config.advertise(split("peer-advertise", &address).map(|_| &address)?);
+            config = config.advertise(advertised("peer-advertise", &address).map(|_| &address)?);
         }
         match (&self.peer_ca, &self.tls_cert, &self.tls_key) {
             (Some(authority), Some(chain), Some(key)) => config

@@ -1,17 +1,52 @@
 //! Describes a running node in text, for `/health`, `/members` and `/status`.
 //!
-//! Invariant: text from clients is escaped, because it ends up in terminals.
+//! Invariant: text from clients is escaped, because it ends up in terminals. `/health` is open to
+//! strangers, so its text names no topic.
 
-use stonelog_cluster::{Health, LogStatus, Role};
+use std::path::Path;
+
+use stonelog_cluster::{FollowerStatus, Health, LogStatus, Role, Status};
 
 use crate::broker::Broker;
+use crate::registry;
 
-/// Fails while this node cannot take records.
-pub fn health(broker: &Broker) -> Result<String, String> {
-    match broker.registry.log.leader() {
-        None => Err("this node reaches no majority, or its registry is healing".to_string()),
-        _ if broker.node.status().disk_full => Err("the disk is full".to_string()),
-        _ => Ok("ok\n".to_string()),
+/// Parts of the answers to a removal. The command `remove` looks for them.
+pub const STILL_LEAVING: &str = "is leaving, but some logs still need it";
+pub const NO_SUCH_MEMBER: &str = "there is no such member";
+
+pub fn removed(id: u64) -> String {
+    format!("Node {id} is no longer a member. Stop it now.\n")
+}
+
+fn all_logs(status: &Status) -> impl Iterator<Item = &LogStatus> {
+    status.logs.iter().chain([&status.catalogue])
+}
+
+fn has_leader(status: &Status, log: &LogStatus) -> bool {
+    status.has_majority && log.leader.is_some_and(|leader| !status.down.contains(&leader))
+}
+
+fn is_healthy(status: &Status, log: &LogStatus) -> bool {
+    log.health == Health::Intact && has_leader(status, log)
+}
+
+/// The number of partitions that are damaged, healing, fenced or without a leader on this node.
+pub fn unhealthy_partitions(status: &Status) -> usize {
+    status.logs.iter().filter(|log| log.name != registry::NAME && !is_healthy(status, log)).count()
+}
+
+/// Fails while this node cannot take records. If `is_strict`, it fails for any log in trouble.
+pub fn health(broker: &Broker, is_strict: bool) -> Result<String, String> {
+    let status = broker.node.status();
+    let unhealthy = all_logs(&status).filter(|log| !is_healthy(&status, log)).count();
+    if !status.has_majority || broker.registry.log.leader().is_none() {
+        Err("this node reaches no majority, or its registry is healing".to_string())
+    } else if status.disk_full {
+        Err("the disk is full".to_string())
+    } else if is_strict && unhealthy > 0 {
+        Err(format!("logs that are damaged, fenced or without a leader: {unhealthy}. Run `stonelogd status`"))
+    } else {
+        Ok("ok\n".to_string())
     }
 }
 
@@ -33,23 +68,32 @@ pub fn members(broker: &Broker) -> Result<String, String> {
     }
 }
 
-fn led(log: &LogStatus) -> String {
-    let lag = |it: &stonelog_cluster::FollowerStatus| {
-        format!("node {} {}{}", it.id, it.lag, if it.voter { "" } else { " (joining)" })
+/// "node 2", or "nodes 2, 3".
+fn nodes(ids: &[u64]) -> String {
+    let list: Vec<String> = ids.iter().map(u64::to_string).collect();
+    format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, list.join(", "))
+}
+
+fn led(status: &Status, log: &LogStatus) -> String {
+    let lag = |it: &FollowerStatus| match it.id {
+        id if status.down.contains(&id) => format!("node {id} down"),
+        id if !it.voter || log.joining.contains(&id) => format!("node {id} {} (joining)", it.lag),
+        id => format!("node {id} {}", it.lag),
     };
     let lags: Vec<String> = log.followers.iter().map(lag).collect();
     let lags = if lags.is_empty() { String::new() } else { format!(", lag: {}", lags.join(", ")) };
     format!("  leads {}: offsets {}..{}{lags}\n", log.name, log.first_offset, log.next_offset)
 }
 
-fn trouble(log: &LogStatus) -> Option<String> {
+fn trouble(status: &Status, log: &LogStatus) -> Option<String> {
     let why = log
         .failure
         .as_deref()
         .map(|why| format!("\n    {}", crate::settings::in_flags(why)))
         .unwrap_or_default();
     match log.health {
-        Health::Intact if log.leader.is_some() => None,
+        // One line says it for all logs.
+        Health::Intact if has_leader(status, log) || !status.has_majority => None,
         Health::Intact => Some(format!("  {} has no leader{why}\n", log.name)),
         health => Some(format!(
             "  {} is {}, {} entries to heal{why}\n",
@@ -60,18 +104,82 @@ fn trouble(log: &LogStatus) -> Option<String> {
     }
 }
 
-/// The logs that this node leads, those in trouble, and on the coordinator the lag of each group.
-pub async fn of_node(broker: &Broker) -> String {
-    let status = broker.node.status();
-    let all = || status.logs.iter().chain([&status.catalogue]);
+/// What this node knows about the members.
+fn of_members(status: &Status) -> String {
+    let mut text = String::new();
+    if !status.down.is_empty() {
+        let lost = if status.has_majority { "" } else { ". NO MAJORITY, so no log has a leader" };
+        text += &format!("  cannot reach {}{lost}\n", nodes(&status.down));
+    }
+    for (id, _) in &status.members {
+        // A new node has not even started its logs at first.
+        let is_new = *id == status.id && status.catalogue.joining.contains(id);
+        let lacks = |log: &&LogStatus| log.joining.contains(id) || (is_new && log.role == Role::Stopped);
+        if let count @ 1.. = all_logs(status).filter(lacks).count() {
+            text += &format!("  node {id} is joining: it does not vote in {count} logs yet\n");
+        }
+    }
+    if !status.without_key.is_empty() {
+        let old = nodes(&status.without_key);
+        text += &format!("  the port for peers is open to strangers. Upgrade {old}, with --users\n");
+    }
+    text
+}
+
+/// The path as one word of a shell command.
+fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    match text.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) {
+        true => text,
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+/// What the operator should do next, if anything.
+fn advice(status: &Status, data: &Path) -> Option<String> {
+    let (data, down) = (quoted(data), nodes(&status.down));
+    let has = |health| all_logs(status).any(|log| log.health == health);
+    let is_intact = all_logs(status).all(|log| log.health == Health::Intact);
+    Some(if !status.has_majority {
+        format!(
+            "Start {down}. If the majority is lost for good, stop all nodes. Then run on one:\n    \
+             stonelogd start-alone --data {data}"
+        )
+    } else if status.disk_full {
+        "Free space on the disk, delete a topic, or lower its retention.".to_string()
+    } else if !status.down.is_empty() {
+        format!("Start {down}. For a node that is lost, use `stonelogd replace` or `stonelogd remove`.")
+    } else if status.peers.is_empty() && !is_intact {
+        format!("Stop the node. Then run:\n    stonelogd repair --data {data}")
+    } else if has(Health::Damaged) || has(Health::Fenced) {
+        format!(
+            "Wait while this node asks the others. If none has a copy, stop all nodes. Then run on one:\n    \
+             stonelogd repair --data {data} --start-alone"
+        )
+    } else {
+        return None;
+    })
+}
+
+/// The logs that are in trouble, what helps, and the logs that this node leads.
+pub fn of_node(status: &Status, data: &Path) -> String {
     let mut text = format!(
         "  {} logs, {} repairs since the start{}\n",
         status.logs.len(),
-        all().map(|log| log.healed).sum::<u64>(),
+        all_logs(status).map(|log| log.healed).sum::<u64>(),
         if status.disk_full { ", THE DISK IS FULL" } else { "" }
     );
-    text.extend(all().filter_map(trouble));
-    text.extend(status.logs.iter().filter(|log| log.role == Role::Leader).map(led));
+    text += &of_members(status);
+    text.extend(all_logs(status).filter_map(|log| trouble(status, log)));
+    text.extend(advice(status, data).map(|advice| format!("  {advice}\n")));
+    let leads = |log: &&LogStatus| log.role == Role::Leader && status.has_majority;
+    text.extend(status.logs.iter().filter(leads).map(|log| led(status, log)));
+    text
+}
+
+/// The lag of each group, if this node is the coordinator.
+pub async fn of_groups(broker: &Broker, status: &Status) -> String {
+    let mut text = String::new();
     for (group, _) in broker.groups.list().await.unwrap_or_default() {
         let members = broker.groups.with(&group, |group, _| group.members.len()).await.unwrap_or(0);
         let lag = |(topic, partition, committed): (String, i32, crate::groups::Committed)| {

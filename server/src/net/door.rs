@@ -3,62 +3,108 @@
 //! Invariant: a stranger gets `STRANGER_BYTES` and `STRANGER_TIME`, and only `ApiVersions` and SASL.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use bytes::Bytes;
+use metrics_exporter_prometheus::PrometheusHandle;
+use stonelog_cluster::Node;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::frames::{self, Socket};
 use super::{connection, http};
 use crate::api::{self, Hangup, Reply};
 use crate::broker::Broker;
-use crate::limits::{STRANGER_BYTES, STRANGER_TIME};
+use crate::limits::{SLOW_CLIENT, STRANGER_BYTES, STRANGER_TIME};
 use crate::protocol::codec::Writer;
 use crate::protocol::codes;
 use crate::protocol::requests::{Header, Request, decode};
+use crate::security::renewal::Certificates;
 use crate::security::sasl::{Exchange, MECHANISMS, Step};
-use crate::security::users::{random, with_users};
+use crate::security::users::{UsersFile, random};
+
+/// A connection above the limit has this long to ask for `/health`.
+const SPARE_TIME: Duration = Duration::from_secs(2);
+
+/// What exists of the node at the moment.
+#[derive(Clone, Default)]
+pub struct Stage {
+    pub node: Option<Arc<Node>>,
+    /// It exists while the node serves Kafka clients.
+    pub broker: Option<Arc<Broker>>,
+    pub is_stopping: bool,
+}
+
+/// What all connections share, also before the node is ready.
+pub struct Port {
+    pub tls: Option<Arc<Certificates>>,
+    pub users: Option<Arc<UsersFile>>,
+    pub data: PathBuf,
+    pub metrics: PrometheusHandle,
+    pub stage: watch::Sender<Stage>,
+}
+
+impl Port {
+    /// Waits while the node starts. `None` if it has stopped.
+    pub async fn broker(&self) -> Option<Arc<Broker>> {
+        let mut stage = self.stage.subscribe();
+        stage.wait_for(|it| it.broker.is_some() || it.is_stopping).await.ok()?.broker.clone()
+    }
+}
 
 /// Serves a connection until it ends, or until `stopping` changes.
-pub async fn serve(broker: Arc<Broker>, stream: TcpStream, from: SocketAddr, stopping: watch::Receiver<()>) {
+pub async fn serve(port: Arc<Port>, stream: TcpStream, from: SocketAddr, stopping: watch::Receiver<()>) {
     let served = async {
         let deadline = Instant::now() + STRANGER_TIME;
         let late = |_| Hangup("the client did not authenticate in time".to_string());
-        let mut socket = timeout_at(deadline, secure(&broker, stream)).await.map_err(late)??;
+        let mut socket = timeout_at(deadline, secure(&port, stream)).await.map_err(late)??;
         let first = frames::read_start(&mut socket);
-        let start = match broker.settings.users {
+        let start = match port.users {
             Some(_) => timeout_at(deadline, first).await.map_err(late)??,
             None => first.await?,
         };
-        if start.iter().all(|byte| byte.is_ascii_uppercase() || *byte == b' ') {
-            return http::serve(&broker, socket, start).await;
+        if http::begins_with(start) {
+            return http::serve(&port, socket, start, false).await;
         }
-        let Some(users) = &broker.settings.users else {
-            return connection::serve(&broker, socket, Some(start), from, stopping).await;
-        };
-        let mut stranger = Stranger { socket: &mut socket, start: Some(start), room: STRANGER_BYTES };
-        let admitted = timeout_at(deadline, stranger.authenticate(users)).await.map_err(late)?;
-        admitted.inspect_err(|Hangup(why)| {
-            metrics::counter!("stonelogd_failed_authentications_total").increment(1);
-            tracing::info!(%from, why, "a client was not let in");
-        })?;
-        connection::serve(&broker, socket, None, from, stopping).await
+        if frames::is_from_node(start) {
+            return http::turn_node_away(socket).await;
+        }
+        let mut start = Some(start);
+        if let Some(users) = &port.users {
+            let mut stranger = Stranger { socket: &mut socket, start: start.take(), room: STRANGER_BYTES };
+            let admitted = timeout_at(deadline, stranger.authenticate(users)).await.map_err(late)?;
+            admitted.inspect_err(|Hangup(why)| {
+                metrics::counter!("stonelogd_failed_authentications_total").increment(1);
+                tracing::info!(%from, why, "a client was not let in");
+            })?;
+        }
+        let broker = timeout(SLOW_CLIENT, port.broker()).await.ok().flatten();
+        let broker = broker.ok_or(Hangup("the node is starting or stopping".to_string()))?;
+        connection::serve(&broker, socket, start, from, stopping).await
     };
     if let Err(Hangup(why)) = served.await {
         tracing::debug!(%from, why, "a connection ended");
     }
 }
 
-async fn secure(broker: &Broker, stream: TcpStream) -> Result<Socket, Hangup> {
+/// Serves a connection above the limit.
+pub async fn serve_health(port: Arc<Port>, stream: TcpStream) {
+    let served = async {
+        let mut socket = secure(&port, stream).await?;
+        let start = frames::read_start(&mut socket).await?;
+        if http::begins_with(start) { http::serve(&port, socket, start, true).await } else { Ok(()) }
+    };
+    let _ = timeout(SPARE_TIME, served).await;
+}
+
+async fn secure(port: &Port, stream: TcpStream) -> Result<Socket, Hangup> {
     let _ = stream.set_nodelay(true);
-    match &broker.settings.tls {
-        Some(tls) => Ok(Box::new(tls.accept(stream).await.map_err(|error| Hangup(format!("TLS: {error}")))?)),
-        None => Ok(Box::new(stream)),
-    }
+    let Some(tls) = &port.tls else { return Ok(Box::new(stream)) };
+    Ok(Box::new(tls.acceptor().accept(stream).await.map_err(|error| Hangup(format!("TLS: {error}")))?))
 }
 
 struct Stranger<'a> {
@@ -83,7 +129,7 @@ impl Stranger<'_> {
         decode(&self.frame().await?).map_err(|why| Hangup(format!("a request is malformed: {}", why.0)))
     }
 
-    async fn authenticate(&mut self, users: &Path) -> Result<(), Hangup> {
+    async fn authenticate(&mut self, users: &Arc<UsersFile>) -> Result<(), Hangup> {
         loop {
             let (header, request) = self.request().await?;
             let mut reply = Reply::to(&header);
@@ -112,7 +158,12 @@ impl Stranger<'_> {
     }
 
     /// After a handshake of version 0, the messages are `bare`: no request is around them.
-    async fn exchange(&mut self, mut exchange: Exchange, users: &Path, is_bare: bool) -> Result<(), Hangup> {
+    async fn exchange(
+        &mut self,
+        mut exchange: Exchange,
+        users: &Arc<UsersFile>,
+        is_bare: bool,
+    ) -> Result<(), Hangup> {
         loop {
             let (header, message) = match is_bare {
                 true => (None, self.frame().await?.to_vec()),
@@ -121,7 +172,7 @@ impl Stranger<'_> {
                     (header, _) => return Err(Hangup(format!("{} came within SASL", header.api))),
                 },
             };
-            let step = with_users(users, move |users| {
+            let step = users.with(move |users| {
                 exchange.step(
                     users,
                     &message,

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::api::Hangup;
-use crate::limits::{IDLE_CLIENT, SLOW_CLIENT};
+use crate::limits::{IDLE_CLIENT, REQUEST_BYTES, SLOW_CLIENT};
 
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
@@ -31,16 +31,17 @@ pub async fn read_start(from: &mut (impl AsyncRead + Unpin)) -> Result<[u8; 4], 
     within(IDLE_CLIENT, "waiting for a request", from.read_u32()).await.map(u32::to_be_bytes)
 }
 
+/// Whether another node has begun its greeting. Its length is small, and has the lowest byte first.
+pub fn is_from_node(start: [u8; 4]) -> bool {
+    start[2..] == [0, 0] && start[1] < 16 && u32::from_be_bytes(start) as usize > REQUEST_BYTES
+}
+
 /// The length of a request that begins with `start`.
 pub fn length(start: [u8; 4], limit: usize) -> Result<usize, Hangup> {
     match u32::from_be_bytes(start) as usize {
         length if length <= limit => Ok(length),
         _ if start[..2] == [0x16, 3] => {
             Err(Hangup("the client speaks TLS, but --tls-cert is not set".into()))
-        }
-        // Other nodes write their lengths with the lowest byte first.
-        _ if start[2..] == [0, 0] => {
-            Err(Hangup("this may be a node. --peers takes the addresses for peers".into()))
         }
         length => Err(Hangup(format!("a request has {length} bytes, but the limit is {limit}"))),
     }

@@ -2,30 +2,59 @@
 //!
 //! Invariant: only `/health` is open to a stranger. With users, all else needs a password.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use stonelog_cluster::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
+use super::door::{Port, Stage};
 use super::frames::{self, Socket};
 use crate::api::Hangup;
 use crate::broker::Broker;
 use crate::limits::{STRANGER_BYTES, STRANGER_TIME};
-use crate::security::users::with_users;
+use crate::security::users::Users;
 use crate::status;
+
+/// `/health` waits this long for the state of the node, and the other pages for the node's start.
+const HEALTH_TIME: Duration = Duration::from_secs(1);
+const START_TIME: Duration = Duration::from_secs(3);
+
+const UNAVAILABLE: &str = "503 Service Unavailable";
 
 /// The parts of a request that matter.
 struct Asked {
     method: String,
     path: String,
+    is_strict: bool,
     /// The user and the password, with a colon between them.
     login: Option<String>,
     is_from_web_page: bool,
 }
 
-/// Answers one request, which begins with `start`.
-pub async fn serve(broker: &Broker, mut socket: Socket, start: [u8; 4]) -> Result<(), Hangup> {
-    let (status, body) = match tokio::time::timeout(STRANGER_TIME, read(&mut socket, start)).await {
-        Ok(Some(asked)) => answer(broker, asked).await,
+pub fn begins_with(start: [u8; 4]) -> bool {
+    start.iter().all(|byte| byte.is_ascii_uppercase() || *byte == b' ')
+}
+
+/// Answers the greeting of a node that has this port in its `--peers`. It recognises HTTP.
+pub async fn turn_node_away(mut socket: Socket) -> Result<(), Hangup> {
+    frames::write(&mut socket, b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n").await?;
+    // Closing a socket with unread bytes resets it, and the node could lose the answer.
+    let _ = timeout(STRANGER_TIME, socket.take(STRANGER_BYTES as u64).read_to_end(&mut Vec::new())).await;
+    Err(Hangup("this is a node. --peers takes the addresses for peers".to_string()))
+}
+
+/// Answers one request, which begins with `start`. A connection that `is_spare` gets only `/health`.
+pub async fn serve(port: &Port, mut socket: Socket, start: [u8; 4], is_spare: bool) -> Result<(), Hangup> {
+    let (status, body) = match timeout(STRANGER_TIME, read(&mut socket, start)).await {
+        Ok(Some(asked)) if is_spare && asked.path != "/health" => {
+            (UNAVAILABLE, "this node has too many connections\n".to_string())
+        }
+        Ok(Some(asked)) => answer(port, asked).await,
         _ => ("400 Bad Request", "the request is malformed, too long or too slow\n".to_string()),
     };
     let challenge =
@@ -36,7 +65,7 @@ pub async fn serve(broker: &Broker, mut socket: Socket, start: [u8; 4]) -> Resul
         body.len()
     );
     frames::write(&mut socket, (head + if start == *b"HEAD" { "" } else { &body }).as_bytes()).await?;
-    let _ = tokio::time::timeout(STRANGER_TIME, socket.shutdown()).await;
+    let _ = timeout(STRANGER_TIME, socket.shutdown()).await;
     Ok(())
 }
 
@@ -50,9 +79,13 @@ async fn read(socket: &mut Socket, start: [u8; 4]) -> Option<Asked> {
             let header = |name: &str| request.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name));
             let login =
                 header("authorization").and_then(|it| BASE64.decode(it.value.strip_prefix(b"Basic ")?).ok());
+            let (path, query) = request.path?.split_once('?').unwrap_or((request.path?, ""));
             return Some(Asked {
                 method: request.method?.to_string(),
-                path: request.path?.split('?').next()?.to_string(),
+                path: path.to_string(),
+                is_strict: query
+                    .split('&')
+                    .any(|it| ["strict", "strict=", "strict=1", "strict=true"].contains(&it)),
                 login: login.and_then(|login| String::from_utf8(login).ok()),
                 is_from_web_page: header("origin").is_some(),
             });
@@ -60,54 +93,115 @@ async fn read(socket: &mut Socket, start: [u8; 4]) -> Option<Asked> {
     }
 }
 
-async fn is_allowed(broker: &Broker, login: Option<String>) -> bool {
-    let Some(users) = &broker.settings.users else { return true };
-    let check = move |users: &crate::security::users::Users| {
+async fn is_allowed(port: &Port, login: Option<String>) -> bool {
+    let Some(users) = &port.users else { return true };
+    let check = move |users: &Users| {
         login
             .as_deref()
             .and_then(|it| it.split_once(':'))
             .is_some_and(|(name, it)| users.has_password(name, it.as_bytes()))
     };
-    with_users(users, check).await == Some(true)
+    users.with(check).await == Some(true)
 }
 
-async fn answer(broker: &Broker, asked: Asked) -> (&'static str, String) {
+async fn answer(port: &Port, asked: Asked) -> (&'static str, String) {
     let outcome = match (asked.method.as_str(), asked.path.as_str()) {
-        ("GET" | "HEAD", "/health") => status::health(broker),
+        ("GET" | "HEAD", "/health") => health(port, asked.is_strict).await,
         // A page in a browser can reach a server on loopback.
         _ if asked.is_from_web_page => {
             return ("403 Forbidden", "web pages may not call this server\n".into());
         }
-        _ if !is_allowed(broker, asked.login).await => {
+        _ if !is_allowed(port, asked.login).await => {
             return ("401 Unauthorized", "wrong user or password\n".into());
         }
-        ("GET" | "HEAD", "/metrics") => Ok(broker.metrics.render()),
-        ("GET" | "HEAD", "/members") => status::members(broker),
-        ("GET" | "HEAD", "/status") => Ok(status::of_node(broker).await),
+        ("GET" | "HEAD", "/metrics") => Ok(metrics(port)),
+        ("GET" | "HEAD", "/members") => ready(port).await.and_then(|broker| status::members(&broker)),
+        ("GET" | "HEAD", "/status") => describe(port).await,
         (method, path) => match path.strip_prefix("/members/").map(str::parse).filter(|_| method == "DELETE")
         {
-            Some(Ok(id))
-                if broker.node.status().members.iter().any(|member| member.0 == id)
-                    || is_listed(broker, id) =>
-            {
-                remove(broker, id).await
-            }
-            Some(_) => return ("404 Not Found", "there is no such member\n".into()),
+            Some(id) => match (id, ready(port).await) {
+                (_, Err(why)) => Err(why),
+                (Ok(id), Ok(broker)) if is_known(&broker, id) => remove(&broker, id).await,
+                _ => return ("404 Not Found", format!("{}\n", status::NO_SUCH_MEMBER)),
+            },
             None => return ("404 Not Found", "try /health, /metrics, /members or /status\n".into()),
         },
     };
-    outcome.map_or_else(|why| ("503 Service Unavailable", why + "\n"), |body| ("200 OK", body))
+    outcome.map_or_else(|why| (UNAVAILABLE, why + "\n"), |body| ("200 OK", body))
 }
 
-/// A removal that timed out leaves the address behind for a while, so that it can be repeated.
-fn is_listed(broker: &Broker, id: u64) -> bool {
-    broker.registry.brokers().is_ok_and(|all| all.iter().any(|it| u64::try_from(it.id) == Ok(id)))
+fn not_ready(stage: &Stage) -> String {
+    match stage {
+        Stage { is_stopping: true, .. } => "this node is stopping",
+        Stage { node: None, .. } => "this node is starting. A new node waits for its --peers",
+        Stage { .. } => "this node is starting, and waits for its registry. Run `stonelogd status`",
+    }
+    .to_string()
+}
+
+async fn ready(port: &Port) -> Result<Arc<Broker>, String> {
+    timeout(START_TIME, port.broker()).await.ok().flatten().ok_or_else(|| not_ready(&port.stage.borrow()))
+}
+
+/// The state of the node needs locks, and a disk that hangs may hold one of them.
+async fn health(port: &Port, is_strict: bool) -> Result<String, String> {
+    static TURNS: Semaphore = Semaphore::const_new(2);
+    let stage = port.stage.borrow().clone();
+    let broker = stage.broker.clone().filter(|_| !stage.is_stopping).ok_or_else(|| not_ready(&stage))?;
+    let asked = timeout(HEALTH_TIME, async {
+        let turn = TURNS.acquire().await;
+        tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            status::health(&broker, is_strict)
+        })
+        .await
+    });
+    asked.await.ok().and_then(Result::ok).unwrap_or(Err("this node is stalled".to_string()))
+}
+
+fn metrics(port: &Port) -> String {
+    let node = port.stage.borrow().node.clone();
+    if let Some(node) = node {
+        let unhealthy = status::unhealthy_partitions(&node.status());
+        metrics::gauge!("stonelogd_unhealthy_partitions").set(unhealthy as f64);
+    }
+    port.metrics.render()
+}
+
+/// A node whose registry is damaged never gets ready, and must still say what helps.
+async fn describe(port: &Port) -> Result<String, String> {
+    let broker = ready(port).await;
+    let node = port.stage.borrow().node.clone();
+    let status = node.ok_or_else(|| not_ready(&port.stage.borrow()))?.status();
+    let groups = match broker {
+        Ok(broker) => status::of_groups(&broker, &status).await,
+        Err(_) => "  is not ready for clients\n".to_string(),
+    };
+    Ok(status::of_node(&status, &port.data) + &groups)
+}
+
+/// A node that is leaving counts too, so that a removal can be repeated.
+fn is_known(broker: &Broker, id: u64) -> bool {
+    let status = broker.node.status();
+    id == status.id
+        || status.peers.contains(&id)
+        || status.members.iter().any(|member| member.0 == id)
+        || broker.registry.brokers().is_ok_and(|all| all.iter().any(|it| u64::try_from(it.id) == Ok(id)))
 }
 
 async fn remove(broker: &Broker, id: u64) -> Result<String, String> {
-    broker.node.remove_member(id).await.map_err(|error| error.to_string())?;
+    broker.node.remove_member(id).await.map_err(|error| {
+        let status = broker.node.status();
+        let has_begun = !status.members.is_empty() && status.members.iter().all(|member| member.0 != id);
+        match error {
+            Error::TimedOut { .. } if has_begun => {
+                format!("node {id} {}. Keep it running, and repeat this call", status::STILL_LEAVING)
+            }
+            error => error.to_string(),
+        }
+    })?;
     if id != broker.registry.own {
         let _ = broker.registry.forget_former(&broker.node).await;
     }
-    Ok(format!("Node {id} is no longer a member. Stop it now.\n"))
+    Ok(status::removed(id))
 }

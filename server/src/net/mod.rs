@@ -1,5 +1,5 @@
-//! The connections of clients. `door` handles TLS and SASL, `connection` the Kafka requests after
-//! that, and `http` the pages on the same port. `frames` reads and writes within time limits.
+//! The connections of clients. `port` accepts them. `door` handles TLS and SASL, `connection` the
+//! Kafka requests after that, and `http` the pages. `frames` reads and writes within time limits.
 //!
 //! Invariant: nothing reaches the module `api` before the client has authenticated.
 
@@ -7,3 +7,4 @@ mod connection;
 pub mod door;
 pub mod frames;
 mod http;
+pub mod port;

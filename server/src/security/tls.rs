@@ -3,11 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use tokio_rustls::rustls::client::danger::ServerCertVerifier;
+use tokio_rustls::rustls::client::{WebPkiServerVerifier, verify_server_name};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 /// The files of a certificate chain and of its private key.
@@ -59,6 +61,55 @@ pub fn acceptor((chain, private): Identity<'_>, clients: Option<&Path>) -> Resul
     let config = config.map_err(|error| wrong(&error))?.with_client_cert_verifier(verifier);
     Ok(Arc::new(config.with_single_cert(certificates(chain)?, key(private)?).map_err(|it| wrong(&it))?)
         .into())
+}
+
+pub fn check_authorities(clients: Option<&Path>, peers: Option<&Path>) -> Result<(), String> {
+    match clients.zip(peers) {
+        Some((clients, peers)) if read(clients)?.trim() == read(peers)?.trim() => {
+            Err("--client-ca and --peer-ca must differ, or each client could join the cluster".into())
+        }
+        _ => Ok(()),
+    }
+}
+
+pub fn server_name(host: &str) -> Result<ServerName<'static>, String> {
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_string());
+    name.map_err(|_| format!("no certificate can have the name {host:?}"))
+}
+
+/// Checks `chain` as a client does that trusts `authority`. The outer error is about the files.
+fn verify(chain: &Path, authority: &Path, host: &str) -> Result<Result<(), Error>, String> {
+    let verifier = WebPkiServerVerifier::builder_with_provider(roots(authority)?, provider()).build();
+    let (verifier, all) = (verifier.map_err(|error| error.to_string())?, certificates(chain)?);
+    let (own, rest) = all.split_first().ok_or("there is no certificate")?;
+    Ok(verifier.verify_server_cert(own, rest, &server_name(host)?, &[], UnixTime::now()).map(drop))
+}
+
+/// Finds the faults that do not depend on the authority, which only the clients know.
+pub fn check_for_clients(chain: &Path, host: &str) -> Result<(), String> {
+    use CertificateError::{ExpiredContext, InvalidPurposeContext, NotValidYetContext};
+    let wrong = |error: Error| format!("clients will refuse {}: {error}", chain.display());
+    if let Err(
+        error @ Error::InvalidCertificate(
+            ExpiredContext { .. } | NotValidYetContext { .. } | InvalidPurposeContext { .. },
+        ),
+    ) = verify(chain, chain, host)?
+    {
+        return Err(wrong(error));
+    }
+    let (all, name) = (certificates(chain)?, server_name(host)?);
+    let own = all.first().ok_or("there is no certificate")?;
+    own.try_into().and_then(|own| verify_server_name(&own, &name)).map_err(wrong)
+}
+
+/// Between nodes, a certificate serves both ends of a connection.
+pub fn check_for_peers(chain: &Path, authority: &Path, host: &str) -> Result<(), String> {
+    let wrong = |error: &dyn std::fmt::Display| format!("peers will refuse {}: {error}", chain.display());
+    verify(chain, authority, host)?.map_err(|error| wrong(&error))?;
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots(authority)?, provider()).build();
+    let (verifier, all) = (verifier.map_err(|error| wrong(&error))?, certificates(chain)?);
+    let (own, rest) = all.split_first().ok_or("there is no certificate")?;
+    verifier.verify_client_cert(own, rest, UnixTime::now()).map(drop).map_err(|error| wrong(&error))
 }
 
 pub fn connector(authority: &Path, own: Option<Identity<'_>>) -> Result<TlsConnector, String> {

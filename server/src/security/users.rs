@@ -9,8 +9,8 @@
 
 use std::io::Write;
 use std::num::NonZeroU32;
-use std::path::Path;
-use std::sync::LazyLock;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -110,6 +110,11 @@ impl Users {
         })
     }
 
+    /// What a new node proves to the members. Only the file and the passwords give these values.
+    pub fn secrets(&self) -> Vec<Vec<u8>> {
+        self.0.iter().map(|(_, credential)| credential.server_key.clone()).collect()
+    }
+
     pub fn has_password(&self, name: &str, password: &[u8]) -> bool {
         let [hash, _] = *HASHES;
         let known = self.find(name, hash);
@@ -181,19 +186,47 @@ fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     write().inspect_err(|_| drop(std::fs::remove_file(&new)))
 }
 
-/// Runs `work` on a thread that may block. The file is read each time, so changes need no restart.
-pub async fn with_users<T: Send + 'static>(
-    path: &Path,
-    work: impl FnOnce(&Users) -> T + Send + 'static,
-) -> Option<T> {
-    // More at once would let strangers take the threads that the logs need.
-    static TURNS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
-    let (path, turn) = (path.to_path_buf(), TURNS.acquire().await);
-    let done = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
-        Users::load(&path)
-            .map(|users| work(&users))
-            .inspect_err(|why| tracing::error!(why, "nobody can log in"))
-    });
-    done.await.ok()?.ok()
+/// The file of a running node. It is read for each use, so changes need no restart.
+pub struct UsersFile {
+    path: PathBuf,
+    /// The last good content, and what is wrong with the file now.
+    last: Mutex<(Arc<Users>, Option<String>)>,
+}
+
+impl UsersFile {
+    pub fn open(path: &Path) -> Result<UsersFile, String> {
+        Ok(UsersFile { path: path.to_path_buf(), last: Mutex::new((Arc::new(Users::load(path)?), None)) })
+    }
+
+    /// The users, or the last good ones while the file has a fault. This call blocks.
+    pub fn current(&self) -> Arc<Users> {
+        let (users, fault) = &mut *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        match Users::load(&self.path) {
+            Ok(new) => {
+                fault.take().inspect(|_| tracing::info!("the file of users is good again"));
+                *users = Arc::new(new);
+            }
+            Err(why) if fault.as_ref() == Some(&why) => {}
+            Err(why) => {
+                tracing::warn!(why, "the file of users cannot be used, so the last good users stay");
+                *fault = Some(why);
+            }
+        }
+        users.clone()
+    }
+
+    /// Runs `work` on a thread that may block.
+    pub async fn with<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Users) -> T + Send + 'static,
+    ) -> Option<T> {
+        // More at once would let strangers take the threads that the logs need.
+        static TURNS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
+        let (file, turn) = (self.clone(), TURNS.acquire().await);
+        let done = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            work(&file.current())
+        });
+        done.await.ok()
+    }
 }

@@ -27,6 +27,13 @@ fn wrong_settings_get_an_error_that_names_the_cause() {
         ("--listen 0.0.0.0:0 --insecure", "--advertise"),
         ("--listen 127.0.0.1:0 --peer-listen 0.0.0.0:0", "--peer-ca"),
         ("--listen 9092", "HOST:PORT"),
+        ("--advertise 0.0.0.0:9092", "clients cannot connect to 0.0.0.0:9092"),
+        ("--advertise [::]:9092", "clients cannot connect to [::]:9092"),
+        ("--advertise a:9092,b:9092", "write one HOST:PORT"),
+        ("--advertise PLAINTEXT://a:9092", "HOST:PORT"),
+        ("--peer-advertise a:1,b:1", "write one HOST:PORT"),
+        ("--data good.toml", "good.toml is a file"),
+        ("--data good.toml/data", "good.toml is a file"),
         ("--peers a,b", "--peers \"a\""),
         ("--data .", "is not the data directory"),
         ("--tls-cert good.toml", "both"),
@@ -66,6 +73,7 @@ fn a_request_beyond_the_limits_ends_only_its_own_connection() {
     let _others = [connect(), connect()];
     assert_eq!(Raw::to(&server).call(API_VERSIONS, 0, &[]), None);
     assert!(good.call(API_VERSIONS, 0, &[]).is_some());
+    server.wait();
 }
 
 #[test]

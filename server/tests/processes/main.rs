@@ -1,9 +1,14 @@
 //! Runs `stonelogd` as a process. These tests need only cargo. `../clients` has those with other clients.
 #![cfg(unix)]
 
+mod certificates;
 mod limits;
+mod members;
+mod monitoring;
 #[path = "../../../cluster/tests/processes/ports.rs"]
 mod ports;
 mod raw;
 mod records;
+mod releases;
 mod server;
+mod strangers;

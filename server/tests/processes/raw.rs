@@ -82,6 +82,12 @@ impl Raw {
         self.produced(topic)
     }
 
+    /// `None` if the server has closed the connection.
+    pub fn try_produce(&mut self, topic: &str, sequence: i32) -> Option<(i16, i64)> {
+        self.send_batch(topic, -1, sequence);
+        Some(outcome(topic, &self.receive()?))
+    }
+
     /// Commits for the group `g`, without being a member.
     pub fn commit(&mut self, topic: &str, offset: i64) -> i16 {
         let commit = partition(topic, &[&offset.to_be_bytes()[..], &string("")].concat());

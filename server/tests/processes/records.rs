@@ -12,16 +12,16 @@ use stonelog_cluster::{Config, Node};
 use crate::raw::{Raw, on_any};
 use crate::server::{PATIENCE, Server, until};
 
-async fn connect(servers: &[Server]) -> Client {
+pub async fn connect(servers: &[Server]) -> Client {
     ClientBuilder::new(servers.iter().map(|server| server.address.clone()).collect()).build().await.unwrap()
 }
 
-async fn create(client: &Client, topic: &str) -> PartitionClient {
+pub async fn create(client: &Client, topic: &str) -> PartitionClient {
     client.controller_client().unwrap().create_topic(topic, 1, 1, 60_000).await.unwrap();
     client.partition_client(topic, 0, UnknownTopicHandling::Retry).await.unwrap()
 }
 
-fn record(number: i64) -> Record {
+pub fn record(number: i64) -> Record {
     Record {
         key: (number % 2 == 0).then(|| format!("key {number}").into()),
         value: (number % 3 != 0).then(|| vec![number as u8; 1000]),
@@ -111,7 +111,8 @@ async fn a_topic_that_is_created_again_has_no_old_records_and_no_old_offsets() {
     for wrong in ["..", "../escape", "a/b"] {
         assert!(client.controller_client().unwrap().create_topic(wrong, 1, 1, 60_000).await.is_err());
     }
-    assert_eq!(std::fs::read_dir(servers[0].home.path()).unwrap().count(), 1);
+    // The data directory, and the messages.
+    assert_eq!(std::fs::read_dir(servers[0].home.path()).unwrap().count(), 2);
 }
 
 #[tokio::test]

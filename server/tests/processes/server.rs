@@ -2,9 +2,11 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command};
+use std::path::PathBuf;
+use std::process::{Child, Command, Output};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::ports::addresses;
@@ -19,7 +21,8 @@ pub fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
             return value;
         }
         assert!(begun.elapsed() < PATIENCE, "it never happened that {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        // Many attempts would slow a busy machine down further.
+        std::thread::sleep(Duration::from_millis(20) + begun.elapsed().min(Duration::from_secs(5)) / 5);
     }
 }
 
@@ -29,22 +32,35 @@ pub fn stonelogd() -> Command {
 
 pub struct Server {
     pub address: String,
+    /// The address for peers.
+    pub peer: String,
     pub home: TempDir,
-    flags: Vec<String>,
+    pub program: PathBuf,
+    /// The flags after the id and the two addresses.
+    pub flags: Vec<String>,
+    id: usize,
     child: Option<Child>,
 }
 
 impl Server {
+    /// A server that is not started yet.
+    pub fn new(id: usize, flags: &[&str]) -> Server {
+        let [address, peer] = addresses(2).try_into().unwrap();
+        let (home, program) = (tempfile::tempdir().unwrap(), stonelogd().get_program().into());
+        let flags = flags.iter().map(|flag| flag.to_string()).collect();
+        Server { address, peer, home, program, flags, id, child: None }
+    }
+
+    /// The servers of a cluster that is not started yet.
+    pub fn planned(count: usize, more: &[&str]) -> Vec<Server> {
+        let mut servers: Vec<Server> = (1..=count).map(|id| Server::new(id, more)).collect();
+        let peers = servers.iter().map(|server| &*server.peer).collect::<Vec<_>>().join(",");
+        servers.iter_mut().for_each(|server| server.flags.extend(["--peers".to_string(), peers.clone()]));
+        servers
+    }
+
     pub fn cluster(count: usize, more: &[&str]) -> Vec<Server> {
-        let (clients, peers) = (addresses(count), addresses(count));
-        let server = |index: usize| {
-            let (id, all) = ((index + 1).to_string(), peers.join(","));
-            let flags =
-                ["--id", &id, "--listen", &clients[index], "--peer-listen", &peers[index], "--peers", &all];
-            let flags = flags.iter().chain(more).map(|flag| flag.to_string()).collect();
-            Server { address: clients[index].clone(), home: tempfile::tempdir().unwrap(), flags, child: None }
-        };
-        let mut servers: Vec<Server> = (0..count).map(server).collect();
+        let mut servers = Server::planned(count, more);
         servers.iter_mut().for_each(Server::start);
         servers.iter().for_each(Server::wait);
         servers
@@ -55,9 +71,45 @@ impl Server {
     }
 
     pub fn start(&mut self) {
-        let mut command = stonelogd();
-        command.args(&self.flags).current_dir(self.home.path()).env("STONELOGD_LOG_LEVEL", "error");
-        self.child = Some(command.spawn().unwrap());
+        let mut command = Command::new(&self.program);
+        command.args(["--id", &self.id.to_string(), "--listen", &self.address, "--peer-listen", &self.peer]);
+        let messages = std::fs::File::create(self.path("messages")).unwrap();
+        self.child =
+            Some(command.args(&self.flags).current_dir(&self.home).stderr(messages).spawn().unwrap());
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    /// What the server has printed since its last start.
+    pub fn messages(&self) -> String {
+        std::fs::read_to_string(self.path("messages")).unwrap_or_default()
+    }
+
+    pub fn lines_with(&self, words: &str) -> Vec<String> {
+        self.messages().lines().filter(|line| line.contains(words)).map(String::from).collect()
+    }
+
+    /// Waits for a line with these words, and returns it.
+    pub fn says(&self, words: &str) -> String {
+        until(&format!("node {} says {words:?}", self.id), || self.lines_with(words).pop())
+    }
+
+    /// Runs a command against this server, such as `status`.
+    pub fn command(&self, arguments: &[&str]) -> Output {
+        stonelogd().args(arguments).args(["--server", &self.address]).output().unwrap()
+    }
+
+    /// The status code of a page.
+    pub fn code(&self, path: &str) -> Option<u16> {
+        self.http(&format!("GET {path}"), "")?.get(9..12)?.parse().ok()
+    }
+
+    pub fn answers(&self, path: &str, code: u16) {
+        until(&format!("{path} of node {} gives {code}", self.id), || {
+            self.code(path).filter(|it| *it == code)
+        });
     }
 
     pub fn wait(&self) {
@@ -78,16 +130,28 @@ impl Server {
         }
     }
 
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(self.child.as_ref().unwrap()), signal).unwrap();
+    }
+
+    /// Whether the server has ended without an error. `None` while it runs.
+    pub fn outcome(&mut self) -> Option<bool> {
+        let status = self.child.as_mut().unwrap().try_wait().unwrap()?;
+        self.child = None;
+        Some(status.success())
+    }
+
     pub fn terminate(&mut self) {
-        let mut child = self.child.take().unwrap();
-        let pid = rustix::process::Pid::from_child(&child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-        assert!(child.wait().unwrap().success());
+        self.signal(Signal::TERM);
+        assert!(until("the server ends", || self.outcome()));
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
         self.kill();
+        if std::thread::panicking() {
+            eprintln!("node {}:\n{}", self.id, self.messages());
+        }
     }
 }

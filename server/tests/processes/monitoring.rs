@@ -1,0 +1,116 @@
+//! What `/health`, `status`, the metrics and the log say on a bad day.
+
+use rustix::process::Signal;
+
+use crate::raw::{on_any, string};
+use crate::server::{Server, until};
+
+/// Creates the topic `orders`, and writes one record. Returns the index of the partition's leader.
+pub fn first_record(servers: &[Server]) -> usize {
+    let (leader, ()) = on_any(servers, |raw| {
+        raw.call(3, 0, &[&[0, 0, 0, 1][..], &string("orders")].concat())?;
+        (raw.produce("orders", 0).0 == 0).then_some(())
+    });
+    leader
+}
+
+/// Whether `status` succeeds, and what it prints.
+pub fn status(server: &Server, more: &[&str]) -> (bool, String) {
+    let output = server.command(&[&["status"], more].concat());
+    (output.status.success(), String::from_utf8(output.stdout).unwrap())
+}
+
+fn status_with(server: &Server, words: &str) -> String {
+    until(&format!("status says {words:?}"), || Some(status(server, &[]).1).filter(|it| it.contains(words)))
+}
+
+/// Waits until all nodes are healthy, and vote in all logs.
+pub fn until_whole(servers: &[Server]) {
+    until("the cluster is whole", || {
+        let (is_good, text) = status(&servers[0], &["--strict"]);
+        (is_good && text.matches(": clients").count() == servers.len() && !text.contains("joining"))
+            .then_some(())
+    });
+}
+
+#[test]
+fn a_node_with_a_client_port_in_its_peers_says_so_once_and_answers_health() {
+    let mut first = Server::alone(&[]);
+    let mut second = Server::new(2, &["--peers", &first.address]);
+    second.start();
+    second.answers("/health", 503);
+    second.says("waits for the other nodes");
+    let warnings = second.lines_with("WARN");
+    let is_right = |line: &String| line.contains(&first.address) && line.contains("a port for clients");
+    assert!(matches!(&warnings[..], [line] if is_right(line)), "{warnings:?}");
+    assert_eq!(first.lines_with("WARN"), [""; 0]);
+    first.signal(Signal::HUP);
+    first.terminate();
+    second.terminate();
+}
+
+#[test]
+fn one_line_names_a_dead_node_and_a_healthy_cluster_has_no_warning() {
+    let mut servers = Server::cluster(3, &["--partitions", "4"]);
+    first_record(&servers);
+    until_whole(&servers);
+    servers[2].kill();
+    let line = servers[0].says("node 3 does not answer");
+    assert!(line.contains(&servers[2].peer), "{line}");
+    servers[..2].iter().for_each(|server| server.answers("/health?strict", 200));
+    let text = status_with(&servers[0], "Start node 3.");
+    assert!(text.contains("node 3 down") && !text.contains("node 3 0"), "{text}");
+    // On a very busy machine, a live node can be silent too.
+    let warnings = servers[0].lines_with("WARN");
+    assert!(warnings.iter().all(|line| line.contains("does not answer")), "{warnings:?}");
+    assert_eq!(servers[0].lines_with("leader changed"), [""; 0]);
+    servers[2].start();
+    servers[0].says("node 3 answers again");
+}
+
+#[test]
+fn health_fails_on_a_follower_whose_leader_lives_without_a_majority() {
+    let mut servers = Server::cluster(5, &[]);
+    until_whole(&servers);
+    let leads =
+        |server: &Server| server.http("GET /status", "").is_some_and(|it| it.contains("leads stonelogd"));
+    let leader = until("the registry has a leader", || servers.iter().position(leads));
+    servers.swap(0, leader);
+    servers.truncate(2);
+    for server in &servers {
+        server.says("reaches no majority");
+        assert_eq!(server.code("/health"), Some(503));
+    }
+    let text = status_with(&servers[1], "NO MAJORITY");
+    assert!(text.contains("stonelogd start-alone --data /"), "{text}");
+}
+
+#[test]
+fn a_damaged_log_fails_the_strict_checks_and_status_names_the_repair() {
+    let mut servers = Server::cluster(1, &["--partitions", "2"]);
+    first_record(&servers);
+    until_whole(&servers);
+    let server = &mut servers[0];
+    let counts = |server: &Server, count: u32| {
+        let line = format!("stonelogd_unhealthy_partitions {count}\n");
+        until(&line, || server.http("GET /metrics", "").filter(|all| all.contains(&line)));
+    };
+    counts(server, 0);
+    let advice =
+        format!("stonelogd repair --data {}\n", server.path("data").canonicalize().unwrap().display());
+    server.terminate();
+    std::fs::remove_dir_all(server.path("data/logs/orders-0")).unwrap();
+    server.start();
+    server.wait();
+    assert!(status_with(server, &advice).contains("  orders-0 is "));
+    counts(server, 1);
+    let strict = server.http("GET /health?strict", "").unwrap();
+    assert!(strict.starts_with("HTTP/1.1 503") && !strict.contains("orders"), "{strict}");
+    assert_eq!([status(server, &[]).0, status(server, &["--strict"]).0], [true, false]);
+
+    server.terminate();
+    std::fs::remove_dir_all(server.path("data/logs/stonelogd")).unwrap();
+    server.start();
+    server.answers("/health", 503);
+    assert!(status_with(server, &advice).contains("  stonelogd is "));
+}
