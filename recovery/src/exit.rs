@@ -20,6 +20,8 @@ pub(crate) enum Exit {
     Corrected,
     /// There is damage.
     Damage,
+    /// A signal asked the command to stop, and it has finished its work.
+    Cancelled,
 }
 
 impl Exit {
@@ -28,6 +30,7 @@ impl Exit {
             Exit::Clean => 0,
             Exit::Corrected => 1,
             Exit::Damage => 4,
+            Exit::Cancelled => 32,
         }
     }
 

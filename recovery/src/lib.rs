@@ -24,6 +24,7 @@
 mod address;
 mod arguments;
 mod backup;
+mod cancel;
 mod check;
 mod completions;
 mod demo;
@@ -54,6 +55,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::exit::{EXIT_CODES, Exit, Failure, OPERATIONAL, USAGE};
 use crate::output::Output;
 
+pub use crate::cancel::cancel;
 pub use crate::exit::CANCELLED;
 pub use crate::output::Streams;
 

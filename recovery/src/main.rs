@@ -8,6 +8,6 @@ fn main() -> ExitCode {
     // salvage has not written its MANIFEST yet, so no program can open the incomplete log. An
     // interrupted repair resumes from its journal on the next run. If `set_handler` fails, Ctrl-C
     // still stops the process, but with a different exit code.
-    let _ = ctrlc::set_handler(|| std::process::exit(log_repair::CANCELLED));
+    let _ = ctrlc::set_handler(log_repair::cancel);
     ExitCode::from(log_repair::run(std::env::args_os(), log_repair::Streams::of_process()))
 }

@@ -1,16 +1,22 @@
-//! Chooses the backup to restore, the offset at which to stop, and the named values.
+//! Chooses the offset at which a restore stops, the backup that gives the moment, and the backups
+//! that give the records.
 //!
-//! Invariant: the named values come from the same history as the records. They are no newer than
-//! the restored end, unless every backup is newer.
+//! Invariant: a restore to a point gives the program's state at that point, or is refused before
+//! anything is written. [`points`](super::points) has the rules.
 
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::join::{Joined, join};
 use super::part::{Part, parts};
-use super::report::BackupInfo;
+use super::points::{self, Chain, Link, Outline, Point};
+use super::report::{Backup, BackupInfo};
 use super::vault::{Found, Newest, Vault};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::log::nanos_of;
-use crate::manifest::catalog::{Catalog, Piece};
-use crate::manifest::snapshots::{self, Entry};
+use crate::manifest::catalog::Catalog;
+use crate::support::mutant::{self, Mutant};
 
 const NANOS_EACH_MILLI: u64 = 1_000_000;
 
@@ -27,6 +33,7 @@ const NANOS_EACH_MILLI: u64 = 1_000_000;
 pub struct RestorePoint {
     number: Option<u64>,
     end: Option<End>,
+    is_records_only: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +50,7 @@ impl RestorePoint {
 
     /// The backup with this number. See [`Backups::list`](crate::Backups::list).
     pub fn backup(number: u64) -> RestorePoint {
-        RestorePoint { number: Some(number), end: None }
+        RestorePoint { number: Some(number), ..RestorePoint::default() }
     }
 
     /// Restores only the records below `end`. Replaces a time.
@@ -58,20 +65,54 @@ impl RestorePoint {
     pub fn time(self, time: std::time::SystemTime) -> RestorePoint {
         RestorePoint { end: Some(End::Nanos(nanos_of(time))), ..self }
     }
+
+    /// Restores the records that exist, even if the backups lack the program's state at this point.
+    /// [`Backup::lacks_snapshot`] and [`Backup::missed`] then say what is missing.
+    #[must_use]
+    pub fn records_only(self) -> RestorePoint {
+        RestorePoint { is_records_only: true, ..self }
+    }
 }
 
 /// What a restore copies.
 pub(super) struct Choice {
-    pub(super) number: u64,
-    /// The backup with the records. Its named values and snapshots are already replaced.
-    pub(super) catalog: Catalog,
-    pub(super) end: u64,
-    pub(super) values_from: BackupInfo,
-    /// The damaged catalogs that might have been a better choice.
-    pub(super) skipped: Vec<u64>,
+    pub(super) joined: Joined,
+    /// The number and the front of each backup whose files it needs.
+    pub(super) needs: Vec<(u64, u64)>,
+    pub(super) report: Backup,
 }
 
-type Numbered = (u64, Catalog);
+type Numbered = (u64, Rc<Catalog>);
+
+/// The offset at which a restore stops.
+struct Target {
+    /// The backups that have the last record, or begin after it. The best comes first.
+    tops: Vec<Numbered>,
+    end: u64,
+    /// Set if the point lies in records that no backup has. `end` is then the start of that gap.
+    gap: Option<Gap>,
+}
+
+/// Records that the log deleted before a run copied them.
+struct Gap {
+    offsets: std::ops::Range<u64>,
+    /// The backup after the gap.
+    next: u64,
+}
+
+impl Target {
+    fn at(top: Numbered, end: u64) -> Target {
+        Target { tops: vec![top], end, gap: None }
+    }
+}
+
+/// The backups for one restore.
+struct Plan {
+    /// The backups with the records, newest first.
+    sources: Vec<Numbered>,
+    /// The backup with the front, the named values, the consumers and the snapshots.
+    moment: Numbered,
+}
 
 /// Returns the error for a restore that cannot do what the caller asked for.
 pub(super) fn refused(path: &std::path::Path, direction: &str, why: &str) -> Error {
@@ -94,6 +135,8 @@ struct Walk<'a> {
     vault: &'a dyn Vault,
     uuid: [u8; 16],
     damaged: Vec<u64>,
+    /// The times of the backups that were read.
+    seen: BTreeMap<u64, u64>,
 }
 
 impl Walk<'_> {
@@ -103,124 +146,207 @@ impl Walk<'_> {
         for number in numbers.iter().take(numbers.partition_point(|other| *other < number)).rev() {
             match self.vault.catalog(*number)? {
                 Found::Backup(catalog) if catalog.state.uuid == self.uuid => {
-                    return Ok(Some((*number, *catalog)));
+                    self.seen.insert(*number, catalog.made_millis);
+                    return Ok(Some((*number, catalog.into())));
                 }
-                Found::Damaged(_) => self.damaged.push(*number),
+                Found::Damaged(_) if !self.damaged.contains(number) => self.damaged.push(*number),
                 _ => {}
             }
         }
         Ok(None)
     }
 
-    /// Returns the newest backup that has the record before `end`. Without one, returns the newest
-    /// backup that starts at `end`.
-    fn with_offset(&mut self, newest: Numbered, end: u64) -> Result<Numbered> {
-        let (offsets, mut empty, mut next) = (newest.1.offsets(), None, Some(newest));
+    /// Finds the newest backup that has the record before `end`, and newer ones that start at `end`.
+    fn with_offset(&mut self, newest: Numbered, end: u64) -> Result<Target> {
+        let (offsets, mut next) = (newest.1.offsets(), Some(newest));
+        let (mut tops, mut above, mut around) = (Vec::new(), None, None);
         while let Some(backup) = next {
             let held = backup.1.offsets();
             if held.start < end && end <= held.end {
-                return Ok(backup);
+                tops.insert(0, backup);
+                break;
             }
             next = self.before(backup.0)?;
-            empty = empty.or(Some(backup).filter(|_| held.start == end));
+            if held.start == end {
+                tops.push(backup);
+            } else if held.start > end {
+                above = Some((backup.0, held.start));
+            } else if let (None, Some((next, start))) = (&around, above) {
+                around = Some((backup, Gap { offsets: held.end..start, next }));
+            }
         }
-        empty.ok_or(Error::OutOfRange { offset: end, offsets })
+        match around {
+            _ if !tops.is_empty() => Ok(Target { tops, end, gap: None }),
+            Some((below, gap)) => Ok(Target { tops: vec![below], end: gap.offsets.start, gap: Some(gap) }),
+            None => Err(Error::OutOfRange { offset: end, offsets }),
+        }
     }
 
-    /// Returns the backup that knows most about the log at the time `nanos`, and the end then.
-    fn with_time(&mut self, newest: Numbered, nanos: u64) -> Result<(Numbered, u64)> {
+    /// Finds the backup that knows most about the log at the time `nanos`, and the end then.
+    fn with_time(&mut self, newest: Numbered, nanos: u64) -> Result<Target> {
+        let (millis, newest_number) = (nanos / NANOS_EACH_MILLI, newest.0);
         let (mut later, mut earlier) = (None, Some(newest));
-        while let Some(backup) = earlier.take_if(|(_, it)| it.made_millis > nanos / NANOS_EACH_MILLI) {
+        while let Some(backup) = earlier.take_if(|(_, it)| it.made_millis > millis) {
             earlier = self.before(backup.0)?;
             later = Some(backup);
         }
         let with_end = |backup: Numbered| end_at(self.vault, &backup.1, nanos).map(|end| (backup, end));
         let (later, earlier) = (later.map(with_end).transpose()?, earlier.map(with_end).transpose()?);
-        // The later backup counts if it has a record of that time which the earlier one lacks.
-        let is_better = |((_, later), end): &(Numbered, u64)| {
-            let shared_end = earlier.as_ref().map(|((_, earlier), end)| {
-                later.state.history.holds_to(earlier.state.history.current().id).unwrap_or(0).min(*end)
-            });
-            *end > later.state.front.max(shared_end.unwrap_or(0))
+        let Some((earlier, earlier_end)) = earlier else {
+            return match later {
+                Some((later, end)) if is_known(&later.1, end) => Ok(Target::at(later, end)),
+                _ => Err(self.refuse(newest_number, 0, "no backup has a record that is that old")?),
+            };
         };
-        let why = "no backup has a record that is that old. Choose a later time";
-        later.filter(is_better).or(earlier).ok_or_else(|| refused(self.vault.path(), "from", why))
+        let earlier_end = earlier_end.max(earlier.1.state.front);
+        let Some((later, end)) = later else { return Ok(Target::at(earlier, earlier_end)) };
+        let valid_end = later.1.state.history.holds_to(earlier.1.state.history.current().id);
+        // The later backup counts if it has a record of that time which the earlier one lacks.
+        let front = later.1.state.front;
+        let shared_end = valid_end.unwrap_or(0).min(earlier_end);
+        if end > shared_end && is_known(&later.1, end) {
+            return Ok(Target::at(later, end));
+        }
+        let start = valid_end.unwrap_or(u64::MAX).min(earlier.1.offsets().end);
+        let is_in_gap = start < front.min(end) && millis > earlier.1.made_millis;
+        let gap = Some(Gap { offsets: start..front, next: later.0 })
+            .filter(|_| is_in_gap && !mutant::on(Mutant::RestoreIntoGap));
+        Ok(Target { gap, ..Target::at(earlier, earlier_end) })
     }
 
-    /// Returns the newest backup that ends at or before `end`, in the history of `chosen`. Without
-    /// one, returns the oldest backup that has the records before `end`.
-    fn with_values(&mut self, chosen: &Numbered, end: u64, millis: u64) -> Result<Numbered> {
-        let (mut nearest, mut next) = (chosen.clone(), Some(chosen.clone()));
+    /// Finds the end of one backup at the time `nanos`.
+    fn with_time_in(&mut self, backup: Numbered, nanos: u64) -> Result<Target> {
+        let (end, state) = (end_at(self.vault, &backup.1, nanos)?, &backup.1.state);
+        let front = state.front;
+        let is_after = backup.1.made_millis <= nanos / NANOS_EACH_MILLI;
+        if is_after || front <= state.first_offset || is_known(&backup.1, end) {
+            return Ok(Target::at(backup, end.max(front)));
+        }
+        let why = format!("backup {} has no record that is that old", backup.0);
+        Err(self.refuse(backup.0, front.saturating_sub(1), &why)?)
+    }
+
+    /// Takes the moment of the newest backup that ends, and was made, at or before the point. Without
+    /// one, takes that of the oldest later backup. Returns `None` if none gives the state at `end`.
+    fn plan(&mut self, top: &Numbered, end: u64, millis: u64) -> Result<Option<Plan>> {
+        let mut chain = Chain::of(&Outline::of(top.0, &top.1));
+        let (mut sources, mut found, mut next) = (vec![top.clone()], None, Some(top.clone()));
         while let Some(backup) = next {
-            let valid_end = chosen.1.state.history.holds_to(backup.1.state.history.current().id);
-            let its_end = backup.1.offsets().end;
-            let is_ancestor = valid_end.is_some_and(|valid_end| valid_end >= its_end.min(end));
-            if is_ancestor && its_end <= end && backup.1.made_millis <= millis {
-                return Ok(backup);
+            let front = chain.front;
+            let ends = match chain.link(&Outline::of(backup.0, &backup.1)) {
+                Link::Joins(ends) => ends,
+                Link::Apart => 0..0,
+                Link::Broken => break,
+            };
+            if chain.front < front {
+                sources.push(backup.clone());
+            }
+            if ends.contains(&end) {
+                found = Some(Plan { sources: sources.clone(), moment: backup.clone() });
+                if !is_newer(&backup.1, end, millis) || mutant::on(Mutant::RestoreValuesNewer) {
+                    break;
+                }
             }
             next = self.before(backup.0)?;
-            if is_ancestor {
-                nearest = backup;
-            }
         }
-        Ok(nearest)
+        Ok(found)
     }
 
-    /// Returns the newest snapshots at or below `end` that the records of `chosen` continue, each with
-    /// its pieces.
-    fn with_snapshots(&mut self, chosen: &Numbered, end: u64) -> Result<Vec<(Entry, Vec<Piece>)>> {
-        let ours = &chosen.1.state;
-        let mut next = Some(chosen.clone()).filter(|_| ours.meta.contains_key(snapshots::KEY));
-        while let Some((number, catalog)) = next {
-            // The list of an older backup may have a snapshot that a forgotten truncation withdrew.
-            let is_known = |entry: &Entry| number == chosen.0 || ours.history.holds_to(entry.epoch).is_some();
-            let fits = |entry: &Entry| {
-                (ours.front..=end).contains(&entry.offset) && entry.fits(&ours.history) && is_known(entry)
-            };
-            let stored = |entry: Entry| Some((entry, catalog.stores.get(&entry.id)?.clone()));
-            let found: Vec<_> =
-                snapshots::listed(&catalog.state).into_iter().filter(fits).filter_map(stored).collect();
-            if !found.is_empty() || catalog.offsets().end < ours.front {
-                return Ok(found);
-            }
-            next = self.before(number)?;
+    /// Returns the error for a point near the offset `near` that does not work. It names points in
+    /// the backups up to `number` that do.
+    fn refuse(&mut self, number: u64, near: u64, why: &str) -> Result<Error> {
+        let (mut outlines, mut next) = (Vec::new(), number.saturating_add(1));
+        while let Some((number, catalog)) = self.before(next)? {
+            outlines.push(Outline::of(number, &catalog));
+            next = number;
         }
-        Ok(Vec::new())
+        outlines.reverse();
+        let flags = |Point { number, end }| format!("--backup {number} --offset {end}");
+        let points: Vec<String> = points::nearest(&outlines, near).into_iter().map(flags).collect();
+        let advice = match &points[..] {
+            [] => format!("No point has the program's state. --backup {number} restores that whole backup"),
+            [point] => format!("The nearest point that works is {point}"),
+            _ => format!("The nearest points that work are {}", points.join(", and ")),
+        };
+        Ok(refused(self.vault.path(), "from", &format!("{why}. Nothing was written. {advice}")))
+    }
+
+    /// Returns the plan for `target`, or the reason why no plan gives the program's state.
+    fn plan_for(&mut self, target: &Target, millis: u64) -> Result<Result<Plan, String>> {
+        if let Some(Gap { offsets, .. }) = &target.gap {
+            let (start, end) = (offsets.start, offsets.end);
+            return Ok(Err(format!("that point lies in the offsets {start}..{end}, which no backup has")));
+        }
+        for top in &target.tops {
+            if let Some(plan) = self.plan(top, target.end, millis)? {
+                return Ok(Ok(plan));
+            }
+        }
+        Ok(Err(format!("no backup has a snapshot that its records continue to offset {}", target.end)))
     }
 }
 
+/// Whether a backup shows the log after the point.
+fn is_newer(catalog: &Catalog, end: u64, millis: u64) -> bool {
+    catalog.offsets().end > end || catalog.made_millis > millis
+}
+
 pub(super) fn choose(vault: &dyn Vault, newest: Newest, point: RestorePoint) -> Result<Choice> {
-    let skipped: Vec<u64> = newest.skipped.iter().map(|(number, _)| *number).collect();
-    let start = match (point.number, newest.backup, newest.skipped.into_iter().next()) {
+    let damaged: Vec<u64> = newest.skipped.iter().map(|(number, _)| *number).collect();
+    let (number, catalog) = match (point.number, newest.backup, newest.skipped.into_iter().next()) {
         (Some(number), ..) => (number, numbered(vault, number)?),
         (None, Some(backup), _) => backup,
         (None, None, Some((_, damage))) => return Err(damage.into()),
         (None, None, None) => return Err(Error::NoLog { directory: vault.path().into() }),
     };
-    let mut walk = Walk { vault, uuid: start.1.state.uuid, damaged: skipped };
-    let offsets = start.1.offsets();
-    let (chosen, end) = match (point.number, point.end) {
-        (_, None) => (start, offsets.end),
-        (None, Some(End::Offset(end))) => (walk.with_offset(start, end)?, end),
-        (None, Some(End::Nanos(nanos))) => walk.with_time(start, nanos)?,
-        (Some(_), Some(End::Offset(end))) if (offsets.start..=offsets.end).contains(&end) => (start, end),
+    let seen = [(number, catalog.made_millis)].into();
+    let mut walk = Walk { vault, uuid: catalog.state.uuid, damaged, seen };
+    let (offsets, start) = (catalog.offsets(), (number, Rc::new(catalog)));
+    let target = match (point.number, point.end) {
+        (_, None) => Target::at(start.clone(), offsets.end),
+        (None, Some(End::Offset(end))) => walk.with_offset(start.clone(), end)?,
+        (None, Some(End::Nanos(nanos))) => walk.with_time(start.clone(), nanos)?,
+        (Some(_), Some(End::Offset(end))) if (offsets.start..=offsets.end).contains(&end) => {
+            Target::at(start.clone(), end)
+        }
         (Some(_), Some(End::Offset(offset))) => return Err(Error::OutOfRange { offset, offsets }),
-        (Some(_), Some(End::Nanos(nanos))) => {
-            let end = end_at(vault, &start.1, nanos)?;
-            (start, end)
+        (Some(_), Some(End::Nanos(nanos))) => walk.with_time_in(start.clone(), nanos)?,
+    };
+    let millis = if let Some(End::Nanos(nanos)) = point.end { nanos / NANOS_EACH_MILLI } else { u64::MAX };
+    let (top, end) = (target.tops.first().unwrap_or(&start), target.end);
+    let joined = |plan: Plan| {
+        let sources: Vec<&Catalog> = plan.sources.iter().map(|(_, catalog)| catalog.as_ref()).collect();
+        let why = || format!("the stores of the backups {} and {} do not fit together", plan.moment.0, top.0);
+        join(&sources, &plan.moment.1, end).ok_or_else(why).map(|joined| (joined, plan))
+    };
+    let alone = || Plan { sources: vec![top.clone()], moment: top.clone() };
+    let plan = if point.end.is_none() { Ok(alone()) } else { walk.plan_for(&target, millis)? };
+    let planned =
+        plan.and_then(joined).or_else(|why| if point.is_records_only { joined(alone()) } else { Err(why) });
+    let (joined, Plan { sources, moment }) = match planned {
+        Ok(planned) => planned,
+        Err(why) => {
+            let last = match (&target.gap, point.end) {
+                (_, Some(End::Offset(_))) => number,
+                (gap, _) => gap.as_ref().map_or(top.0, |gap| gap.next),
+            };
+            let why = format!("{why}. To get only the records, add --records-only");
+            return Err(walk.refuse(last, end, &why)?);
         }
     };
-    let is_relevant = |number: &u64| point.number.is_none() && *number > chosen.0;
-    let skipped = walk.damaged.iter().copied().filter(is_relevant).collect();
-    let millis = if let Some(End::Nanos(nanos)) = point.end { nanos / NANOS_EACH_MILLI } else { u64::MAX };
-    let (values_number, values) = walk.with_values(&chosen, end, millis)?;
-    let (entries, pieces): (Vec<Entry>, Vec<_>) = walk.with_snapshots(&chosen, end)?.into_iter().unzip();
-    let (number, mut catalog) = chosen;
-    let values_from = info(values_number, &values);
-    catalog.state.meta = values.state.meta;
-    snapshots::set(&mut catalog.state.meta, &entries);
-    catalog.stores.extend(entries.iter().map(|entry| entry.id).zip(pieces));
-    Ok(Choice { number, catalog, end, values_from, skipped })
+    let number = sources.first().map_or(top.0, |(number, _)| *number);
+    let replaced_millis = walk.seen.range(moment.0.saturating_add(1)..).next().map(|(_, millis)| *millis);
+    let report = Backup {
+        offsets: joined.state.front..end,
+        number,
+        missed: target.gap.map_or(0..0, |gap| gap.offsets),
+        values_from: Some(BackupInfo { replaced_millis, ..info(moment.0, &moment.1) }),
+        has_newer_values: is_newer(&moment.1, end, millis),
+        skipped: walk.damaged.into_iter().filter(|it| point.number.is_none() && *it > moment.0).collect(),
+        ..Backup::default()
+    };
+    let needs = sources.iter().chain([&moment]).map(|(number, it)| (*number, it.state.front)).collect();
+    Ok(Choice { joined, needs, report })
 }
 
 fn numbered(vault: &dyn Vault, number: u64) -> Result<Catalog> {
@@ -235,7 +361,14 @@ fn numbered(vault: &dyn Vault, number: u64) -> Result<Catalog> {
     }
 }
 
-/// Returns the offset of the backup's first record that was written after the time `nanos`.
+/// Whether `end`, a result of [`end_at`], is in the backup and was the log's end. If the first stored
+/// record is too new, earlier ones may have been too.
+fn is_known(catalog: &Catalog, end: u64) -> bool {
+    end >= catalog.state.front && parts(&catalog.state).next().is_some_and(|first| first.base < end)
+}
+
+/// Returns the offset of the first stored record that was written after the time `nanos`. It can lie
+/// below the backup's front.
 fn end_at(vault: &dyn Vault, catalog: &Catalog, nanos: u64) -> Result<u64> {
     let is_older = |part: &Part| {
         let seal = catalog.state.segments.get(&part.id).and_then(|segment| segment.seal);
@@ -246,7 +379,7 @@ fn end_at(vault: &dyn Vault, catalog: &Catalog, nanos: u64) -> Result<u64> {
     for part in parts(&catalog.state).filter(|part| part.end > start) {
         let copy = part.read(vault.open(part.id, catalog.pieces(part.id))?.slice(0..part.length))?;
         if let Some(offset) = copy.first_after(nanos)? {
-            return Ok(offset.max(catalog.state.front));
+            return Ok(offset);
         }
     }
     Ok(catalog.offsets().end)

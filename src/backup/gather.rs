@@ -2,7 +2,7 @@
 //!
 //! Most segments are kept, extended or copied. A segment with damage on either side is merged from
 //! both copies. Invariants: every record is checked before it enters. An intact record of the
-//! newest backup stays, even if the log has lost it.
+//! newest backup stays, even if the log has lost it. The front stays that of the capture.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -68,13 +68,9 @@ impl<'a> Gatherer<'a> {
         snapshots::listed(log).iter().try_for_each(|entry| self.snapshot(entry, &mut new))?;
         for part in &all {
             let mut on_bytes = |bytes: u64| on_progress(done.saturating_add(bytes.min(part.length)), total);
-            if new.state.segments.contains_key(&part.id) {
-                match self.segment(*part, &mut new, &mut on_bytes) {
-                    Ok(pieces) => _ = new.stores.insert(part.id, pieces),
-                    Err(Trouble::Expired(front)) => new.start_at(front),
-                    Err(trouble) => return Err(trouble),
-                }
-            }
+            self.origin.open_from(part.id);
+            let pieces = self.segment(*part, &mut new, &mut on_bytes)?;
+            new.stores.insert(part.id, pieces);
             done = done.saturating_add(part.length);
             on_progress(done, total);
         }
@@ -102,7 +98,7 @@ impl<'a> Gatherer<'a> {
                         Addition { part, bytes: &bytes, kept, checksum, index, original, is_growing: false };
                     self.vault.put(&addition, &mut new.report, &mut |_| {})?
                 }
-                Err(_) if !snapshots::has_file(&self.origin.again()?.capture.state, entry.id) => {
+                Err(_) if !self.origin.still_has(entry.id)? => {
                     return Err(Trouble::Changed);
                 }
                 Err(damage) => {
@@ -287,16 +283,6 @@ impl<'a> Gatherer<'a> {
 }
 
 impl Gathered {
-    /// Removes the records below `front`.
-    fn start_at(&mut self, front: u64) {
-        let state = &mut self.state;
-        state.front = front;
-        state.segments.retain(|_, segment| segment.seal.is_some_and(|seal| seal.next_offset > front));
-        state.damaged.remove(0..front);
-        state.lost.remove(0..front);
-        self.stores.retain(|id, _| snapshots::has_file(state, *id));
-    }
-
     /// Describes a segment whose first bytes are those of `stored`. Its other records are intact.
     fn take_over(&mut self, part: &Part, stored: &Stored<'_>) {
         let mut missing = within(&stored.state.damaged, &part.offsets());

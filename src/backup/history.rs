@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::choose::info;
+use super::points::{Outline, restorable};
 use super::report::BackupInfo;
 use super::vault::{self, Access, Found, Location, MOST_ATTEMPTS, Needed, Trouble, Vault};
 use crate::error::{Error, Result};
@@ -20,10 +21,10 @@ fn describe(
     pinned: &BTreeSet<u64>,
     is_last: impl Fn(&BackupInfo) -> bool,
 ) -> Result<Vec<BackupInfo>> {
-    let mut all: Vec<BackupInfo> = Vec::new();
+    let (mut all, mut outlines): (Vec<BackupInfo>, _) = (Vec::new(), Vec::new());
     for number in vault.numbers().iter().copied() {
         let backup = match vault.catalog(number)? {
-            Found::Backup(catalog) => info(number, &catalog),
+            Found::Backup(catalog) => with_points(number, &catalog, &mut outlines),
             Found::Damaged(damage) => BackupInfo { number, damage: Some(*damage), ..BackupInfo::default() },
             Found::Claim | Found::Gone => continue,
         };
@@ -40,6 +41,13 @@ fn describe(
     Ok(all)
 }
 
+/// Describes the backup that follows `older`, and adds it to them.
+fn with_points(number: u64, catalog: &Catalog, older: &mut Vec<Outline>) -> BackupInfo {
+    older.push(Outline::of(number, catalog));
+    let restorable = restorable(older).iter().map(|ends| ends.start..=ends.end - 1).collect();
+    BackupInfo { restorable, ..info(number, catalog) }
+}
+
 /// See [`Backups::list`](crate::Backups::list).
 pub(super) fn list(location: &dyn Location, options: &Options) -> Result<Vec<BackupInfo>> {
     let (vault, newest) = vault::open(location, options, Access::Read)?;
@@ -52,7 +60,7 @@ pub(super) fn list(location: &dyn Location, options: &Options) -> Result<Vec<Bac
     if let Some((number, catalog)) =
         newest.backup.filter(|(number, _)| all.iter().all(|it| it.number != *number))
     {
-        all.push(info(number, &catalog));
+        all.push(with_points(number, &catalog, &mut Vec::new()));
     }
     if all.is_empty() { Err(Error::NoLog { directory: vault.path().into() }) } else { Ok(all) }
 }
@@ -73,18 +81,30 @@ pub(super) fn expire(location: &dyn Location, options: &Options, millis: u64) ->
 
 /// See [`Backups::prune`](crate::Backups::prune).
 pub(super) fn prune(location: &dyn Location, options: &Options, numbers: &[u64]) -> Result<u64> {
-    let mut attempts = 0;
+    let (mut attempts, mut numbers) = (0, numbers.to_vec());
+    // Set after a pass that had no space for its own writes.
+    let mut freed: Option<u64> = None;
     loop {
         let (mut vault, newest) = vault::open(location, options, Access::Change)?;
         let Some(newest) = newest.backup else { return Err(Error::NoLog { directory: vault.path().into() }) };
-        check(vault.as_ref(), newest.0, numbers)?;
-        vault.settle(Some(&newest))?;
+        check(vault.as_ref(), newest.0, &numbers)?;
         attempts += 1;
-        match vault.claim(options.disk.random()) {
-            Ok(()) => return remove(vault.as_mut(), &newest, numbers),
-            Err(Trouble::Failed(error)) => return Err(error),
-            Err(_) if attempts < MOST_ATTEMPTS => {}
-            Err(_) => return Err(Error::Busy { path: vault.path().into() }),
+        let settled = vault.settle(Some(&newest)).map_err(Trouble::from);
+        match (settled.and_then(|()| vault.claim(options.disk.random())), freed) {
+            (Ok(()), _) => return Ok(freed.unwrap_or(0) + remove(vault.as_mut(), &newest, &numbers, true)?),
+            // Each service has its own error for a full bucket.
+            (Err(Trouble::Failed(error)), None) if error.is_no_space() || vault.is_remote() => {
+                let older: Vec<u64>;
+                (older, numbers) = numbers.iter().partition(|number| **number < newest.0);
+                freed = Some(remove(vault.as_mut(), &newest, &older, false)?);
+            }
+            (Err(Trouble::Failed(error)), Some(freed)) if freed > 0 && numbers.is_empty() => {
+                tracing::warn!(%error, "the backups were pruned, but the storage still refuses writes");
+                return Ok(freed);
+            }
+            (Err(Trouble::Failed(error)), _) => return Err(error),
+            _ if attempts < MOST_ATTEMPTS => {}
+            _ => return Err(Error::Busy { path: vault.path().into() }),
         }
     }
 }
@@ -104,7 +124,8 @@ fn check(vault: &dyn Vault, newest: u64, numbers: &[u64]) -> Result<()> {
     Err(Error::BackupRefused { directory: vault.path().into(), why })
 }
 
-fn remove(vault: &mut dyn Vault, newest: &(u64, Catalog), numbers: &[u64]) -> Result<u64> {
+/// Without a claim, this deletes only what no run that is under way can need.
+fn remove(vault: &mut dyn Vault, newest: &(u64, Catalog), numbers: &[u64], has_claim: bool) -> Result<u64> {
     let mut removed: BTreeSet<u64> = numbers.iter().copied().collect();
     let mut needed = Needed::default();
     let mut need = |catalog: &Catalog| {
@@ -123,6 +144,7 @@ fn remove(vault: &mut dyn Vault, newest: &(u64, Catalog), numbers: &[u64]) -> Re
         }
     }
     needed.unknown_to = unknown_to;
-    removed.extend(claims);
+    needed.unclaimed_above = Some(newest.0).filter(|_| !has_claim);
+    removed.extend(claims.into_iter().filter(|_| has_claim));
     vault.remove(&removed.into_iter().collect::<Vec<u64>>(), &needed)
 }

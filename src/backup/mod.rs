@@ -1,9 +1,9 @@
 //! Backups of a log, with their history. [`Backups`] is the public handle.
 //!
 //! A [`vault`] keeps the backups: a [`directory`], or object storage. The other modules work with
-//! both. A run is [`save`], which calls [`admit`] and [`gather`]. A restore is [`choose`] and
-//! [`restore`]. Invariant: every record of a finished backup can be restored until a prune removes
-//! that backup.
+//! both. A run is [`save`], which calls [`admit`] and [`gather`]. A restore is [`choose`], which
+//! calls [`points`] and [`join`], and then [`restore`]. Invariants: every record of a finished backup
+//! can be restored until a prune removes that backup. All of a copy but its end is from one moment.
 
 mod admit;
 pub(crate) mod bytes;
@@ -12,7 +12,10 @@ mod directory;
 mod folder;
 mod gather;
 mod history;
+mod hold;
+mod join;
 pub(crate) mod part;
+mod points;
 mod report;
 mod restore;
 mod save;
@@ -31,7 +34,7 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 use crate::log::Log;
-use crate::manifest::State;
+use crate::manifest::{ConsumerInfo, State};
 use crate::options::Options;
 use crate::repair::Places;
 use crate::support::metrics::{self, Timer};
@@ -47,6 +50,9 @@ use vault::{Access, Location};
 const DIRECTORY_KEEPS: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// While the log does not change, shipping still checks the backup after this many rounds.
 const MOST_IDLE_ROUNDS: u32 = 60;
+
+/// What shipping compares to find out whether the log has changed.
+type Content = (State, Vec<ConsumerInfo>);
 
 /// The backups of one log, in a directory or in object storage.
 ///
@@ -78,6 +84,7 @@ pub struct Backups {
     is_forced: bool,
     links: bool,
     keep: Duration,
+    held_bytes: Option<u64>,
     on_progress: Arc<dyn Fn(u64, u64) + Send + Sync>,
 }
 
@@ -96,7 +103,7 @@ impl Backups {
 
     pub(crate) fn at(location: Arc<dyn Location>, options: Option<Options>) -> Backups {
         let (keep, on_progress) = (Duration::MAX, Arc::new(|_, _| {}));
-        Backups { location, options, is_forced: false, links: false, keep, on_progress }
+        Backups { location, options, is_forced: false, links: false, keep, held_bytes: None, on_progress }
     }
 
     /// Sets the disk and the file mode for backups and restored logs. Other options are ignored.
@@ -129,15 +136,26 @@ impl Backups {
         Backups { links, ..self }
     }
 
+    /// Makes the log keep the records that these backups lack, up to `most_bytes` of them. The newest
+    /// segment counts as within the limit. Without a hold, the log can delete records between two saves.
+    ///
+    /// The hold is an [outside consumer](Log::outside_consumer) whose name begins with `backup-`. So a
+    /// save needs write access to the log's directory, and `truncate_front` ignores the hold. The hold
+    /// stays between saves, until you remove that consumer.
+    #[must_use]
+    pub fn hold(self, most_bytes: u64) -> Backups {
+        Backups { held_bytes: Some(most_bytes), ..self }
+    }
+
     /// Calls `on_progress(finished_bytes, total_bytes)` during a save, a restore or a verification.
     #[must_use]
     pub fn on_progress(self, on_progress: impl Fn(u64, u64) + Send + Sync + 'static) -> Backups {
         Backups { on_progress: Arc::new(on_progress), ..self }
     }
 
-    /// Adds a backup of the log's records and named values. Other threads and processes can append
-    /// meanwhile. The call copies only new bytes, and checks every record in them. If it is
-    /// interrupted, all earlier backups stay usable.
+    /// Adds a backup of the log's records, named values, consumers and snapshots. Other threads and
+    /// processes can append and truncate meanwhile. The call copies only new bytes, and checks every
+    /// record in them. If it is interrupted, all earlier backups stay usable.
     ///
     /// # Errors
     /// [`Error::BackupRefused`] if the place contains anything but backups of this log, if the log
@@ -204,18 +222,16 @@ impl Backups {
     ) -> Result<()> {
         let (core, options) = (log.core()?, self.options_for(log));
         let mut run = self.run(&options, Some(Trail::default()));
-        let (mut shipped, mut idle_rounds): (Option<(State, Backup)>, u32) = (None, 0);
+        let (mut shipped, mut idle_rounds): (Option<(Content, Backup)>, u32) = (None, 0);
         let mut history_bytes = 0;
         loop {
             let timer = Timer::running();
             let mut state = None;
             let origin = core.reads.refresh_following().and_then(|()| Origin::look(core, None));
             let saved = origin.and_then(|origin| {
-                state = Some(origin.capture.state.clone());
+                state = Some((origin.capture.state.clone(), origin.outside.clone()));
                 idle_rounds = (idle_rounds + 1) % MOST_IDLE_ROUNDS;
-                match shipped
-                    .take()
-                    .filter(|(shipped, _)| idle_rounds > 0 && *shipped == origin.capture.state)
+                match shipped.take().filter(|(shipped, _)| idle_rounds > 0 && Some(shipped) == state.as_ref())
                 {
                     Some((_, report)) => {
                         Ok(Some(Saved { report: report.unchanged(), damage: None, stays: false }))
@@ -256,14 +272,18 @@ impl Backups {
     /// Copies a backup into a new directory, and checks every record. After an error, call the
     /// method again to continue.
     ///
-    /// Named values and consumers come from the newest backup at or before `point`. If every backup
-    /// is newer, they come from the nearest one. [`Backup::values_from`] says which one it was.
+    /// The first offset, the named values, the consumers and the snapshots all come from one backup:
+    /// the newest one at or before `point`. Later backups add the records up to `point`. If that is
+    /// impossible, a later backup gives all four. See [`Backup::values_from`] and
+    /// [`Backup::has_newer_values`]. A consumer that is past the restored end moves back to it.
+    ///
+    /// A whole backup is never refused, so check [`Backup::lacks_snapshot`].
     ///
     /// # Errors
-    /// [`Error::NoLog`] if there is no backup. [`Error::OutOfRange`] if no backup reaches the
-    /// offset. [`Error::BackupRefused`] if the directory is not empty, or if the number or the time
-    /// matches no backup. Other errors are [`Error::Damaged`], [`Error::NoSpace`] and
-    /// [`Error::Io`].
+    /// [`Error::NoLog`] if there is no backup. [`Error::OutOfRange`] if the offset is below or above
+    /// all backups. [`Error::BackupRefused`] if the directory is not empty, if the number matches no
+    /// backup, or if the backups lack the program's state at `point`. That error names the nearest
+    /// points that work. Other errors are [`Error::Damaged`], [`Error::NoSpace`] and [`Error::Io`].
     pub fn restore(&self, directory: impl AsRef<Path>, point: RestorePoint) -> Result<Backup> {
         self.restore_with(directory.as_ref(), point, &mut |done, total| (self.on_progress)(done, total))
     }
@@ -280,11 +300,14 @@ impl Backups {
         if !backup.skipped.is_empty() {
             tracing::warn!(skipped = ?backup.skipped, "newer backups are damaged, so an older one was restored");
         }
+        if backup.lacks_snapshot {
+            tracing::warn!(offsets = ?backup.offsets, "the restored log has no snapshot of its earlier records");
+        }
         Ok(backup)
     }
 
-    /// Reads every record of every backup. If `source` is set, heals damaged stores from that log,
-    /// as far as it still has their bytes.
+    /// Reads every record and snapshot of every backup, and checks that a program can load its state.
+    /// If `source` is set, heals damaged files from that log, as far as it still has their bytes.
     ///
     /// # Errors
     /// [`Error::NoLog`] if there is no backup, [`Error::Locked`] and [`Error::Io`]. Damage is not
@@ -330,7 +353,9 @@ impl Backups {
     }
 
     fn run<'a>(&'a self, options: &'a Options, trail: Option<Trail>) -> Run<'a> {
-        Run { location: self.location.as_ref(), options, is_forced: self.is_forced, links: self.links, trail }
+        let Backups { is_forced, links, .. } = *self;
+        let hold = self.held_bytes.map(|bytes| hold::Hold::new(&self.location.address(), bytes));
+        Run { location: self.location.as_ref(), options, is_forced, links, trail, hold, first_new: 0 }
     }
 
     /// Reports the result of a run, and prunes the expired backups after a faultless one.

@@ -1,6 +1,6 @@
 //! The results of the backup calls, as plain data.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use crate::error::Damage;
 
@@ -25,13 +25,20 @@ pub struct Backup {
     pub number: u64,
     /// After a save: the number of bytes that only earlier backups need.
     pub history_bytes: u64,
-    /// After a save: records that the log deleted before any run copied them.
+    /// After a save: records that the log deleted before any run copied them. After a restore of
+    /// the [records only](crate::RestorePoint::records_only): the gap in which the point lies.
     pub missed: Range<u64>,
     /// After a save: records that a repair marked as lost in the log, but that the backup has.
     pub preserved: Vec<Range<u64>>,
-    /// After a restore: the backup that gave the named values and the consumers. If it ends after
-    /// `offsets`, the values may describe records that were not restored.
+    /// After a restore: the backup that gave the first offset, the named values, the consumers and
+    /// the snapshots.
     pub values_from: Option<BackupInfo>,
+    /// After a restore: whether [`values_from`](Self::values_from) is later than the point. Its
+    /// values may then describe records that were not restored.
+    pub has_newer_values: bool,
+    /// Whether the log saved snapshots, but none in this copy reaches its first record. Then
+    /// [`Log::load_snapshot`](crate::Log::load_snapshot) fails on the copy.
+    pub lacks_snapshot: bool,
     /// Newer backups that the call ignored, because their catalogs are damaged.
     pub skipped: Vec<u64>,
 }
@@ -53,6 +60,9 @@ pub struct BackupInfo {
     pub is_pinned: bool,
     /// Set if the backup's catalog is damaged. Its offsets and its time are then unknown.
     pub damage: Option<Damage>,
+    /// The offsets to which this backup can be restored with the program's state. Only
+    /// [`Backups::list`](crate::Backups::list) sets this.
+    pub restorable: Vec<RangeInclusive<u64>>,
 }
 
 /// The result of [`Backups::verify`](crate::Backups::verify).
@@ -65,7 +75,8 @@ pub struct Verified {
     pub bytes: u64,
     /// Damage that the call has healed.
     pub healed: Vec<Damage>,
-    /// Damage that remains. If this list is empty, every backup can be restored.
+    /// Damage that remains. If this list is empty, every backup can be restored, with the
+    /// program's state.
     pub damage: Vec<Damage>,
 }
 
@@ -77,7 +88,7 @@ impl Backup {
 
     /// Returns the result of a later run that had nothing to do.
     pub(super) fn unchanged(self) -> Backup {
-        let Backup { offsets, number, history_bytes, preserved, .. } = self;
-        Backup { offsets, number, history_bytes, preserved, ..Backup::default() }
+        let Backup { offsets, number, history_bytes, preserved, lacks_snapshot, .. } = self;
+        Backup { offsets, number, history_bytes, preserved, lacks_snapshot, ..Backup::default() }
     }
 }

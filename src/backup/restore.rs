@@ -1,4 +1,4 @@
-//! Copies one backup into a new log directory.
+//! Copies what a choice names into a new log directory.
 //!
 //! A restore writes the marker, then the stores, and last the MANIFEST. Invariant: it writes only
 //! to a directory that is empty, or that holds an unfinished restore of the same log.
@@ -11,16 +11,18 @@ use super::bytes::Bytes;
 use super::choose::{self, Choice, RestorePoint, refused};
 use super::folder::{Folder, Marker, foreign_file, segment_file};
 use super::gather::OnProgress;
-use super::part::{Copy, Part, checksum_of, merge, parts, within, without};
+use super::join::{Joined, Wanted};
+use super::part::{Copy, Part, checksum_of, merge, within, without};
+use super::points::first_with;
 use super::report::Backup;
 use super::vault::{self, Access, Found, Location, MOST_ATTEMPTS, Vault, damage};
 use crate::disk::{self, Disk};
-use crate::engine::Capture;
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::format::scan::Source;
 use crate::manifest::State;
-use crate::manifest::catalog::{Catalog, Piece};
+use crate::manifest::catalog::Piece;
+use crate::manifest::outside::Outside;
 use crate::manifest::snapshot_file::file_length;
 use crate::manifest::snapshots::{self, Entry};
 use crate::options::Options;
@@ -41,7 +43,7 @@ impl Restore<'_> {
         loop {
             let (vault, newest) = vault::open(self.location, self.options, Access::Read)?;
             let choice = choose::choose(vault.as_ref(), newest, point)?;
-            let folder = target(&self.options.disk_to_use(), self.directory, choice.catalog.state.uuid)?;
+            let folder = target(&self.options.disk_to_use(), self.directory, choice.joined.state.uuid)?;
             attempts += 1;
             match self.copy(vault.as_ref(), &folder, &choice, on_progress) {
                 Ok((backup, state)) => return reported(backup, &state, &folder),
@@ -54,8 +56,14 @@ impl Restore<'_> {
 
     fn has_changed(&self, choice: &Choice) -> Result<bool> {
         let (vault, _) = vault::open(self.location, self.options, Access::Read)?;
-        let is_same = |now: &Catalog| now.state.front == choice.catalog.state.front;
-        Ok(!matches!(vault.catalog(choice.number)?, Found::Backup(now) if is_same(&now)))
+        for (number, front) in &choice.needs {
+            match vault.catalog(*number)? {
+                // The retention of a live log changes the backup that describes it.
+                Found::Backup(now) if now.state.front == *front => {}
+                _ => return Ok(true),
+            }
+        }
+        Ok(false)
     }
 
     fn copy(
@@ -65,27 +73,23 @@ impl Restore<'_> {
         choice: &Choice,
         on_progress: &mut OnProgress<'_>,
     ) -> Result<(Backup, State)> {
-        let Choice { number, catalog, end, .. } = choice;
-        let wanted = || parts(&catalog.state).filter(|part| part.base < *end);
-        let total = wanted().map(|part| part.length).fold(0, u64::saturating_add);
-        let mut capture = Capture::of_backup(catalog.state.clone());
-        // The length of the last store is corrected when it has been read.
-        capture.cut_by(*end, |_, _, sealed| Ok(sealed.length))?;
-        let mut report = Backup { offsets: capture.offsets(), number: *number, ..Backup::default() };
-        (report.values_from, report.skipped) = (Some(choice.values_from.clone()), choice.skipped.clone());
-        let mut copier = Copier { vault, folder, state: capture.state, report, is_forced: self.is_forced };
+        let Joined { state, stores, snapshots, outside } = &choice.joined;
+        let total = stores.iter().map(|wanted| wanted.part.length).fold(0, u64::saturating_add);
+        let (state, report) = (state.clone(), choice.report.clone());
+        let mut copier = Copier { vault, folder, state, report, is_forced: self.is_forced };
         let mut done = 0u64;
         on_progress(done, total);
-        for part in wanted() {
+        for Wanted { part, pieces, end } in stores {
             let mut on_bytes = |bytes: u64| on_progress(done.saturating_add(bytes.min(part.length)), total);
-            copier.store(&part, catalog.pieces(part.id), part.end.min(*end), &mut on_bytes)?;
+            copier.store(part, pieces, *end, &mut on_bytes)?;
             done = done.saturating_add(part.length);
             on_progress(done, total);
         }
-        for entry in snapshots::listed(&copier.state) {
-            copier.snapshot(&entry, catalog.pieces(entry.id))?;
-        }
-        let Copier { state, report, .. } = copier;
+        snapshots.iter().try_for_each(|(entry, pieces)| copier.snapshot(entry, pieces))?;
+        let Copier { state, mut report, .. } = copier;
+        report.lacks_snapshot = first_with(&state, &snapshots::listed(&state)).is_none();
+        let consumers = Outside::of(folder.disk.as_ref(), &folder.directory);
+        consumers.replace(&consumers.all()?, outside)?;
         // An interrupted restore of another point may have left stores. With a MANIFEST beside
         // them, they would look like damage.
         let unlisted = |id: &&u64| !snapshots::has_file(&state, **id);

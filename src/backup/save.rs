@@ -7,7 +7,9 @@ use std::ops::Range;
 
 use super::admit::{self, Common};
 use super::gather::{Gathered, Gatherer, OnProgress};
+use super::hold::Hold;
 use super::part::{overlap, within, without};
+use super::points::first_with_state;
 use super::report::Backup;
 use super::source::Origin;
 use super::trail::Trail;
@@ -27,6 +29,9 @@ pub(super) struct Run<'a> {
     pub(super) links: bool,
     /// Set while shipping.
     pub(super) trail: Option<Trail>,
+    pub(super) hold: Option<Hold>,
+    /// The newest backup probably has the stores with lower ids, so the run does not open them ahead.
+    pub(super) first_new: u64,
 }
 
 /// A committed backup.
@@ -47,9 +52,10 @@ impl Run<'_> {
     ) -> Result<Option<Saved>> {
         let first_front = origin.capture.state.front;
         for _ in 0..MOST_ATTEMPTS {
+            origin = origin.opened(self.first_new)?;
             match self.attempt(&origin, first_front, on_progress) {
                 Ok(saved) => return Ok(Some(saved)),
-                Err(Trouble::Changed | Trouble::Expired(_)) => origin = origin.again()?,
+                Err(Trouble::Changed) => origin = origin.again()?,
                 Err(Trouble::Raced) => return Ok(None),
                 Err(Trouble::Failed(error)) => return Err(error),
             }
@@ -83,7 +89,11 @@ impl Run<'_> {
         // Read the clock after the capture: the backup has nothing that is newer than its time.
         let made_millis = origin.place().disk.now_millis();
         let (mut vault, newest, common) = self.admit(origin)?;
-        let old = newest.backup.as_ref();
+        let (old, old_catalog) = (newest.backup.as_ref(), newest.backup.as_ref().map(|(_, catalog)| catalog));
+        self.first_new = common.identical.unwrap_or(0);
+        origin.open_from(self.first_new);
+        // A failure must not stop the copy. The call after the commit reports it.
+        let _ = self.hold_after(origin, old_catalog.filter(|_| common.refusal.is_none()));
         let is_own = self.trail.zip(old).is_some_and(|(trail, (number, _))| trail.newest == *number);
         let trail = self.trail.map(|trail| trail.resume(old, vault.numbers()));
         let is_passing = trail.is_some_and(|trail| trail.is_passing(made_millis));
@@ -94,22 +104,22 @@ impl Run<'_> {
         let (kept, links) = (trail.map(|trail| trail.kept), self.links);
         let round = Round { number, kept, is_passing, is_quick, links };
         vault.begin(&origin.capture.state, round)?;
-        let old_catalog = old.map(|(_, catalog)| catalog);
         let mut gatherer =
             Gatherer { origin, vault: vault.as_mut(), old: old_catalog, common: &common, is_quick };
         let Gathered { state, stores, mut report, damage, has_replaced } = gatherer.run(on_progress)?;
 
-        // A damaged snapshot must not let the last backup with a snapshot expire.
-        let has_snapshot = |state| !snapshots::listed(state).is_empty();
-        let loses_snapshot = damage.is_some()
-            && !has_snapshot(&state)
-            && old_catalog.is_some_and(|old| has_snapshot(&old.state));
         let is_pinning = common.is_unusual
-            || loses_snapshot
+            || damage.is_some()
+                && old_catalog.is_some_and(|old| has_snapshot(&old.state))
+                && !has_snapshot(&state)
             || old_catalog.is_some_and(|old| loses(&old.state, &state, &common));
         let pinned = pinned(&newest, is_pinning, vault.numbers());
-        let mut catalog = Catalog { made_millis, pinned, stores, generation: 1, state };
-        let is_same = |old: &Catalog| old.state == catalog.state && old.stores == catalog.stores;
+        let since = if common.refusal.is_some() { number } else { old_catalog.map_or(0, |old| old.since) };
+        let outside = origin.outside.clone();
+        let mut catalog = Catalog { made_millis, since, pinned, stores, outside, generation: 1, state };
+        let is_same = |old: &Catalog| {
+            (&old.state, &old.stores, &old.outside) == (&catalog.state, &catalog.stores, &catalog.outside)
+        };
         let same = old.filter(|(_, old)| newest.skipped.is_empty() && is_same(old));
         if let Some((_, old)) = same {
             catalog = old.clone();
@@ -120,6 +130,7 @@ impl Run<'_> {
         report.offsets = catalog.offsets();
         report.skipped = newest.skipped.iter().map(|(number, _)| *number).collect();
         report.missed = missed(old_catalog, &catalog.state, first_front);
+        report.lacks_snapshot = first_with_state(&catalog).is_none();
         self.trail = trail.map(|trail| match old {
             _ if same.is_some() => trail,
             Some(old) => {
@@ -128,9 +139,20 @@ impl Run<'_> {
             }
             None => Trail::keeping(number, &catalog),
         });
+        self.hold_after(origin, Some(&catalog))?;
         let damage = damage.map(|damage| explained(damage, vault.as_ref(), &catalog));
         Ok(Saved { report, damage, stays: !is_passing })
     }
+
+    fn hold_after(&self, origin: &Origin<'_>, newest: Option<&Catalog>) -> Result<()> {
+        let hold = self.hold.as_ref().filter(|_| !mutant::on(Mutant::BackupUnheld));
+        hold.map_or(Ok(()), |hold| hold.keep_after(origin.place(), newest))
+    }
+}
+
+/// Damage must not let the last backup expire for which this is true.
+fn has_snapshot(state: &State) -> bool {
+    snapshots::listed(state).iter().any(|entry| entry.offset >= state.front)
 }
 
 /// Returns the records that the log deleted before a run copied them. `first_front` is the log's

@@ -11,7 +11,6 @@ use super::part::Part;
 use super::source::Origin;
 use super::vault::Vault;
 use crate::error::{Damage, Result};
-use crate::format::names;
 use crate::manifest::catalog::Piece;
 use crate::manifest::snapshot_file::{self, Stored, file_length};
 use crate::manifest::snapshots::Entry;
@@ -37,7 +36,7 @@ pub(super) fn part_of_snapshot(uuid: [u8; 16], entry: &Entry) -> Part {
 /// Returns the log's file of a snapshot with its checksum, or the damage in it.
 pub(super) fn original(origin: &Origin<'_>, entry: &Entry) -> Result<Result<(Bytes, u32), Damage>> {
     let place = origin.place();
-    let bytes = Bytes::at(place.disk.as_ref(), place.path(&names::file(entry.id)), file_length(entry))?;
+    let bytes = origin.bytes(&part_of_snapshot(place.uuid, entry))?;
     let checksum = bytes.checksum()?;
     Ok(match snapshot_file::damage_in(&bytes, &place.uuid, entry)? {
         Some(damage) => Err(damage),

@@ -1,8 +1,9 @@
 //! Decides which backups of continuous shipping stay. Most rounds make the one before redundant.
 //!
 //! Invariant: a backup is discarded only if the last kept backup and the new one together hold all
-//! its records.
+//! its records, and can be restored to all its points.
 
+use super::points::first_with_state;
 use super::vault::Vault;
 use crate::manifest::catalog::Catalog;
 use crate::support::mutant::{self, Mutant};
@@ -20,12 +21,17 @@ pub(super) struct Trail {
     kept_millis: u64,
     /// Backup `kept` has the log's records below this offset.
     kept_end: u64,
+    /// Whether backup `kept` has the program's state.
+    kept_has_state: bool,
+    kept_epoch: u64,
 }
 
 impl Trail {
     pub(super) fn keeping(number: u64, catalog: &Catalog) -> Trail {
-        let (kept_millis, kept_end) = (catalog.made_millis, catalog.offsets().end);
-        Trail { newest: number, kept: number, kept_millis, kept_end }
+        let (kept_millis, kept_end) = (catalog.made_millis, catalog.durable_end());
+        let (kept_has_state, kept_epoch) =
+            (first_with_state(catalog).is_some(), catalog.state.history.current().id);
+        Trail { newest: number, kept: number, kept_millis, kept_end, kept_has_state, kept_epoch }
     }
 
     /// Returns the trail for a new round. If another process has saved or pruned, the newest backup
@@ -52,8 +58,19 @@ impl Trail {
         (number, new): (u64, &Catalog),
         is_superset: bool,
     ) -> Trail {
-        let is_covered =
-            new.state.front <= old.state.front.max(self.kept_end) || mutant::on(Mutant::BackupRoundLost);
+        let has_records = new.state.front <= old.state.front.max(self.kept_end);
+        // A new epoch at the front could be a reset, which no restore crosses.
+        let is_joined = self.kept_has_state
+            && new.state.front <= self.kept_end
+            && new
+                .state
+                .history
+                .holds_to(self.kept_epoch)
+                .is_some_and(|end| new.state.front < end && self.kept_end <= end);
+        let has_points = is_joined
+            || first_with_state(old).is_none_or(|first| first_with_state(new).is_some_and(|it| it <= first));
+        let is_covered = has_records && (has_points || mutant::on(Mutant::BackupPointLost))
+            || mutant::on(Mutant::BackupRoundLost);
         let kept = if *old_number == self.kept {
             self
         } else if is_superset && is_covered {

@@ -25,6 +25,11 @@ pub(crate) const MOST_ATTEMPTS: u32 = 16;
 pub(crate) trait Location: Send + Sync {
     fn path(&self) -> PathBuf;
 
+    /// Tells this place from others with the same path.
+    fn address(&self) -> String {
+        self.path().display().to_string()
+    }
+
     /// `options` gives the disk and the file mode.
     fn open(&self, options: &Options, access: Access) -> Result<Box<dyn Vault>>;
 }
@@ -48,8 +53,6 @@ pub(crate) enum Access {
 pub(crate) enum Trouble {
     /// The source no longer has the bytes that the run has checked.
     Changed,
-    /// Retention deleted the records below this offset.
-    Expired(u64),
     /// Another process took the number of this backup.
     #[cfg_attr(not(feature = "object-store"), allow(dead_code, reason = "a directory has a lock"))]
     Raced,
@@ -89,7 +92,6 @@ pub(crate) struct Round {
     /// The number of the new backup.
     pub(crate) number: u64,
     /// Set while shipping: no backup that stays needs a piece with a higher number than this.
-    #[cfg_attr(not(feature = "object-store"), allow(dead_code, reason = "only objects are joined"))]
     pub(crate) kept: Option<u64>,
     /// Whether a later round will probably replace this backup.
     pub(crate) is_passing: bool,
@@ -119,6 +121,9 @@ pub(crate) struct Needed {
     pub(crate) pieces: BTreeSet<(u64, Piece)>,
     /// The highest number of a damaged catalog that stays. It may name any piece up to that number.
     pub(crate) unknown_to: Option<u64>,
+    /// Set if the prune has no claim. A run that is under way may need the pieces above this number.
+    #[cfg_attr(not(feature = "object-store"), allow(dead_code, reason = "a directory has a lock"))]
+    pub(crate) unclaimed_above: Option<u64>,
 }
 
 impl Needed {

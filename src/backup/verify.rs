@@ -9,6 +9,7 @@ use super::admit;
 use super::bytes::Bytes;
 use super::gather::OnProgress;
 use super::part::{Copy, Part, checksum_of, part_of, parts, patch, within, without};
+use super::points::first_with_state;
 use super::report::{Backup, Verified};
 use super::snapshots::original;
 use super::source::Origin;
@@ -106,6 +107,9 @@ impl<'a> Verifier<'a> {
                     .pieces(entry.id)
                     .iter()
                     .try_for_each(|piece| self.snapshot(number, &catalog, &entry, *piece))?;
+            }
+            if first_with_state(&catalog).is_none() {
+                self.report.damage.push(without_snapshot(self.vault.path(), number, &catalog));
             }
             self.report.backups += 1;
         }
@@ -251,6 +255,15 @@ impl<'a> Verifier<'a> {
         let is_complete = copy.is_usable() && without(copy.missing(), &catalog.state.lost).is_empty();
         Ok(is_listed && common.agreed_end >= part.end && is_complete)
     }
+}
+
+fn without_snapshot(path: &std::path::Path, number: u64, catalog: &Catalog) -> Damage {
+    let what = format!(
+        "backup {number} begins at offset {}, and has no snapshot of the earlier records. A program cannot load \
+         its state from it. Let the program save a snapshot, make a new backup, and prune this one",
+        catalog.state.front
+    );
+    Damage { directory: path.to_path_buf(), ..damage(path, None, what) }
 }
 
 fn described(number: u64, copy: &Copy, offsets: Option<std::ops::Range<u64>>, is_marked: bool) -> Damage {

@@ -286,7 +286,6 @@ impl Log {
     /// Its [hold](Consumer::hold) stops [retention](crate::Retention) and
     /// [`commit_and_truncate`](SnapshotWriter::commit_and_truncate), but not `truncate_front`. Its
     /// calls wait for the disk, even [`Consumer::start_commit`]. Run one process for each name.
-    /// Backups do not include outside consumers.
     ///
     /// # Errors
     /// The errors of [`Log::consumer`]. Returns [`Error::InvalidOption`] if the writer has a consumer

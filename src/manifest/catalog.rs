@@ -9,12 +9,16 @@ use std::fmt::Write;
 use std::ops::Range;
 use std::path::Path;
 
-use super::{Reading, State, file};
+use super::consumers::MAX_NAME_BYTES;
+use super::{ConsumerInfo, Reading, State, file};
 use crate::error::{Damage, Error, Result};
 use crate::format::names;
+use crate::position::Position;
 
-/// The newest format version. This build also reads version 1.
-const VERSION: u32 = 2;
+/// The newest format version. This build reads all versions.
+const VERSION: u32 = 3;
+/// The version of a catalog without `since` and `consumer` lines. Older releases can read it.
+const PLAIN_VERSION: u32 = 2;
 /// A catalog starts with this text, followed by the version number.
 const TITLE: &str = "stonelog backup, version ";
 /// The maximum size of a catalog. The MANIFEST inside it takes at most 64 MiB.
@@ -50,6 +54,11 @@ pub(crate) fn length_of(pieces: &[Piece]) -> u64 {
 pub(crate) struct Catalog {
     /// The time of the backup, in milliseconds since the Unix epoch.
     pub(crate) made_millis: u64,
+    /// The number of the last forced run, or 0. The backups before it may have other records under
+    /// the same epoch.
+    pub(crate) since: u64,
+    /// The consumers that have files of their own, sorted by name.
+    pub(crate) outside: Vec<ConsumerInfo>,
     /// Earlier backups that never expire.
     pub(crate) pinned: BTreeSet<u64>,
     /// The pieces of each segment's store, in order, and the one piece of each snapshot.
@@ -63,7 +72,7 @@ pub(crate) struct Catalog {
 /// unique.
 #[cfg(feature = "object-store")]
 pub(crate) fn claim(token: u64) -> Vec<u8> {
-    with_end(format!("{TITLE}{VERSION}\nclaim {token}\n"))
+    with_end(format!("{TITLE}{PLAIN_VERSION}\nclaim {token}\n"))
 }
 
 fn with_end(mut text: String) -> Vec<u8> {
@@ -78,12 +87,26 @@ impl Catalog {
         self.state.front..self.state.closed.map_or(self.state.front, |close| close.next_offset)
     }
 
+    /// The records below this offset were durable in the log. A crash may have replaced the others.
+    pub(crate) fn durable_end(&self) -> u64 {
+        self.offsets().end.min(self.state.copied.unwrap_or(u64::MAX)).max(self.state.front)
+    }
+
     pub(crate) fn pieces(&self, id: u64) -> &[Piece] {
         self.stores.get(&id).map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn encode(&self, path: &Path) -> Result<Vec<u8>> {
-        let mut text = format!("{TITLE}{VERSION}\nmade {}\n", self.made_millis);
+        let version = if self.since == 0 && self.outside.is_empty() { PLAIN_VERSION } else { VERSION };
+        let mut text = format!("{TITLE}{version}\nmade {}\n", self.made_millis);
+        if self.since > 0 {
+            let _ = writeln!(text, "since {}", self.since);
+        }
+        for ConsumerInfo { name, position, holds, .. } in &self.outside {
+            let position = position.map_or("-".to_string(), |position| hexadecimal(&position.to_bytes()));
+            let _ =
+                writeln!(text, "consumer {} {position} {}", hexadecimal(name.as_bytes()), u8::from(*holds));
+        }
         for number in &self.pinned {
             let _ = writeln!(text, "pinned {number}");
         }
@@ -130,8 +153,8 @@ impl Catalog {
             }
             Reading::Absent => return Err(damaged("it has no MANIFEST")),
         };
-        let (pinned, stores) = Default::default();
-        let mut catalog = Catalog { made_millis, pinned, stores, generation, state };
+        let (since, outside, pinned, stores) = Default::default();
+        let mut catalog = Catalog { made_millis, since, outside, pinned, stores, generation, state };
         lines.try_for_each(|line| catalog.add(line)).ok_or_else(|| damaged("a line is invalid"))?;
         if !catalog.is_consistent() {
             return Err(damaged("its MANIFEST and its list of stores contradict each other"));
@@ -143,6 +166,10 @@ impl Catalog {
         let words: Vec<&str> = line.splitn(6, ' ').collect();
         let (id, length, checksum, number) = match words[..] {
             ["pinned", number] => return number.parse().ok().map(|number| _ = self.pinned.insert(number)),
+            ["since", number] => return number.parse().ok().map(|number| self.since = number),
+            ["consumer", name, position, holds @ ("0" | "1")] => {
+                return consumer(name, position, holds == "1").map(|consumer| self.outside.push(consumer));
+            }
             ["store", id, length, checksum] => (id, length, checksum, "0"),
             ["store", id, length, checksum, number] => (id, length, checksum, number),
             _ => return None,
@@ -160,6 +187,30 @@ impl Catalog {
             && state.segments.keys().eq(self.stores.keys().filter(|id| !names::is_snapshot(**id)))
             && state.sealed().all(|(id, _, seal)| seal.length <= length_of(self.pieces(id)))
     }
+}
+
+fn hexadecimal(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {
+    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
+}
+
+/// Parses the words of a `consumer` line.
+fn consumer(name: &str, position: &str, holds: bool) -> Option<ConsumerInfo> {
+    let name = from_hexadecimal(name).filter(|name| (1..=MAX_NAME_BYTES).contains(&name.len()))?;
+    let position = match position {
+        "-" => None,
+        text => Some(Position::from_bytes(&from_hexadecimal(text)?).ok()?),
+    };
+    Some(ConsumerInfo {
+        name: String::from_utf8(name).ok()?,
+        position,
+        holds,
+        is_outside: true,
+        most_bytes: None,
+    })
 }
 
 /// Splits a catalog at its `end` line. Returns `None` if the checksum in that line does not match.
@@ -191,7 +242,16 @@ mod tests {
         let piece = |number, length, checksum| Piece { number, length, checksum };
         let last = vec![piece(4, 1500, Some(u32::MAX)), piece(6, 500, Some(9))];
         let stores = [(1, vec![piece(2, 4000, None)]), (3, last)].into();
-        Catalog { made_millis: 1_700_000_000_000, pinned: [3].into(), stores, generation: 8, state }
+        let (since, outside) = Default::default();
+        Catalog {
+            made_millis: 1_700_000_000_000,
+            since,
+            outside,
+            pinned: [3].into(),
+            stores,
+            generation: 8,
+            state,
+        }
     }
 
     fn decode(bytes: &[u8]) -> Result<Option<Catalog>> {
@@ -205,6 +265,20 @@ mod tests {
         let text = "stonelog backup, version 2\nmade 1700000000000\npinned 3\n\
                     store 0000000000000001 4000 - 2\nstore 0000000000000003 1500 ffffffff 4\n";
         assert!(bytes.starts_with(text.as_bytes()));
+    }
+
+    #[test]
+    fn a_forced_run_and_outside_consumers_need_version_3() {
+        let position = format!("{}{:016x}0500000000000000", "07".repeat(16), 9u64.swap_bytes());
+        let outside = vec![consumer("610a62", &position, true).unwrap(), consumer("63", "-", false).unwrap()];
+        assert_eq!((outside[0].name.as_str(), outside[0].position.unwrap().offset), ("a\nb", 5));
+        let catalog = Catalog { since: 4, outside, ..catalog() };
+        let bytes = catalog.encode(Path::new("")).unwrap();
+        let text = format!(
+            "{TITLE}3\nmade 1700000000000\nsince 4\nconsumer 610a62 {position} 1\nconsumer 63 - 0\npinned 3\n"
+        );
+        assert!(bytes.starts_with(text.as_bytes()));
+        assert_eq!(decode(&bytes).unwrap(), Some(catalog));
     }
 
     #[test]
@@ -222,8 +296,8 @@ mod tests {
                 Err(error) => assert!(matches!(error, Error::Damaged(_)), "byte {position}: {error}"),
             }
         }
-        let newer = with_end(format!("{TITLE}3\n"));
-        assert!(matches!(decode(&newer), Err(Error::UnsupportedVersion { version: 3, .. })));
+        let newer = with_end(format!("{TITLE}4\n"));
+        assert!(matches!(decode(&newer), Err(Error::UnsupportedVersion { version: 4, .. })));
     }
 
     #[test]

@@ -37,6 +37,8 @@ pub struct ConsumerInfo {
     /// Whether the consumer has a file of its own. See
     /// [`Log::outside_consumer`](crate::Log::outside_consumer).
     pub is_outside: bool,
+    /// Set for the hold of a backup: the most bytes that it keeps.
+    pub(crate) most_bytes: Option<u64>,
 }
 
 /// Returns the key of a consumer's position.
@@ -71,6 +73,7 @@ pub(crate) fn consumers(
             position: None,
             holds: false,
             is_outside: false,
+            most_bytes: None,
         });
         if key.starts_with(HOLD) {
             entry.holds = true;

@@ -113,28 +113,37 @@ pub(crate) fn read_from(disk: &dyn Disk, directory: &Path, name: &str) -> Result
     interpret(directory, &bytes)
 }
 
-/// Whether the MANIFEST is unchanged since the caller last read it. `uuid`, `generation` and
-/// `length` must come from the caller's last `Reading`. The check is cheap: it reads only two small
+/// Returns the last bytes of the edits, if the MANIFEST is unchanged since the caller last read it.
+/// `uuid`, `generation` and `length` must come from that `Reading`. The check reads only two small
 /// parts of the file.
+///
+/// A restore can put another MANIFEST with the same generation in place. Only the returned bytes tell
+/// the two apart.
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.
-pub(crate) fn is_unchanged(
+pub(crate) fn ending_if_unchanged(
     disk: &dyn Disk,
     directory: &Path,
     (uuid, generation): ([u8; 16], u64),
     length: u64,
-) -> Result<bool> {
+) -> Result<Option<Ending>> {
     let path = directory.join(FILE_NAME);
     let looked = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)).and_then(|file| {
-        let (mut head, mut next) = ([0; HEAD_BYTES], [0; frame::HEADER_LENGTH]);
+        let (mut head, mut around) = ([0; HEAD_BYTES], [0; ENDING_BYTES + frame::HEADER_LENGTH]);
         disk::read_up_to(file.as_ref(), &mut head, 0)?;
-        disk::read_up_to(file.as_ref(), &mut next, length)?;
-        Ok(Head::parse(&head).is_some_and(|head| (head.uuid, head.generation) == (uuid, generation))
-            && next == [0; 16])
+        disk::read_up_to(file.as_ref(), &mut around, length.saturating_sub(ENDING_BYTES as u64))?;
+        let is_same =
+            Head::parse(&head).is_some_and(|head| (head.uuid, head.generation) == (uuid, generation));
+        let ending = around.split_first_chunk().filter(|(_, next)| is_same && **next == [0; 16]);
+        Ok(ending.map(|(ending, _)| *ending))
     });
     looked.map_err(|error| Error::io("reading", &path, None, error))
 }
+
+const ENDING_BYTES: usize = 128;
+/// See [`ending_if_unchanged`].
+pub(crate) type Ending = [u8; ENDING_BYTES];
 
 /// The intact parts of a damaged MANIFEST.
 #[derive(Debug, Clone, Default)]

@@ -78,6 +78,11 @@ impl History {
         &self.later
     }
 
+    /// Whether a restore began an epoch that `earlier` lacks.
+    pub(crate) fn is_restored_since(&self, earlier: &History) -> bool {
+        self.later.iter().any(|epoch| epoch.is_restored() && earlier.holds_to(epoch.id).is_none())
+    }
+
     /// Returns `true` if the history contains the epoch `id`. If the history has reached its size
     /// limit, old epochs may have been dropped. Any `id` may then be a dropped epoch, so the result
     /// is always `true`.

@@ -19,7 +19,7 @@ pub mod state;
 
 pub use consumers::{ConsumerInfo, consumers_in};
 pub use edit::{Born, Close, Edit, Seal};
+pub(crate) use file::{Ending, MAX_FILE_BYTES, ending_if_unchanged, read_from, remains_of, uuid_of};
 pub use file::{FILE_NAME, NEXT_NAME, Reading, Remains, Tail, read, remains};
-pub(crate) use file::{MAX_FILE_BYTES, is_unchanged, read_from, remains_of, uuid_of};
 pub use history::{Epoch, History};
 pub use state::{OffsetRanges, SegmentState, State};

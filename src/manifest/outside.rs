@@ -33,12 +33,17 @@ struct Slot {
 
 impl Slot {
     fn encode(&self) -> Vec<u8> {
-        let ConsumerInfo { name, position, holds, .. } = &self.consumer;
+        let ConsumerInfo { name, position, holds, most_bytes, .. } = &self.consumer;
         let flags = position.map_or(0, |_| HAS_POSITION) | if *holds { HOLDS } else { 0 };
         let position = position.map_or([0; 32], |position| position.to_bytes());
         let sizes = [flags, u8::try_from(name.len()).unwrap_or(0)];
         let mut bytes = [&MAGIC[..], &self.number.to_le_bytes(), &position, &sizes, name.as_bytes()].concat();
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        // The limit follows the checksum, so that releases without limits still read the slot.
+        if let Some(most_bytes) = most_bytes {
+            let checksum = crc32fast::hash(&[&most_bytes.to_le_bytes()[..], &bytes].concat());
+            bytes.extend(most_bytes.to_le_bytes().into_iter().chain(checksum.to_le_bytes()));
+        }
         bytes
     }
 
@@ -53,9 +58,15 @@ impl Slot {
             position: Position::from_bytes(position).ok().filter(|_| flags & HAS_POSITION != 0),
             holds: flags & HOLDS != 0,
             is_outside: true,
+            most_bytes: None,
         };
-        Some(Slot { number: u64::from_le_bytes(*number), consumer })
-            .filter(|it| bytes.starts_with(&it.encode()))
+        let limit = rest.get(usize::from(length) + 4..).and_then(|rest| rest.first_chunk());
+        let slot = |most_bytes| Slot {
+            number: u64::from_le_bytes(*number),
+            consumer: ConsumerInfo { most_bytes, ..consumer.clone() },
+        };
+        let limits = [limit.map(|limit| u64::from_le_bytes(*limit)), None];
+        limits.into_iter().map(slot).find(|it| bytes.starts_with(&it.encode()))
     }
 }
 
@@ -67,6 +78,14 @@ fn file_name(name: &str) -> String {
 
 fn is_file_name(name: &str) -> bool {
     super::catalog::number_in(name).is_some()
+}
+
+/// Whether another attempt to read a consumer's file would fail too.
+fn is_lasting(error: &Error) -> bool {
+    match error {
+        Error::Io { source, .. } => source.kind() == ErrorKind::PermissionDenied || !disk::is_refusal(source),
+        error => matches!(error, Error::Damaged(_)),
+    }
 }
 
 /// The folder `consumers/` of one log.
@@ -105,12 +124,57 @@ impl<'a> Outside<'a> {
     pub fn all(&self) -> Result<Vec<ConsumerInfo>> {
         let read = |name: String| match self.read(&self.folder.join(&name)) {
             Ok(slot) => slot.map(|slot| slot.consumer),
-            Err(_) => Some(ConsumerInfo { name, position: None, holds: true, is_outside: true }),
+            Err(_) => {
+                Some(ConsumerInfo { name, position: None, holds: true, is_outside: true, most_bytes: None })
+            }
         };
         let mut all: Vec<_> =
             self.files()?.into_iter().filter(|name| is_file_name(name)).filter_map(read).collect();
         all.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(all)
+    }
+
+    /// Returns the consumers that belong into a backup. The holds of backups do not.
+    pub(crate) fn to_back_up(&self) -> Result<Vec<ConsumerInfo>> {
+        let skipped = |error: Error| {
+            // The records matter more, and a consumer without a position skips nothing.
+            is_lasting(&error).then(|| tracing::warn!(%error, "a consumer is not backed up")).ok_or(error)
+        };
+        let mut all = Vec::new();
+        for name in self
+            .files()
+            .or_else(|error| skipped(error).map(|()| Vec::new()))?
+            .iter()
+            .filter(|name| is_file_name(name))
+        {
+            match self.read(&self.folder.join(name)) {
+                Ok(slot) => all.extend(slot.map(|slot| slot.consumer).filter(|it| it.most_bytes.is_none())),
+                Err(error) => skipped(error)?,
+            }
+        }
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(all)
+    }
+
+    /// Stores a consumer, unless its file already says the same. Replaces a damaged file.
+    pub(crate) fn set(&self, consumer: &ConsumerInfo) -> Result<()> {
+        match self.get(&consumer.name) {
+            Ok(old) if old.as_ref() == Some(consumer) => return Ok(()),
+            Err(Error::Damaged(_)) => self.remove(&consumer.name)?,
+            old => _ = old?,
+        }
+        let replace = |old: &mut ConsumerInfo| {
+            old.clone_from(consumer);
+            Ok(())
+        };
+        self.change(&consumer.name, replace).map(drop)
+    }
+
+    /// Stores the consumers `new`, and removes the rest of `old`.
+    pub(crate) fn replace(&self, old: &[ConsumerInfo], new: &[ConsumerInfo]) -> Result<()> {
+        let mut gone = old.iter().filter(|old| new.iter().all(|new| new.name != old.name));
+        gone.try_for_each(|consumer| self.remove(&consumer.name))?;
+        new.iter().try_for_each(|consumer| self.set(consumer))
     }
 
     fn read(&self, path: &Path) -> Result<Option<Slot>> {
@@ -149,7 +213,13 @@ impl<'a> Outside<'a> {
         change: impl FnOnce(&mut ConsumerInfo) -> Result<()>,
     ) -> Result<ConsumerInfo> {
         let (old, path) = (self.slot(name)?, self.folder.join(file_name(name)));
-        let new = ConsumerInfo { name: name.to_string(), position: None, holds: false, is_outside: true };
+        let new = ConsumerInfo {
+            name: name.to_string(),
+            position: None,
+            holds: false,
+            is_outside: true,
+            most_bytes: None,
+        };
         let before = old.as_ref().map_or(new, |old| old.consumer.clone());
         let number = old.as_ref().map_or(0, |old| old.number.wrapping_add(1));
         let mut slot = Slot { number, consumer: before.clone() };

@@ -314,8 +314,8 @@ impl Vault for Bucket {
         let names: BTreeSet<String> =
             needed.pieces.iter().map(|(id, piece)| object_name(*id, piece)).collect();
         // A piece with a number above the claim belongs to a run that started later.
-        let is_old =
-            |number: u64| number <= self.round.number && needed.unknown_to.is_none_or(|last| number > last);
+        let last = needed.unclaimed_above.unwrap_or(self.round.number);
+        let is_old = |number: u64| number <= last && needed.unknown_to.is_none_or(|last| number > last);
         let mut objects = self.storage.list(STORES, None)?;
         objects.retain(|name, _| number_of_object(name).is_some_and(is_old) && !names.contains(name));
         self.storage.delete(STORES, &objects.keys().cloned().collect::<Vec<String>>())?;

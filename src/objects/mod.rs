@@ -164,6 +164,10 @@ impl Location for Prefix {
         local::directory_of(store.as_ref(), prefix).unwrap_or_else(|| prefix.as_ref().into())
     }
 
+    fn address(&self) -> String {
+        format!("{}/{}", self.objects.store, self.objects.prefix)
+    }
+
     fn open(&self, options: &Options, access: Access) -> Result<Box<dyn Vault>> {
         Ok(Box::new(bucket::Bucket::open(self.storage(options)?, self.objects.part_bytes, access)?))
     }

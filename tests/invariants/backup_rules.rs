@@ -262,23 +262,6 @@ fn records_that_a_repair_gave_up_stay_in_the_backup() {
 }
 
 #[test]
-fn retention_during_a_run_moves_the_front_and_is_reported() {
-    let (disk, _, backups, log) = begin();
-    append(&log, 2000);
-    let (racing, steps) = (log.clone(), std::sync::atomic::AtomicU64::new(0));
-    // In 20 steps, the log deletes the store that the run needs next.
-    let backups = backups.on_progress(move |_, _| {
-        let step = steps.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        racing.truncate_front(step.min(20) * 60).unwrap();
-        append(&racing, 1);
-    });
-    let made = backups.save(&log).unwrap();
-    assert!(made.offsets.start > 0 && made.offsets.start <= 1200 && made.offsets.end >= 2000, "{made:?}");
-    assert_eq!(made.missed, 0..made.offsets.start);
-    holds(&disk, &backups, RestorePoint::newest(), made.offsets);
-}
-
-#[test]
 fn one_damaged_catalog_blocks_nothing() {
     for damaged in 0..3 {
         let (disk, shelf, backups, log) = begin();
@@ -317,11 +300,11 @@ fn an_earlier_point_gets_the_values_of_its_time() {
     let newest = RestorePoint::newest();
     for (point, offsets, total) in [
         (newest, 300..400, 4),
-        (newest.offset(399), 300..399, 3),
+        (newest.offset(399), 200..399, 3),
         (newest.offset(300), 200..300, 3),
-        (newest.time(times[2]), 200..250, 2),
-        (RestorePoint::backup(2).offset(150), 100..150, 1),
-        (RestorePoint::backup(3).time(times[2]), 200..250, 2),
+        (newest.time(times[2]), 100..250, 2),
+        (RestorePoint::backup(2).offset(150), 0..150, 1),
+        (RestorePoint::backup(3).time(times[2]), 100..250, 2),
         // No backup is that old, so the nearest one counts.
         (newest.time(times[0]), 0..50, 1),
     ] {

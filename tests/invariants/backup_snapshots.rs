@@ -22,7 +22,7 @@ fn copies(disk: &SimDisk, shelf: &Shelf, offset: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_restore_takes_the_newest_snapshot_at_or_below_its_end() {
+fn a_restore_takes_the_snapshots_of_the_backup_that_gives_its_values() {
     let (disk, shelf) = (SimDisk::new(1), Shelf::new());
     let (backups, log) = (shelf.backups(&disk), open(&disk));
     for offset in [15, 35, 55, 75] {
@@ -32,7 +32,7 @@ fn a_restore_takes_the_newest_snapshot_at_or_below_its_end() {
     }
     assert_eq!(backups.save(&log).unwrap().copied_bytes, 0);
     for (end, snapshot) in
-        [(80, Some(75)), (75, Some(75)), (74, Some(55)), (40, Some(35)), (30, Some(15)), (14, None)]
+        [(80, Some(75)), (75, Some(55)), (74, Some(55)), (40, Some(35)), (30, Some(15)), (14, None)]
     {
         let log = restored(&disk, &backups, RestorePoint::newest().offset(end));
         assert_eq!(load(&log).unwrap(), (snapshot, snapshot.unwrap_or(0)..end));

@@ -2,6 +2,8 @@
 //! tests promise G1, and so on. The first comment of the module contains the promise.
 
 mod advice;
+mod backup_moments;
+mod backup_program;
 mod backup_rules;
 mod backup_snapshots;
 mod backup_stories;

@@ -45,6 +45,11 @@ impl Shelf {
         bytes.map_or_else(|| disk.remove_file(name), |bytes| disk.write_file(name, bytes)).unwrap();
     }
 
+    /// A full storage refuses new bytes, even after a deletion.
+    pub fn set_full(&self, disk: &SimDisk, is_full: bool) {
+        disk.set_capacity(is_full.then_some(0));
+    }
+
     /// Makes the step with this number fail. 0 ends the faults.
     pub fn interrupt(&self, disk: &SimDisk, step: u64) {
         disk.crash_at_mutation(step);

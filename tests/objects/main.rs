@@ -26,6 +26,10 @@ use testkit::common;
 
 use testkit::common::{append, check, open, options};
 
+#[path = "../invariants/backup_moments.rs"]
+mod backup_moments;
+#[path = "../invariants/backup_program.rs"]
+mod backup_program;
 #[path = "../invariants/backup_rules.rs"]
 mod backup_rules;
 #[path = "../invariants/backup_snapshots.rs"]
@@ -47,6 +51,8 @@ struct Faults {
     /// If this flag is set, the object storage executes the failing request, and only the answer is
     /// lost.
     is_done: AtomicBool,
+    /// Whether the storage refuses all uploads.
+    is_full: AtomicBool,
 }
 
 impl Faults {
@@ -97,6 +103,11 @@ impl ObjectStore for Faulty {
         'b: 'c,
         Self: 'c,
     {
+        if self.faults.is_full.load(Ordering::Relaxed) {
+            return Box::pin(async {
+                Err(object_store::Error::Generic { store: "faulty", source: "over quota".into() })
+            });
+        }
         Box::pin(self.faults.request(self.inner.put_opts(to, bytes, options)))
     }
 
@@ -243,7 +254,7 @@ fn only_new_files_are_uploaded() {
     assert!(matches!(backups.restore("/new", None), Err(Error::BackupRefused { .. })));
     // A truncation has removed some records at the front of the log. An older backup still contains
     // these records.
-    for (end, offsets) in [(100, 30..100), (31, 30..31), (30, 0..30), (29, 0..29), (0, 0..0)] {
+    for (end, offsets) in [(100, 30..100), (31, 0..31), (30, 0..30), (29, 0..29), (0, 0..0)] {
         let directory = format!("/until/{end}");
         assert_eq!(backups.restore(&directory, Some(end)).unwrap().offsets, offsets);
         assert_eq!(restored(&disk, &directory), offsets);

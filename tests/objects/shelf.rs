@@ -47,6 +47,10 @@ impl Shelf {
         }
     }
 
+    pub fn set_full(&self, _: &SimDisk, is_full: bool) {
+        self.1.is_full.store(is_full, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// A run sends fewer requests than it makes writes on a disk. Every second fault loses only the
     /// answer.
     pub fn interrupt(&self, _: &SimDisk, step: u64) {

@@ -4,6 +4,7 @@
 //! operator names its number.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -21,6 +22,8 @@ const HISTORY_EXAMPLES: &str = "\
 Examples:
   log-repair history /mnt/backup/orders
   log-repair restore /mnt/backup/orders /var/lib/orders --backup 17
+
+The last column lists the offsets to which `restore --offset` gives the program's state.
 
 This command reads only the catalogs. To read all records, use `log-repair verify`.";
 
@@ -119,19 +122,37 @@ pub(crate) fn prune(arguments: &PruneArguments, output: &mut Output) -> Result<E
 }
 
 fn table(backups: &[BackupInfo], output: &mut Output) -> io::Result<()> {
+    let held = |it: &BackupInfo| format!("{}..{}", it.offsets.start, it.offsets.end);
+    let width = backups.iter().map(|backup| held(backup).len()).fold("offsets".len(), usize::max);
     if !backups.is_empty() {
-        output.line(format_args!("{:>8}  {:24}  offsets", "number", "made"))?;
+        output.line(format_args!("{:>8}  {:24}  {:width$}  restores to", "number", "made", "offsets"))?;
     }
     backups.iter().try_for_each(|backup| {
-        let BackupInfo { number, offsets, made_millis, .. } = backup;
+        let BackupInfo { number, made_millis, .. } = backup;
         let made = if *made_millis == 0 { "unknown".to_string() } else { output::time(*made_millis) };
         let holds = match backup.damage {
             Some(_) => "unknown: the catalog is damaged".to_string(),
-            None => format!("{}..{}", offsets.start, offsets.end),
+            None => format!("{:width$}  {}", held(backup), restorable(backup)),
         };
         let pinned = if backup.is_pinned { "  pinned" } else { "" };
         output.line(format_args!("{number:>8}  {made:24}  {holds}{pinned}"))
     })
+}
+
+/// The values of `restore --offset` that work with this backup.
+fn restorable(backup: &BackupInfo) -> String {
+    let text = |ends: &RangeInclusive<u64>| match (ends.start(), ends.end()) {
+        (first, last) if first == last => first.to_string(),
+        (first, last) => format!("{first} to {last}"),
+    };
+    let all: Vec<String> = backup.restorable.iter().map(text).collect();
+    if all.is_empty() { "none: no snapshot".to_string() } else { all.join(", ") }
+}
+
+#[derive(Serialize)]
+struct Ends {
+    first: u64,
+    last: u64,
 }
 
 #[derive(Serialize)]
@@ -146,6 +167,7 @@ struct Document {
 struct Row {
     number: u64,
     offsets: Option<Span>,
+    restorable: Vec<Ends>,
     made_millis: Option<u64>,
     age_seconds: Option<u64>,
     pinned: bool,
@@ -160,6 +182,11 @@ impl Document {
             Row {
                 number: backup.number,
                 offsets: backup.damage.is_none().then(|| span(&backup.offsets)),
+                restorable: backup
+                    .restorable
+                    .iter()
+                    .map(|it| Ends { first: *it.start(), last: *it.end() })
+                    .collect(),
                 made_millis,
                 age_seconds: made_millis.map(|millis| now.saturating_sub(millis) / 1000),
                 pinned: backup.is_pinned,

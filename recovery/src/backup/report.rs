@@ -19,6 +19,23 @@ pub(super) struct Consumer {
     pub(super) name: String,
     /// The offset of its next record.
     pub(super) offset: u64,
+    pub(super) outside: bool,
+    /// The error that `Log::resume` returns for its position. The original log returned it too.
+    pub(super) resume_error: Option<&'static str>,
+}
+
+impl Consumer {
+    fn text(&self) -> String {
+        let Consumer { name, offset, .. } = self;
+        let kind = if self.outside { "outside consumer" } else { "consumer" };
+        match self.resume_error {
+            None => format!("{kind} {name:?} continues at offset {offset}"),
+            Some(error) => format!(
+                "{kind} {name:?} gets {error} from resume, because the log had removed its records. Its next \
+                 record has offset {offset}"
+            ),
+        }
+    }
 }
 
 /// The result of a `backup` or a `restore`.
@@ -28,6 +45,8 @@ pub(super) struct Done<'a> {
     pub(super) to: &'a Path,
     pub(super) made: Backup,
     pub(super) consumers: Vec<Consumer>,
+    /// Whether to warn about a missing snapshot. Shipping does that only once.
+    pub(super) tells_snapshot: bool,
 }
 
 pub(super) fn span(offsets: &Range<u64>) -> Span {
@@ -47,11 +66,24 @@ impl Done<'_> {
     }
 
     pub(super) fn warn(&self, output: &mut Output) {
-        let Backup { missed, skipped, .. } = &self.made;
+        let Backup { missed, skipped, offsets, .. } = &self.made;
         if !missed.is_empty() {
+            let advice = match self.verb {
+                "backup" => "Back up more often, add --hold, or keep records longer",
+                _ => "The restored log ends before them",
+            };
+            let records = output::records(missed);
+            output.complain(&format!("the log deleted {records} before a backup copied them. {advice}"));
+        }
+        if self.made.lacks_snapshot && self.tells_snapshot {
+            let (copy, advice) = match self.verb {
+                "backup" => ("backup", "Let the program save a snapshot"),
+                _ => ("restored log", "To find a point with a snapshot, run `log-repair history`"),
+            };
             output.complain(&format!(
-                "the log deleted {} before a backup copied them. Back up more often, or keep records longer",
-                output::records(missed)
+                "the {copy} begins at offset {}, and has no snapshot of the earlier records. A program cannot load \
+                 its state from it. {advice}",
+                offsets.start
             ));
         }
         for number in skipped {
@@ -96,8 +128,7 @@ impl Done<'_> {
             "values",
             &format!("from backup {}, which ends at offset {}", values.number, values.offsets.end),
         )?;
-        let continues = |it: &Consumer| format!("consumer {:?} continues at offset {}", it.name, it.offset);
-        self.consumers.iter().try_for_each(|consumer| line("", &continues(consumer)))
+        self.consumers.iter().try_for_each(|consumer| line("", &consumer.text()))
     }
 
     pub(super) fn document(&self) -> Document {
@@ -120,6 +151,8 @@ impl Done<'_> {
             preserved: made.preserved.iter().map(span).collect(),
             skipped: made.skipped.clone(),
             values_from: values.map(|values| Values { number: values.number, end: values.offsets.end }),
+            newer_values: made.has_newer_values,
+            lacks_snapshot: made.lacks_snapshot,
             consumers: self.consumers.clone(),
         }
     }
@@ -143,6 +176,8 @@ pub(super) struct Document {
     preserved: Vec<Span>,
     skipped: Vec<u64>,
     values_from: Option<Values>,
+    newer_values: bool,
+    lacks_snapshot: bool,
     consumers: Vec<Consumer>,
 }
 

@@ -4,17 +4,19 @@
 //! where the named values come from, and where each consumer continues.
 
 use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
 
-use stonelog::RestorePoint;
 use stonelog::disk::OsDisk;
-use stonelog::internals::manifest::{self, Reading, State};
+use stonelog::internals::manifest::outside::Outside;
+use stonelog::internals::manifest::{self, Reading, State, snapshots};
 use stonelog::internals::names;
+use stonelog::{ConsumerInfo, RestorePoint};
 
 use super::report::{Consumer, Done};
 use super::{failed, with_bar};
 use crate::address::is_address;
 use crate::exit::{Exit, Failure};
-use crate::output::Output;
+use crate::output::{self, Output};
 use crate::time;
 
 const EXAMPLES: &str = "\
@@ -24,8 +26,8 @@ Examples:
   log-repair restore /mnt/backup/orders /var/lib/orders --time '2h ago'
   log-repair restore s3://bucket/orders /var/lib/orders --backup 17
 
-With --offset 5000, the log ends with record 4999. Named values and consumers come from the newest backup at or \
-before that point.
+With --offset 5000, the log ends with record 4999. The first offset, the named values, the consumers and the \
+snapshots come from the newest backup at or before that point. `log-repair history` lists the offsets that work.
 
 The backup is not changed. DIR must be new or empty. Before you restore, stop the program and move the old log away.";
 
@@ -52,6 +54,9 @@ pub(crate) struct Arguments {
     /// ago'.
     #[arg(long, value_name = "TIME", value_parser = time::parse, conflicts_with = "offset")]
     time: Option<time::Moment>,
+    /// Restores the records that exist, even if the backups lack the program's state at that point.
+    #[arg(long)]
+    records_only: bool,
     /// Goes on after damage in the backup, and restores all intact records.
     #[arg(long)]
     force: bool,
@@ -68,35 +73,51 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     }
     let point = arguments.backup.map_or(RestorePoint::newest(), RestorePoint::backup);
     let point = arguments.offset.map_or(point, |end| point.offset(end));
-    let point = arguments.time.as_ref().map_or(point, |time| point.time(time.take("--time", output)));
+    let time = arguments.time.as_ref().map(|time| time.take("--time", output));
+    let point = time.map_or(point, |time| point.time(time));
+    let point = if arguments.records_only { point.records_only() } else { point };
     let (backups, progress) = with_bar(from, output)?;
     let made =
         backups.force(arguments.force).restore(to, point).map_err(|error| failed("restore", from, error))?;
     progress.end();
-    let exit = Exit::of(!made.skipped.is_empty());
+    let exit = Exit::of(!made.skipped.is_empty() || made.lacks_snapshot && !arguments.records_only);
     let Reading::Whole { state, .. } = manifest::read(&OsDisk, to)? else {
         return Err(Failure::Damaged(format!(
             "the MANIFEST in {} changed after the restore",
             names::shell(to)
         )));
     };
-    let (end, values_end) = (made.offsets.end, made.values_from.as_ref().map_or(0, |it| it.offsets.end));
-    Done { verb: "restore", from, to, made, consumers: consumers(&state, end) }
-        .report(arguments.json, output)?;
-    if values_end > end && !state.meta.is_empty() {
+    let mut all = manifest::consumers_in(&state.meta);
+    all.extend(Outside::of(&OsDisk, to).all()?);
+    let has_values = !all.is_empty() || state.meta.iter().any(|(key, value)| !snapshots::is_list(key, value));
+    let consumers = all.into_iter().map(|it| consumer(&state, it)).collect();
+    let done = Done { verb: "restore", from, to, made, consumers, tells_snapshot: true };
+    done.report(arguments.json, output)?;
+    let Some(values) = &done.made.values_from else { return Ok(exit) };
+    let (number, made) = (values.number, output::time(values.made_millis));
+    let millis = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map(|time| time.as_millis());
+    if done.made.has_newer_values && has_values {
         output.complain(&format!(
-            "no backup ends at or before offset {end}. The named values are from offset {values_end}, and may \
-             describe records that were not restored"
+            "the named values and the consumers are newer than the restored point. They are from backup {number}, \
+             which ends at offset {}. They may describe records that were not restored",
+            values.offsets.end
+        ));
+    } else if values.replaced_millis.is_none() && millis > Some(values.made_millis.into()) {
+        output.remark(&format!(
+            "backup {number} is from {made}. Records from after that time are not restored"
         ));
     }
     Ok(exit)
 }
 
-/// Returns where the consumers of the restored log continue. `end` is the log's end.
-fn consumers(state: &State, end: u64) -> Vec<Consumer> {
-    let consumer = |it: stonelog::ConsumerInfo| {
-        let offset = state.history.unseen_from(&state.uuid, it.position, state.front).min(end);
-        Consumer { name: it.name, offset }
-    };
-    manifest::consumers_in(&state.meta).into_iter().map(consumer).collect()
+/// Says what `Log::resume` does with the position of a consumer of the restored log.
+fn consumer(state: &State, consumer: ConsumerInfo) -> Consumer {
+    let ConsumerInfo { name, position, is_outside, .. } = consumer;
+    let resume_error =
+        position.and_then(|position| match state.history.check(&state.uuid, position, state.front) {
+            Err(_) => Some("PositionMismatch"),
+            Ok(()) => Some("OutOfRange").filter(|_| position.offset() < state.front),
+        });
+    let offset = state.history.unseen_from(&state.uuid, position, state.front);
+    Consumer { name, offset, outside: is_outside, resume_error }
 }

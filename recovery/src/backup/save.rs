@@ -13,6 +13,7 @@ use stonelog::{Backup, Backups, Log, Verdict};
 use super::report::Done;
 use super::{open_source, with_bar};
 use crate::arguments::Directory;
+use crate::cancel::Delay;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::progress::Progress;
@@ -44,8 +45,13 @@ pub(crate) struct Arguments {
     #[arg(value_name = "TO")]
     to: PathBuf,
     /// Keeps running, and sends the new records every second. Goes on after an outage of TO.
+    /// After Ctrl-C or SIGTERM, sends the last records and stops.
     #[arg(long)]
     follow: bool,
+    /// Makes the log keep up to SIZE of records that TO lacks, such as 1GiB. This needs write access
+    /// to DIR. The hold stays until you remove it with `log-repair forget`.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    hold: Option<u64>,
     /// How long an earlier backup stays after it was replaced, such as 30d or forever. The default
     /// is 7d for a directory, and forever for object storage.
     #[arg(long, value_name = "AGE", value_parser = time::parse_age)]
@@ -63,11 +69,30 @@ pub(crate) struct Arguments {
     json: bool,
 }
 
+/// Parses a number of bytes, such as `4096`, `500MB` or `1GiB`.
+fn parse_size(text: &str) -> Result<u64, String> {
+    let (digits, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let unit = unit.trim().to_ascii_lowercase();
+    let (prefix, base) = unit
+        .strip_suffix('b')
+        .filter(|it| !it.ends_with('i'))
+        .map_or((unit.as_str(), 1024u64), |it| (it, 1000));
+    let power = match prefix.strip_suffix("ib").filter(|it| !it.is_empty()).unwrap_or(prefix) {
+        "" => Some(0),
+        prefix => ["k", "m", "g", "t"].into_iter().zip(1..).find(|(it, _)| *it == prefix).map(|it| it.1),
+    };
+    let bytes = digits.parse::<u64>().ok().zip(power).and_then(|(it, power)| it.checked_mul(base.pow(power)));
+    bytes.ok_or_else(|| "expected a whole number of bytes, such as 4096, 500MB or 1GiB".to_string())
+}
+
 pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
     let (backups, progress) = with_bar(&arguments.to, output)?;
     let mut backups = backups.force(arguments.force).hard_links(arguments.link);
     if let Some(keep) = arguments.keep {
         backups = backups.keep(keep);
+    }
+    if let Some(bytes) = arguments.hold {
+        backups = backups.hold(bytes);
     }
     let log = open_source(&arguments.directory.path)?;
     // A run reads only what the backup lacks, so it may not meet the damage that opening has found.
@@ -86,7 +111,8 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
 }
 
 fn done(arguments: &Arguments, made: Backup) -> Done<'_> {
-    Done { verb: "backup", from: &arguments.directory.path, to: &arguments.to, made, consumers: Vec::new() }
+    let (from, to) = (&arguments.directory.path, &arguments.to);
+    Done { verb: "backup", from, to, made, consumers: Vec::new(), tells_snapshot: true }
 }
 
 fn follow(
@@ -96,7 +122,7 @@ fn follow(
     progress: &Progress,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let (mut newest, mut trouble) = (None, None);
+    let (mut newest, mut trouble, mut lacked_snapshot) = (None, None, false);
     let mut on_round = |round: stonelog::Result<Backup>| {
         progress.end();
         let made = match round {
@@ -114,19 +140,42 @@ fn follow(
             output.remark(&format!("the backup is up to date again, at offset {}", made.offsets.end));
         }
         let before = newest.replace(made.number);
-        let done = done(arguments, made);
+        let tells_snapshot = !std::mem::replace(&mut lacked_snapshot, made.lacks_snapshot);
+        let done = Done { tells_snapshot, ..done(arguments, made) };
         match before {
             Some(before) if before == done.made.number => {}
-            _ if arguments.json => output.json_line(&done.document())?,
+            _ if arguments.json => {
+                output.json_line(&done.document())?;
+                done.warn(output);
+            }
             None => done.report(false, output)?,
             Some(_) => done.warn(output),
         }
         Ok(output.flush()?)
     };
-    let mut outcome = Ok(());
+    let (mut outcome, mut is_last, delay) = (Ok(()), false, Delay::begin());
     backups.follow(log, ROUND, |round| {
-        outcome = on_round(round);
-        if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        outcome = match round {
+            Err(error) if is_last => Err(error.into()),
+            round => on_round(round),
+        };
+        // The signal may have come after this round's capture, so one more round follows.
+        let goes_on = outcome.is_ok() && !std::mem::replace(&mut is_last, delay.is_cancelled());
+        if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    outcome.map(|()| Exit::Clean)
+    outcome.map(|()| Exit::Cancelled)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_size;
+
+    #[test]
+    fn sizes_have_binary_or_decimal_units() {
+        let sizes = ["4096", "7B", "500MB", "1GiB", "2 g", "1kb"].map(|text| parse_size(text).ok());
+        assert_eq!(sizes, [4096, 7, 500_000_000, 1 << 30, 2 << 30, 1000].map(Some));
+        for text in ["", "GiB", "1.5G", "-1", "1ib", "1x", "99999999999TiB", "1é"] {
+            assert!(parse_size(text).is_err(), "{text}");
+        }
+    }
 }

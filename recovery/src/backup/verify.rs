@@ -20,7 +20,7 @@ Examples:
 
 The exit code is 0 if every backup can be restored, 1 if all damage was healed, and 4 if damage remains.";
 
-/// Reads every record of every backup, to prove that they can be restored.
+/// Reads every record and snapshot of every backup, to prove that they can be restored.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
@@ -68,7 +68,8 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         all.iter()
             .try_for_each(|damage| output.field(style, label, &output::visible(&damage.to_string())))?;
     }
-    if exit == Exit::Damage {
+    // A missing snapshot is no damage of a file, and its text has its own advice.
+    if damage.iter().any(|damage| damage.file != damage.directory) {
         let next = match log {
             None => format!(
                 "to heal it from the log, run: log-repair verify {} --heal-from DIR",

@@ -16,6 +16,7 @@ mod map;
 mod object_storage;
 mod outside;
 mod repair;
+mod restored_state;
 mod root;
 mod salvage;
 mod saved_state;

@@ -22,9 +22,10 @@ use crate::disk::DiskFile;
 use crate::error::{Damage, Result};
 use crate::format::names;
 use crate::manifest::catalog::{self, Catalog, MOST_BYTES, Piece};
-use crate::manifest::{self, State};
+use crate::manifest::{self, ConsumerInfo, State};
 use crate::options::Options;
 use crate::recovery::Listing;
+use crate::support::mutant::{self, Mutant};
 
 /// The path of a backup directory.
 pub(super) struct DirectoryPath(pub(super) PathBuf);
@@ -64,6 +65,8 @@ struct Directory {
     adopted: Option<(u64, Catalog)>,
     /// The piece of each store at the top level.
     current: BTreeMap<u64, Piece>,
+    /// The outside consumers of the newest backup. Others at the top level read the backup itself.
+    outside: Vec<ConsumerInfo>,
     round: Round,
     /// Stores that wait under their temporary names, because `current` has their ids.
     replacing: Vec<u64>,
@@ -214,8 +217,16 @@ impl Vault for Directory {
         Ok(())
     }
 
-    fn discard(&mut self, number: u64, _: &Catalog, _: &Catalog) -> Result<()> {
-        self.remove_from_history(&[catalog::name(number)]).map(drop)
+    fn discard(&mut self, number: u64, catalog: &Catalog, newest: &Catalog) -> Result<()> {
+        self.remove_from_history(&[catalog::name(number)])?;
+        let kept = self.round.kept.filter(|_| !mutant::on(Mutant::BackupRoundKept)).unwrap_or(u64::MAX);
+        let is_unneeded = |(id, number): &(u64, u64)| {
+            *number > kept && newest.pieces(*id).iter().all(|piece| piece.number != *number)
+        };
+        let pieces = catalog.stores.iter().filter_map(|(id, pieces)| Some((*id, pieces.first()?.number)));
+        let names: Vec<String> =
+            pieces.filter(is_unneeded).map(|(id, number)| retired_name(id, number)).collect();
+        self.remove_from_history(&names).map(drop)
     }
 
     /// The directory's lock already keeps other runs out.

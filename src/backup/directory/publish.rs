@@ -18,6 +18,7 @@ use crate::error::{Error, Result};
 use crate::format::names;
 use crate::format::scan::Source;
 use crate::manifest::catalog::{self, Catalog};
+use crate::manifest::outside::Outside;
 use crate::manifest::{self, State};
 use crate::support::mutant::{self, Mutant};
 
@@ -79,6 +80,9 @@ impl Directory {
             self.write_catalog(self.round.number, catalog)?;
             self.write_manifest(&catalog.state)?;
         }
+        // After the MANIFEST, so that no consumer is ever ahead of the records.
+        Outside::of(self.folder.disk.as_ref(), &self.folder.directory)
+            .replace(&self.outside, &catalog.outside)?;
         // The backup is complete. If one of the following steps fails, the next run repeats it.
         if let Err(error) = self.clear_up(&catalog.state, &before) {
             tracing::warn!(%error, "old files could not be moved out of the backup yet");

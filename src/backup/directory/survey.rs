@@ -14,6 +14,7 @@ use crate::disk;
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest::catalog::{self, Catalog, Piece};
+use crate::manifest::outside::Outside;
 use crate::manifest::{self, Reading, State};
 use crate::options::{DamagePolicy, Options};
 use crate::recovery::refuse_unfinished;
@@ -83,7 +84,7 @@ impl Directory {
         let history: BTreeMap<String, u64> =
             entries.into_iter().map(|entry| (entry.name, entry.length)).collect();
         let numbers = history.keys().filter_map(|name| catalog::number_in(name)).collect();
-        let (placing, adopted, current, round, replacing, touched, indexed) = Default::default();
+        let (placing, adopted, current, outside, round, replacing, touched, indexed) = Default::default();
         Ok(Directory {
             placing,
             folder,
@@ -94,6 +95,7 @@ impl Directory {
             numbers,
             adopted,
             current,
+            outside,
             round,
             replacing,
             touched,
@@ -161,6 +163,7 @@ impl Directory {
             catalog.stores.iter().filter_map(|(id, pieces)| Some((*id, *pieces.first()?))).collect()
         };
         self.current = stored.as_ref().map(first_pieces).unwrap_or_default();
+        self.outside = stored.as_ref().map(|stored| stored.outside.clone()).unwrap_or_default();
         let is_newer = stored.as_ref().is_none_or(|stored| stored.generation <= self.generation);
         self.generation = self.generation.max(stored.as_ref().map_or(0, |stored| stored.generation));
         let Top::Whole(top) = &self.top else { return Ok(()) };
@@ -175,6 +178,11 @@ impl Directory {
                 log.core()?.capture()?.state
             }
         };
+        // A live log is its own source, so its files have the consumers.
+        let outside = match self.is_live() {
+            true => Outside::of(self.folder.disk.as_ref(), &self.folder.directory).to_back_up()?,
+            false => self.outside.clone(),
+        };
         let number = self.numbers.last().map_or(1, |last| last.saturating_add(1));
         let snapshots = manifest::snapshots::listed(&state).into_iter().map(|entry| (entry.id, 0));
         let snapshots = snapshots.filter(|(id, _)| self.listing.stores.contains_key(id));
@@ -187,6 +195,8 @@ impl Directory {
                 .chain(stored.as_ref().map(|it| it.made_millis))
                 .max()
                 .unwrap_or(0),
+            since: stored.as_ref().map_or(0, |stored| stored.since),
+            outside,
             pinned: stored.map(|stored| stored.pinned).unwrap_or_default(),
             stores: stores.collect(),
             generation: self.generation,

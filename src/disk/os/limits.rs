@@ -8,7 +8,7 @@ use crate::disk::fork::PerProcess;
 use crate::disk::{Pool, map_limit};
 
 /// The upper bound for the result of `default_limit`.
-const MOST_OPEN_FILES: u64 = 256;
+const MOST_OPEN_FILES: usize = 256;
 const NOT_SET: usize = usize::MAX;
 
 static LIMIT: AtomicUsize = AtomicUsize::new(NOT_SET);
@@ -23,15 +23,19 @@ pub(super) fn open_files() -> Arc<Pool> {
 }
 
 fn default_limit() -> usize {
-    #[cfg(unix)]
-    let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    #[cfg(not(unix))]
-    let allowed: Option<u64> = None;
-    let quarter = allowed.map_or(MOST_OPEN_FILES, |allowed| allowed / 4);
-    usize::try_from(quarter.min(MOST_OPEN_FILES)).unwrap_or(0)
+    (OsDisk::allowed_open_files() / 4).min(MOST_OPEN_FILES)
 }
 
 impl OsDisk {
+    /// The number of files that the system lets this process open, or 1,024 if it names no limit.
+    pub(crate) fn allowed_open_files() -> usize {
+        #[cfg(unix)]
+        let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        #[cfg(not(unix))]
+        let allowed: Option<u64> = None;
+        allowed.map_or(4 * MOST_OPEN_FILES, |allowed| usize::try_from(allowed).unwrap_or(usize::MAX))
+    }
+
     /// Sets the maximum number of open files for all logs of this process together. Above the
     /// limit, the logs close the least recently used files. The logs open these files again when
     /// they need them. The default is a quarter of `ulimit -n`, but at most 256.

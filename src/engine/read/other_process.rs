@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
-use crate::manifest::{self, Close, Reading, Seal, State};
+use crate::manifest::{self, Close, Ending, Reading, Seal, State};
 use crate::segment::other_process::{self, Growing};
 use crate::segment::store::Store;
 use crate::segment::{Place, SealedEnd, Segment};
@@ -24,6 +24,8 @@ pub(crate) struct Files {
     pub(crate) state: State,
     generation: u64,
     length: u64,
+    /// `None` if the MANIFEST changed again while it was read.
+    ending: Option<Ending>,
     /// The unsealed segments that have records, in order.
     growing: Vec<Growing>,
     /// The next segment, which has no records yet.
@@ -33,12 +35,7 @@ pub(crate) struct Files {
 impl Files {
     /// Returns `true` if the MANIFEST has not changed since this process read it.
     pub(crate) fn is_current(&self, place: &Place) -> Result<bool> {
-        manifest::is_unchanged(
-            place.disk.as_ref(),
-            &place.directory,
-            (place.uuid, self.generation),
-            self.length,
-        )
+        Ok(self.ending.is_some() && self.ending == ending(place, self.generation, self.length)?)
     }
 
     /// Reads the MANIFEST. Reuses the unsealed segments in `before`, so that their frames are not
@@ -53,13 +50,16 @@ impl Files {
         if state.uuid != place.uuid {
             return Err(Error::Replaced { directory: place.directory.clone() });
         }
+        let ending = ending(place, generation, length)?;
+        // After a restore into this directory, the same ids name other files.
+        let before = before.filter(|before| !state.history.is_restored_since(&before.state.history));
         let mut growing = before.map_or_else(Vec::new, |files| files.growing);
         // In a closed log, no segment grows.
         let grows = |id: u64| {
             state.closed.is_none() && state.segments.get(&id).is_some_and(|segment| segment.seal.is_none())
         };
         growing.retain(|growing| grows(growing.segment.id));
-        Ok(Files { state, generation, length, growing, spare: None })
+        Ok(Files { state, generation, length, ending, growing, spare: None })
     }
 
     /// Reads new frames from all unsealed segments. Returns `true` if it added a segment to
@@ -162,6 +162,10 @@ impl Files {
         segments.extend(self.growing.iter().map(|growing| growing.segment.clone()));
         segments
     }
+}
+
+fn ending(place: &Place, generation: u64, length: u64) -> Result<Option<Ending>> {
+    manifest::ending_if_unchanged(place.disk.as_ref(), &place.directory, (place.uuid, generation), length)
 }
 
 /// The offset after the last record that was read.

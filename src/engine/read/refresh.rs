@@ -62,7 +62,8 @@ impl Reads {
         let (disk, directory) = (self.shared.place.disk.as_ref(), &self.shared.place.directory);
         let checked = *lock(&live.checked);
         if let Some((generation, length)) = checked
-            && manifest::is_unchanged(disk, directory, (self.shared.place.uuid, generation), length)?
+            && manifest::ending_if_unchanged(disk, directory, (self.shared.place.uuid, generation), length)?
+                .is_some()
         {
             return Ok(());
         }
@@ -126,8 +127,10 @@ impl Reads {
             self.shared.truncations.note(cut);
         }
         if changed {
+            // After a restore into this directory, the known segments are deleted files.
+            let is_restored = files.state.history.is_restored_since(&self.shared.view().history);
             self.shared.change_view(|view| View {
-                segments: files.segments(&self.shared.place, &view.segments),
+                segments: files.segments(&self.shared.place, if is_restored { &[] } else { &view.segments }),
                 front: files.state.front,
                 damaged: files.state.damaged.clone(),
                 lost: files.state.lost.clone(),

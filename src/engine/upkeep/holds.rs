@@ -3,14 +3,30 @@
 //! Invariant: only a truncation counts queued commits and holds, because it stores them in the same
 //! step. Everything else sees durable values.
 
+use crate::engine::shared::view::View;
 use crate::engine::upkeep::Upkeep;
 use crate::error::{Error, Result};
 use crate::manifest::ConsumerInfo;
 use crate::manifest::outside::Outside;
 use crate::options::retention::Held;
 use crate::support::metrics;
+use crate::support::mutant::{self, Mutant};
 use crate::support::sync::atomic::Ordering;
 use crate::support::sync::lock;
+
+/// Returns the first offset of the newest segments that have at most `most` bytes together. The
+/// newest segment is always among them.
+fn first_within(view: &View, most: u64) -> u64 {
+    let (mut bytes, mut first) = (0u64, None);
+    for segment in view.segments.iter().rev() {
+        bytes = bytes.saturating_add(segment.bytes());
+        if let Some(first) = first.filter(|_| bytes > most && !mutant::on(Mutant::BackupHeldForEver)) {
+            return first;
+        }
+        first = Some(segment.base);
+    }
+    0
+}
 
 impl Upkeep {
     /// Returns an error if a consumer still needs records below `offset`. Queued commits and holds
@@ -52,9 +68,11 @@ impl Upkeep {
     pub(super) fn holds_of(&self, consumers: Vec<ConsumerInfo>) -> Vec<(u64, String)> {
         let view = self.shared.view();
         let holding = consumers.into_iter().filter(|consumer| consumer.holds);
-        let held =
-            holding.map(|consumer| (view.unseen_from(&self.shared.place, consumer.position), consumer.name));
-        held.collect()
+        let held = |consumer: ConsumerInfo| {
+            let first = consumer.most_bytes.map_or(0, |most| first_within(&view, most));
+            (view.unseen_from(&self.shared.place, consumer.position).max(first), consumer.name)
+        };
+        holding.map(held).collect()
     }
 
     /// Reports the lag of each consumer: the number of records after its committed position.
