@@ -106,13 +106,19 @@ impl Host {
         self.closed.send_replace(true)
     }
 
-    /// Transfers leadership to other nodes, closes all logs, and ends all tasks.
-    pub(crate) async fn shut_down(&self) {
+    /// Transfers the leadership of all logs to other nodes, and asks for no more.
+    pub(crate) async fn hand_over(&self) {
         let groups = self.groups();
         self.is_leaving.store(true, Ordering::Relaxed);
         self.shared.peers.pulses.set_leading(None);
         let handing: Vec<_> = groups.iter().map(|group| group.hand_over()).collect();
         stream::iter(handing).for_each_concurrent(AT_A_TIME, async |handing| _ = handing.await).await;
+    }
+
+    /// Transfers leadership to other nodes, closes all logs, and ends all tasks.
+    pub(crate) async fn shut_down(&self) {
+        let groups = self.groups();
+        self.hand_over().await;
         self.close();
         let closing: Vec<_> = groups.iter().map(|group| group.close()).collect();
         stream::iter(closing).for_each_concurrent(AT_A_TIME, |closing| closing).await;
