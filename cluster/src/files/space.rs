@@ -14,6 +14,7 @@ use std::time::Duration;
 use stonelog::disk::{Disk, OpenMode, retry_interrupted};
 
 use crate::support::io::Io;
+use crate::support::rules::{Rule, broken};
 
 /// The pause between two checks of the disk.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -77,6 +78,17 @@ impl Space {
         }
     }
 
+    /// Runs `work`. If that meets a full disk, frees the reserve, and runs it once more.
+    pub(crate) fn spend<T>(&self, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        match work() {
+            Err(error) if is_full_disk(&error) && !broken(Rule::ReserveReleased) => {
+                self.release();
+                work()
+            }
+            done => done,
+        }
+    }
+
     /// Checks how much space is free. If there is enough space, recreates the `reserve` file.
     pub(crate) fn look(&self) {
         let free = match retry_interrupted(|| self.disk.free_space(&self.directory)) {
@@ -133,6 +145,10 @@ impl Space {
             _ => {}
         }
     }
+}
+
+fn is_full_disk(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Checks the disk regularly.

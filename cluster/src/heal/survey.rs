@@ -62,7 +62,7 @@ pub(crate) async fn survey(
             }
             Verdict::Rejoin { vote, floor } => return Ok(Way::Rejoin { vote, floor }),
             Verdict::Stranded(removed) => Held::Waiting(stranded(shared, &removed)),
-            Verdict::Gone(held) => Held::Gone(gone(held)),
+            Verdict::Gone(held) => Held::Gone(gone(shared, held)),
         };
         return donor(own, &reports, &sets).map(|(donor, last)| Way::Refill { donor, last }).ok_or(held);
     }
@@ -108,10 +108,16 @@ fn stranded(shared: &Shared, removed: &BTreeSet<u64>) -> String {
     )
 }
 
-fn gone(held: Option<LogId>) -> String {
+fn gone(shared: &Shared, held: Option<LogId>) -> String {
+    // `start-alone` would give the lost offsets to new records.
+    let advice = if shared.peers.others().is_empty() {
+        let data = shared.config.directory.display();
+        format!("Stop the node, and run `stonelogd repair --data {data}` or `stonelog-cluster repair {data}`")
+    } else {
+        "Bring the lost files back, or accept the loss with start-alone".to_string()
+    };
     format!(
-        "No voter has the entries from {} on, but some of them may have been acknowledged. Bring the \
-         lost files back, or accept the loss with start-alone",
+        "No voter has the entries from {} on, but some of them may have been acknowledged. {advice}",
         held.map_or(0, |held| held.index().saturating_add(1))
     )
 }

@@ -21,7 +21,7 @@ impl Host {
     fn known_key(&self, name: &str) -> Option<String> {
         let catalogue = self.catalogue();
         let key = catalogue.key(name);
-        if catalogue.logs.contains_key(&key) {
+        if catalogue.logs.contains_key(&key) && !self.is_deleted(&key) {
             return Some(key);
         }
         let listed = names::newest(self.shared.peers.ledger.logs(), name);
@@ -33,12 +33,18 @@ impl Host {
         check_name(name)?;
         let deadline = Instant::now() + self.timeout();
         self.opened(CATALOGUE, deadline).await;
-        let key = match self.known_key(name) {
-            Some(key) => key,
-            None if may_create => self.create(name, deadline).await?,
-            None => self.latest_key(name, deadline).await?,
+        let key = loop {
+            let key = match self.known_key(name) {
+                Some(key) => key,
+                None if may_create => self.create(name, deadline).await?,
+                None => self.latest_key(name, deadline).await?,
+            };
+            self.opened(&key, deadline).await;
+            // An outdated catalogue names logs that were deleted long ago.
+            if !self.is_deleted(&key) || Instant::now() >= deadline {
+                break key;
+            }
         };
-        self.opened(&key, deadline).await;
         let is_stopped = |key| matches!(self.state_of(key), Some(Serving::Waiting(_) | Serving::Failed(_)));
         let can_forward =
             (is_stopped(&key) || is_stopped(CATALOGUE)) && !self.shared.peers.others().is_empty();

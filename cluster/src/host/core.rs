@@ -17,8 +17,11 @@ use crate::format::names::{self, Deletions};
 use crate::format::state::{CATALOGUE, Catalogue};
 use crate::heal::ward::Ward;
 use crate::replica::group::{Group, Shared};
+use crate::replica::levels::FormerLevels;
 use crate::replica::machine::Progress;
+use crate::replica::store::Failure;
 use crate::support::error::{Error, Result};
+use crate::support::rules::{Rule, broken};
 use crate::support::runtime::watch;
 
 /// This many logs start or stop at a time. Too many elections at once would make each other fail.
@@ -50,6 +53,7 @@ pub(crate) struct Host {
     pub(crate) address: String,
     /// The deletions that this node has applied. They never go back.
     pub(crate) deletions: watch::Sender<Arc<Deletions>>,
+    pub(crate) former: Arc<FormerLevels>,
     /// A log holds a permit from its start until it knows its leader.
     pub(crate) starting: Semaphore,
     pub(crate) must_wake_all: Notify,
@@ -70,6 +74,7 @@ impl Host {
             lock: Mutex::new(Some(lock)),
             address,
             deletions: watch::Sender::default(),
+            former: Arc::default(),
             starting: Semaphore::new(AT_A_TIME),
             must_wake_all: Notify::new(),
             is_leaving: AtomicBool::new(false),
@@ -99,6 +104,20 @@ impl Host {
         // If nobody takes the result, its files are closed before `busy` is dropped.
         let done = crate::support::io::Io::of(&*self.shared.config.disk).run(move || Ok((work()?, busy)));
         Ok(done.await?.0)
+    }
+
+    /// Frees the reserve if the full disk may have caused `failure`. Not every failure keeps its
+    /// cause: openraft passes on only the text of a failed snapshot. So this looks at the disk too.
+    pub(crate) async fn make_room(&self, failure: &Failure) {
+        let (space, is_known) = (self.shared.space.clone(), *failure == Failure::NoSpace);
+        let released = self.on_files(move || {
+            space.look();
+            if is_known || (space.is_full() && !broken(Rule::ReserveReleased)) {
+                space.release();
+            }
+            Ok(())
+        });
+        let _ = released.await;
     }
 
     /// Marks the node as closed, so that all calls fail. Returns whether it was already closed.

@@ -1,7 +1,8 @@
 //! One run of a log on this node: opens its files, heals them, and runs Raft until it must stop.
 //!
 //! Invariant: Raft starts only on files that agree with each other, and only after the ledger on
-//! disk lists the log without a fence.
+//! disk lists the log without a fence. Invariant: a node creates a log's files only after an
+//! up-to-date catalogue has confirmed the log.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use stonelog::disk::retry_interrupted;
 use tokio::time::{Instant, sleep};
 
 use crate::files::ledger::Fence;
@@ -27,6 +29,7 @@ use crate::host::members::reconcile;
 use crate::host::parking::park;
 use crate::replica::group::Group;
 use crate::replica::store::{Failure, Store};
+use crate::support::rules::{Rule, broken};
 
 /// The pause before a node asks the other nodes again.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
@@ -58,6 +61,9 @@ fn failure(error: io::Error) -> Failure {
 impl Run<'_> {
     /// Runs the log once. `Ok` means that the next run can start at once.
     pub(crate) async fn once(&self, pending: &mut Pending) -> Result<(), Failure> {
+        if !self.may_open().await.map_err(failure)? {
+            return Ok(());
+        }
         self.mend(pending).await;
         self.ward.chart().is_mending = false;
         let (config, name) = (self.host.shared.config.clone(), self.name.to_string());
@@ -80,6 +86,34 @@ impl Run<'_> {
             Ok(())
         });
         closed.await.map_err(failure).and(ended)
+    }
+
+    /// Whether this node has the log already, or may create it now. A catalogue that is copied again
+    /// passes through old states. It then lists deleted logs, and this node may be their only member.
+    async fn may_open(&self) -> io::Result<bool> {
+        let (host, config) = (self.host, self.host.shared.config.clone());
+        // Without its entries, an outgrown log is fenced, so it acknowledges nothing.
+        if host.shared.peers.ledger.lists(self.name) || self.is_outgrown() || broken(Rule::CreationConfirmed)
+        {
+            return Ok(true);
+        }
+        // The first version had no ledger.
+        let manifest = inspect::directory(&config, self.name).join("MANIFEST");
+        if self.name == CATALOGUE
+            || host.on_files(move || retry_interrupted(|| config.disk.exists(&manifest))).await?
+        {
+            return Ok(true);
+        }
+        let latest = tokio::select! {
+            biased;
+            () = self.ward.retired() => return Ok(false),
+            latest = host.latest_catalogue(Instant::now() + host.timeout()) => latest,
+        };
+        let is_confirmed = latest.is_ok_and(|catalogue| catalogue.logs.contains_key(self.name));
+        if !is_confirmed {
+            sleep(ASK_AGAIN).await;
+        }
+        Ok(is_confirmed)
     }
 
     /// Writes the copies that the last run has fetched into the files.
@@ -150,11 +184,16 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Whether this node created the log alone, and the cluster has grown since.
+    fn is_outgrown(&self) -> bool {
+        let is_alone = self.first.is_some_and(|first| first.len() == 1) && self.name != CATALOGUE;
+        is_alone && self.host.catalogue().members.len() > 1
+    }
+
     /// A log that this node created alone, and that is empty although the cluster has grown since,
     /// was lost before the ledger existed. Initializing it again would elect this node alone.
     fn would_lead_alone(&self, found: &Found) -> Option<String> {
-        let is_alone = self.first.is_some_and(|first| first.len() == 1) && self.name != CATALOGUE;
-        (is_alone && found.held().is_none() && self.host.catalogue().members.len() > 1)
+        (self.is_outgrown() && found.held().is_none())
             .then(|| "the log is empty, although this node created it before the others joined".to_string())
     }
 
@@ -227,7 +266,8 @@ impl Run<'_> {
                 Err(reasons) => {
                     let why = format!(
                         "{} is damaged or missing, and no copy can be fetched: {reasons}. \
-                         Start a node that has the log, or restore the file from a backup",
+                         Start a node that has the log. Without one, stop this node, and run \
+                         `stonelogd repair` or `stonelog-cluster repair`",
                         found.files.snapshot.path().display()
                     );
                     self.host.serve_log(self.name, Serving::Waiting(why));
@@ -258,7 +298,7 @@ impl Run<'_> {
         let group = tokio::select! {
             biased;
             remedy = &mut healing => return Ok(remedy),
-            group = Group::open(shared, self.name, parts, first) => group,
+            group = Group::open(shared, self.name, parts, first, self.host.former.clone()) => group,
         };
         let group = Arc::new(group.map_err(|error| stopped(error.to_string()))?);
         self.host.serve_log(self.name, Serving::Running(group.clone()));

@@ -5,24 +5,29 @@
 //! date, the leader switches to the new set of voters in one step. If the leader fails during the
 //! switch, the next leader completes the switch. Invariant: while a removed member still belongs to
 //! a log, the other nodes accept its connections. The reason is that a log may need the member's
-//! vote to complete the removal.
+//! vote to complete the removal. Invariant: a change begins only while a majority of the new voters
+//! answers. It cannot be undone, and the log commits nothing without that majority.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use openraft::{ChangeMembers, EmptyNode, LogIdOptionExt, RaftMetrics, ServerState};
 use tokio::time::Instant;
 
 use crate::format::operation::Operation;
 use crate::format::state::{CATALOGUE, Catalogue, Outcome};
 use crate::format::types::Types;
-use crate::format::wire::REMOVED;
+use crate::format::wire::{REMOVED, Reply, Request};
 use crate::host::core::{Host, Serving};
 use crate::host::router::unexpected;
+use crate::net::peers::Lane;
 use crate::replica::group::Group;
 use crate::support::error::{Error, Result};
+use crate::support::rules::{Rule, broken};
 
 /// The pause between two membership checks.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -70,10 +75,16 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
     if is_settled(node, &metrics) {
         return Ok(());
     }
+    let is_catalogue = &*group.name == CATALOGUE;
+    // A removed node gets no more entries of the other logs, so it cannot tell when it has left them.
+    if is_catalogue && !joint && !voters.contains(&metrics.id) && !wanted.contains(&metrics.id) {
+        let heir = group.lively_voters(&group.metrics(), false).into_iter().max_by_key(|(_, end)| *end);
+        let _ = group.heir.send_replace(heir.map(|(id, _)| id));
+        return Ok(());
+    }
     // Keep replicating the catalogue to a removed member until the member has left all other logs.
     // The member may still be the leader of one of those logs. It stays the leader until it sees
     // its own removal in the catalogue.
-    let is_catalogue = &*group.name == CATALOGUE;
     let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
     let logs = node.catalogue().logs;
     former.retain(|raft| !is_catalogue || !logs.keys().any(|log| node.may_be_in(log, *raft)));
@@ -85,12 +96,14 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
         group.raft.add_learner(*newcomer, EmptyNode {}, false).await?;
     }
     let metrics = group.metrics();
-    let replication = metrics.replication.unwrap_or_default();
-    let caught_up = |id: &u64| {
-        let matched = replication.get(id).and_then(|matched| matched.index());
+    let caught_up = |id: u64| {
+        let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.index());
         matched.is_some_and(|matched| matched + CAUGHT_UP >= metrics.last_log_index.unwrap_or_default())
     };
-    if (joint || wanted != voters) && wanted.iter().all(|id| voters.contains(id) || caught_up(id)) {
+    let is_ready = |id: &&u64| **id == metrics.id || (caught_up(**id) && group.has_answered(&metrics, **id));
+    let has_majority =
+        wanted.iter().filter(is_ready).count() * 2 > wanted.len() || broken(Rule::LiveMajority);
+    if (joint || wanted != voters) && has_majority && wanted.difference(&voters).all(|id| caught_up(*id)) {
         tracing::info!(
             name: "stonelog.cluster.members",
             log = %group.name, members = wanted.len(),
@@ -119,6 +132,7 @@ impl Host {
                 self.latest_catalogue(deadline).await?.members.get(&id).map(|member| member.raft)
             };
             if let Some(raft) = raft {
+                self.check_majority_without(raft, deadline).await?;
                 match self.operate(CATALOGUE, Operation::Leave { raft }, deadline).await? {
                     Outcome::Done => {}
                     outcome => return Err(unexpected(&outcome)),
@@ -141,6 +155,48 @@ impl Host {
         };
         let removed = tokio::time::timeout_at(deadline, removed).await;
         removed.unwrap_or_else(|_| Err(Error::TimedOut { log: CATALOGUE.to_string() }))
+    }
+
+    /// Refuses the removal of a member if too few of the others answer. A node may be restarting, so
+    /// this asks again for a while.
+    async fn check_majority_without(&self, leaving: u64, deadline: Instant) -> Result<()> {
+        let members = self.catalogue().members;
+        let mut others: Vec<(u64, u64)> = members.iter().map(|(id, member)| (*id, member.raft)).collect();
+        others.retain(|(_, raft)| *raft != leaving);
+        if others.len() == members.len() || others.is_empty() || broken(Rule::LiveMajority) {
+            return Ok(());
+        }
+        let end = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
+        let mut silent: BTreeSet<u64> = others.iter().map(|(id, _)| *id).collect();
+        let mut asked: FuturesUnordered<_> =
+            others.iter().map(|(id, raft)| self.answer_of(*raft).map(move |()| *id)).collect();
+        while silent.len() * 2 >= others.len() {
+            let Ok(Some(id)) = tokio::time::timeout_at(end, asked.next()).await else {
+                let silent: Vec<String> = silent.iter().map(|id| format!("node {id}")).collect();
+                return Err(Error::Refused(format!(
+                    "without {}, the cluster would have no majority, because there is no answer from {}. \
+                     Nothing was changed. First start or remove the nodes that do not answer",
+                    self.shared.peers.name(leaving),
+                    silent.join(" and ")
+                )));
+            };
+            silent.remove(&id);
+        }
+        Ok(())
+    }
+
+    /// Waits until a node answers. The regular pings notice a dead node too late for a removal.
+    async fn answer_of(&self, raft: u64) {
+        let (peers, patience) = (&self.shared.peers, self.shared.config.election * 4);
+        while raft != peers.raft() {
+            let request = Request::Ping { since: peers.pulses.heard(raft).mark.unwrap_or_default() };
+            match peers.call(raft, Lane::Control, &request, patience).await {
+                Ok(Reply::Pulse(_)) => return,
+                // An old version has accepted the connection, but knows no pings.
+                Err(error) if error.kind() == ErrorKind::Unsupported => return,
+                _ => tokio::time::sleep(PAUSE).await,
+            }
+        }
     }
 
     /// Whether any peer reports that this node was removed.

@@ -16,7 +16,6 @@ use crate::host::core::{Host, Serving};
 use crate::host::lifecycle::{Pending, Run};
 use crate::replica::store::Failure;
 use crate::support::error::Error;
-use crate::support::io::Io;
 
 /// The pause before a failed log starts again.
 const RESTART: Duration = Duration::from_millis(500);
@@ -100,21 +99,14 @@ impl Host {
                 log = %name, ?failure,
                 "the log stopped on this node"
             );
-            let why = match failure {
+            let why = match &failure {
                 Failure::Damaged(why) => {
                     return self.serve_log(name, Serving::Failed(format!("{why}. {REPLACE}")));
                 }
-                Failure::NoSpace => {
-                    let space = self.shared.space.clone();
-                    let released = Io::of(&*self.shared.config.disk).run(move || {
-                        space.release();
-                        Ok(())
-                    });
-                    let _ = released.await;
-                    "the disk is full".to_string()
-                }
+                Failure::NoSpace => "the disk is full",
                 Failure::Other(why) => why,
             };
+            self.make_room(&failure).await;
             self.serve_log(name, Serving::Waiting(format!("{why}. The node tries again")));
             tokio::time::sleep(RESTART).await;
         }
@@ -133,6 +125,10 @@ pub(crate) async fn attend(node: Weak<Host>) {
             Err(_) => tokio::time::sleep(RESTART).await,
         }
         let catalogue = host.catalogue();
+        // A removal can raise the cluster's level, so this comes first.
+        if let Some(Serving::Running(group)) = host.state_of(CATALOGUE) {
+            host.former.recall(&catalogue.gone, &group.store).await;
+        }
         host.shared.peers.learn(&catalogue);
         host.note_deletions(&catalogue);
         host.start_logs(&catalogue);

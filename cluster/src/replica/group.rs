@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use openraft::{EmptyNode, RaftMetrics, ReadPolicy, Snapshot, SnapshotMeta};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -25,8 +25,9 @@ use crate::format::ids::{LogId, Vote};
 use crate::format::state::State;
 use crate::format::types::Types;
 use crate::format::wire::{Answer, Proposed, Reply, Request};
-use crate::net::peers::Peers;
+use crate::net::peers::{Lane, Peers};
 use crate::replica::admission::Proposal;
+use crate::replica::levels::FormerLevels;
 use crate::replica::machine::{Applied, Closer, Files, Machine, Raft};
 use crate::replica::network::Network;
 use crate::replica::proposer::{Proposer, QUEUE};
@@ -60,6 +61,8 @@ pub(crate) struct Group {
     pub(crate) heir: watch::Sender<Option<u64>>,
     /// While the disk is full: the leader's commit position, and when it last changed.
     refusing: Mutex<Option<(Option<LogId>, Instant)>>,
+    /// A snapshot holds this lock for writing, and new entries hold it for reading.
+    installing: tokio::sync::RwLock<()>,
     closer: Arc<Closer>,
     files: Files,
     /// Whether the log is closed. If two tasks close it, the second must wait for the checkpoint.
@@ -90,6 +93,7 @@ impl Group {
         name: &str,
         (store, files, applied): (Arc<Store>, Files, Arc<Applied>),
         members: Option<BTreeSet<u64>>,
+        former: Arc<FormerLevels>,
     ) -> io::Result<Group> {
         store.cache_within(shared.budget.clone());
         let machine = Machine::new(store.clone(), files.clone(), applied.clone());
@@ -121,6 +125,7 @@ impl Group {
             applied: applied.clone(),
             peers: shared.peers.clone(),
             space: shared.space.clone(),
+            former,
             queue,
             expired,
         };
@@ -138,6 +143,7 @@ impl Group {
             rest,
             heir: watch::Sender::default(),
             refusing: Mutex::default(),
+            installing: tokio::sync::RwLock::default(),
             closer,
             files,
             closing: tokio::sync::Mutex::default(),
@@ -232,9 +238,15 @@ impl Group {
     /// entry below that index. Only the leader knows the index. Other nodes return `Err`. The error
     /// contains the leader's id, if known.
     pub(crate) async fn read_index(&self) -> Result<u64, Option<u64>> {
-        match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
-            Ok((read, _)) => Ok(read.log_id().index().saturating_add(1)),
-            Err(_) => Err(self.leader()),
+        let (read, _) = self.raft.get_read_log_id(ReadPolicy::ReadIndex).await.map_err(|_| self.leader())?;
+        // A new leader names its first entry. If that is never committed, the next leader's log can
+        // be shorter, and the reader would wait for an index that an idle log never reaches.
+        let (read, committed) = (read.log_id(), self.raft.metrics().borrow_watched().local_committed);
+        let is_final = committed.is_some_and(|id| id.committed_leader_id() == read.committed_leader_id());
+        if is_final || broken(Rule::ReadIndexCommitted) {
+            Ok(read.index().saturating_add(1))
+        } else {
+            Err(None)
         }
     }
 
@@ -266,6 +278,7 @@ impl Group {
         if request.last_log_id < self.floor && self.is_below_floor() {
             return Err(io::Error::other("the candidate lacks entries that this node may have lost"));
         }
+        self.wake_leader(&request);
         // The lease of a parked log has expired, although its leader is probably well.
         if self.rest.wake() && pre {
             return Err(io::Error::other("the log was parked. Its leader will send a heartbeat"));
@@ -274,10 +287,30 @@ impl Group {
         response.map(Reply::Vote).map_err(other)
     }
 
-    async fn append(&self, request: AppendEntriesRequest<Types>) -> io::Result<Reply> {
-        if !request.entries.is_empty() {
-            self.rest.wake();
+    /// Passes a candidate's request on to the leader, because the candidate may not reach it. A parked
+    /// leader then sends heartbeats, which keep it in office or tell it of its successor. A pre-vote
+    /// changes nothing else there, and every version knows it.
+    fn wake_leader(&self, request: &VoteRequest<Types>) {
+        let peers = self.shared.peers.clone();
+        let is_third = |leader: &u64| ![peers.raft(), request.vote.leader_id().node_id].contains(leader);
+        let Some(leader) = self.leader().filter(is_third) else { return };
+        if request.leadership_transfer || !peers.pulses.is_up(leader) || broken(Rule::VotesWakeLeader) {
+            return;
         }
+        let request = Request::Vote { log: self.name.to_string(), pre: true, request: request.clone() };
+        let patience = self.shared.config.election * 2;
+        crate::support::runtime::spawn(
+            async move { peers.call(leader, Lane::Control, &request, patience).await },
+        );
+    }
+
+    async fn append(&self, request: AppendEntriesRequest<Types>) -> io::Result<Reply> {
+        let _installing = if request.entries.is_empty() {
+            None
+        } else {
+            self.rest.wake();
+            Some(self.installing.try_read().map_err(|_| io::Error::other("a snapshot is being installed"))?)
+        };
         if self.shared.space.is_full() && self.refuses(&request) {
             return Ok(Reply::NoSpace);
         }
@@ -299,8 +332,22 @@ impl Group {
         !((is_new_leader || Some(last.log_id) > committed) && since.elapsed() >= STUCK)
     }
 
+    /// Installs a snapshot, unless the log has its last entry. That happens if the leader missed an
+    /// answer. openraft would then move its write position back, and stop applying the later entries.
     async fn install(&self, vote: Vote, bytes: bytes::Bytes) -> io::Result<Reply> {
         let state = State::decode(bytes.clone()).map_err(damaged)?;
+        let _installing = self.installing.write().await;
+        if !broken(Rule::SnapshotCompared) {
+            // If the entry is there, this commits it, and waits until it is on disk.
+            let last = state.applied;
+            let probe =
+                AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
+            match self.raft.append_entries(probe).await.map_err(other)? {
+                AppendEntriesResponse::Success => return Ok(Reply::Snapshot(vote)),
+                AppendEntriesResponse::HigherVote(higher) => return Ok(Reply::Snapshot(higher)),
+                _ => {}
+            }
+        }
         let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership };
         let snapshot = Snapshot { meta, snapshot: bytes };
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(other)?;
@@ -324,10 +371,10 @@ impl Group {
         }
     }
 
-    /// Saves the applied state. Returns `false` if its entries are not on disk yet.
+    /// Saves the applied state, even on a full disk. Returns `false` if its entries are not on disk yet.
     pub(crate) async fn save_checkpoint(&self) -> io::Result<bool> {
-        let closer = self.closer.clone();
-        self.io.run(move || closer.save()).await
+        let (closer, space) = (self.closer.clone(), self.shared.space.clone());
+        self.io.run(move || space.spend(|| closer.save())).await
     }
 
     /// Stops the log, and closes its directory. Some tasks of openraft can outlive this call. These

@@ -16,6 +16,12 @@ use crate::replica::group::Group;
 const TRANSFER: Duration = Duration::from_secs(2);
 
 impl Group {
+    /// Whether the node `id` has answered this leader just now.
+    pub(crate) fn has_answered(&self, metrics: &RaftMetrics<Types>, id: u64) -> bool {
+        let heard = metrics.heartbeat.as_ref().and_then(|heard| *heard.get(&id)?);
+        heard.is_some_and(|heard| openraft::Instant::elapsed(&*heard) < self.shared.config.election * 2)
+    }
+
     /// The other voters that have answered this leader just now, each with the index after its last
     /// entry. For a parked log, only pings can show that.
     pub(crate) fn lively_voters(&self, metrics: &RaftMetrics<Types>, trusts_pings: bool) -> Vec<(u64, u64)> {
@@ -26,8 +32,7 @@ impl Group {
             {
                 return self.shared.peers.pulses.is_up(*id);
             }
-            let heard = metrics.heartbeat.as_ref().and_then(|heard| *heard.get(id)?);
-            heard.is_some_and(|heard| openraft::Instant::elapsed(&*heard) < self.shared.config.election * 2)
+            self.has_answered(metrics, *id)
         };
         let end = |id: u64| metrics.replication.as_ref().and_then(|all| *all.get(&id)?).next_index();
         let voters = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id && is_lively(id));

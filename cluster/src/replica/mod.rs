@@ -6,7 +6,8 @@
 //! `store` to openraft, and `holes` holds its damaged entries. `duties` has the background tasks.
 //! `recent` caches the newest entries, and `rest` stops the timers of an idle log. `search` finds the
 //! entry of a record, with the help of `landmarks`. `admission` chooses what goes into an entry, and
-//! `handover` moves the leadership. `growth` chooses the size of segments.
+//! `handover` moves the leadership. `growth` chooses the size of segments. `levels` knows what the
+//! removed members can read.
 
 pub(crate) mod admission;
 pub(crate) mod duties;
@@ -16,6 +17,7 @@ pub(crate) mod growth;
 pub(crate) mod handover;
 pub(crate) mod holes;
 pub(crate) mod landmarks;
+pub(crate) mod levels;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod proposer;

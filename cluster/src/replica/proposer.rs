@@ -24,6 +24,7 @@ use crate::format::wire::{Answer, Proposed};
 use crate::net::peers::Peers;
 use crate::replica::admission::{Gathered, Limits, Proposal, gather};
 use crate::replica::expiry::Expired;
+use crate::replica::levels::FormerLevels;
 use crate::replica::machine::{Applied, Raft};
 use crate::replica::rest::Rest;
 use crate::support::rules::{Rule, broken};
@@ -50,6 +51,7 @@ pub(crate) struct Proposer {
     pub(crate) peers: Arc<Peers>,
     pub(crate) space: Arc<Space>,
     pub(crate) rest: Arc<Rest>,
+    pub(crate) former: Arc<FormerLevels>,
     pub(crate) election: Duration,
     pub(crate) queue: mpsc::Receiver<Proposal>,
     /// Receives reports about expired records from `expiry::watch`.
@@ -157,7 +159,8 @@ impl Proposer {
 
     async fn propose(&self, leader: LeaderId, proposals: Vec<Proposal>) {
         let (full, low) = (self.disk_is_full(), self.space.is_low());
-        let limits = Limits { full, low, level: self.peers.level(), term: leader.term };
+        let level = self.former.limit(self.peers.level(), &self.raft);
+        let limits = Limits { full, low, level, term: leader.term };
         let Gathered { batch, writers, held, .. } = gather(&self.applied.state(), proposals, limits);
         // Without writers, the entry is empty. Its commit proves that this node still leads.
         if writers.is_empty() && held.is_empty() {

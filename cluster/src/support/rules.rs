@@ -45,6 +45,20 @@ pub(crate) enum Rule {
     SilenceWakes,
     /// A parked follower wakes when its leader's node has stopped the log.
     StopsReported,
+    /// A follower that is asked for its vote wakes its leader.
+    VotesWakeLeader,
+    /// The voters of a log change only if a majority of the new voters answers.
+    LiveMajority,
+    /// A node creates a log's files only after an up-to-date catalogue has confirmed the log.
+    CreationConfirmed,
+    /// A log holds only what its removed members can read too.
+    FormerLevels,
+    /// A node installs no snapshot whose last entry is in its log.
+    SnapshotCompared,
+    /// A leader names a read index only after it has committed an entry of its term.
+    ReadIndexCommitted,
+    /// Any work that fails on a full disk frees the reserve, not only a write to a log.
+    ReserveReleased,
 }
 
 #[cfg(not(test))]

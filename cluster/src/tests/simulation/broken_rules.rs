@@ -1,8 +1,10 @@
 //! These tests check that the simulation detects bugs. Each test breaks one consistency rule on
 //! purpose, and expects at least one simulation run to fail.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use super::faults::Fault::{self, *};
-use super::{PLAN, Plan, simulate};
+use super::{PLAN, Plan, seeded, simulate};
 use crate::support::rules::{Rule, break_rule};
 use crate::tests::sized;
 
@@ -20,6 +22,17 @@ fn assert_caught(rule: Rule, plan: Plan) {
         }
     }
     panic!("no run failed although {rule:?} was broken");
+}
+
+/// Runs a scenario. A full run also checks that the scenario fails if `rule` is broken.
+pub(super) fn needs(rule: Rule, seed: u64, scenario: impl AsyncFn()) {
+    seeded(seed, scenario());
+    if sized(false, true) {
+        break_rule(Some(rule));
+        let outcome = catch_unwind(AssertUnwindSafe(|| seeded(seed, scenario())));
+        break_rule(None);
+        assert!(outcome.is_err(), "the scenario passes although {rule:?} is broken");
+    }
 }
 
 #[test]

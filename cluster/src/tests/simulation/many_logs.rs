@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::broken_rules::needs;
 use super::damage::files;
 use super::scenarios::{SECOND, Scene, record};
 use super::world::{LOG, World};
@@ -12,7 +13,7 @@ use super::{PLAN, Plan, faults, seeded, seeds, simulate_all};
 use crate::support::rules::{Rule, break_rule};
 use crate::{Error, Node, Retention, Role};
 
-fn node(world: &World, id: usize) -> Arc<Node> {
+pub(super) fn node(world: &World, id: usize) -> Arc<Node> {
     world.machines[id - 1].node().unwrap()
 }
 
@@ -94,6 +95,45 @@ fn a_parked_log_notices_that_its_leader_is_gone() {
     }
 }
 
+/// A parked log whose leader and first follower have just lost the link between them.
+async fn scene_with_a_broken_link() -> Scene {
+    let scene = parked_scene().await;
+    let [leader, follower, _] = scene.ids;
+    scene.world.network.block(leader, follower);
+    scene.world.network.block(follower, leader);
+    scene
+}
+
+#[test]
+fn a_parked_leader_stays_in_office_if_only_one_follower_loses_it() {
+    needs(Rule::VotesWakeLeader, 1, async || {
+        let scene = scene_with_a_broken_link().await;
+        let ([leader, _, other], before) = (scene.ids, term(&scene));
+        sleep(5 * SECOND).await;
+        scene.append(other, 5..6).await;
+        timeout(SECOND, scene.logs[leader - 1].wait_for(6)).await.unwrap().unwrap();
+        assert_eq!(term(&scene), before);
+        scene.finish(0..6).await;
+    });
+}
+
+#[test]
+fn a_parked_leader_learns_of_a_successor_that_it_cannot_reach() {
+    needs(Rule::VotesWakeLeader, 1, async || {
+        let scene = scene_with_a_broken_link().await;
+        let [leader, follower, _] = scene.ids;
+        // By now, the leases of both followers have expired.
+        let candidate = scene.world.group(follower).unwrap();
+        let is_alone = |_: &World| candidate.rest.parked().is_none();
+        scene.until("the follower misses its leader", is_alone).await;
+        candidate.raft.trigger().elect(false).await.unwrap();
+        sleep(2 * SECOND).await;
+        assert_eq!(scene.world.leader(), Some(follower));
+        assert_eq!(scene.logs[leader - 1].leader(), None);
+        scene.finish(0..5).await;
+    });
+}
+
 #[test]
 fn a_parked_log_notices_a_damaged_disk() {
     seeded(1, async {
@@ -133,7 +173,7 @@ fn leaders_spread_evenly_and_idle_logs_hold_no_entries() {
     });
 }
 
-fn has_files(world: &World, id: usize, key: &str) -> bool {
+pub(super) fn has_files(world: &World, id: usize, key: &str) -> bool {
     let disk = &world.machines[id - 1].disk;
     let is_ours = |file: &std::path::PathBuf| file.file_stem().is_some_and(|stem| stem == key);
     !files(disk, &format!("data/logs/{key}")).is_empty() || files(disk, "data/state").iter().any(is_ours)

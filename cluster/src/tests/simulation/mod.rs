@@ -11,19 +11,27 @@
 //! | `damage` | the faults that destroy data, and the check that a node is whole |
 //! | `scenarios` | single faults, each with its own checks |
 //! | `many_logs` | parking, balance, deletion and retention |
+//! | `members` | removals, and what removed members can read |
+//! | `catching_up` | nodes that meet late messages or outdated states |
+//! | `reserve` | a disk that another program has filled |
+//! | `panics` | notices a panic in any task |
 //! | `clients` | the clients |
 //! | `history` | records what the clients saw, and checks it |
 //! | `network` | carries bytes between the nodes |
 //! | `broken_rules` | breaks rules of the cluster, and checks that a run fails |
 
 mod broken_rules;
+mod catching_up;
 mod clients;
 mod damage;
 mod faults;
 mod history;
 mod many_logs;
+mod members;
 mod messages;
 mod network;
+mod panics;
+mod reserve;
 mod scenarios;
 mod world;
 
@@ -127,16 +135,23 @@ async fn finish(mut world: World) -> Result<Report, String> {
     Ok(Report { acknowledged, faults: world.faults, damages: world.damages, has_stopped, digest })
 }
 
-/// Runs a future with a simulated clock, and with random numbers from a seed.
-fn seeded<T>(number: u64, test: impl Future<Output = T>) -> T {
+/// Runs a future with a simulated clock, and with random numbers from a seed. Fails if any task
+/// panics.
+fn try_seeded<T>(number: u64, test: impl Future<Output = T>) -> Result<T, String> {
     seed(number);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(test)
+    panics::forbid(|| runtime.unwrap().block_on(test))
+}
+
+fn seeded<T>(number: u64, test: impl Future<Output = T>) -> T {
+    try_seeded(number, test).unwrap()
 }
 
 /// Runs the simulation with one seed.
 fn simulate(number: u64, plan: Plan) -> Result<Report, String> {
-    seeded(number, run(plan)).map_err(|why| format!("seed {number} of {plan:?}: {why}"))
+    try_seeded(number, run(plan))
+        .and_then(|report| report)
+        .map_err(|why| format!("seed {number} of {plan:?}: {why}"))
 }
 
 /// The first `usual` seeds, or the first `full` ones in a full run.

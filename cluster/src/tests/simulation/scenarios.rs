@@ -63,7 +63,7 @@ impl Scene {
         self.logs[id - 1] = self.world.machines[id - 1].log().await;
     }
 
-    fn remove(&mut self, id: usize, directory: &str, part: &str) {
+    pub(super) fn remove(&mut self, id: usize, directory: &str, part: &str) {
         self.world.mark_hurt(id);
         let disk = &self.world.machine(id).disk;
         let files = files(disk, directory).into_iter().filter(|file| file.to_string_lossy().contains(part));
@@ -86,7 +86,7 @@ impl Scene {
         flip_entry(&self.world.machine(id).disk, &group, index);
     }
 
-    fn limit_disk(&mut self, id: usize, free: u64) {
+    pub(super) fn limit_disk(&mut self, id: usize, free: u64) {
         let disk = &self.world.machine(id).disk;
         disk.set_capacity(Some(disk.used_bytes() + free));
     }
@@ -223,7 +223,7 @@ fn a_record_without_a_copy_is_reported_and_can_be_truncated() {
         assert_eq!(scene.logs[0].read(21).await.unwrap().bytes, record(21));
         scene
             .until("all nodes report it", |world| {
-                (1..=3).all(|id| says(world, id, Health::Damaged, "truncate_front(150)"))
+                (1..=3).all(|id| says(world, id, Health::Damaged, "no copy can be fetched"))
             })
             .await;
         scene.append(1, 150..155).await;

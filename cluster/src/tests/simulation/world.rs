@@ -46,6 +46,7 @@ pub(super) struct Machine {
     running: bool,
     /// Whether the node starts with `Config::fence_at_start`.
     pub(super) is_strict: bool,
+    pub(super) reserve_bytes: u64,
     /// Whether a fault has destroyed data on this disk. No other node may ever be fenced.
     pub(super) was_damaged: Arc<AtomicBool>,
 }
@@ -106,6 +107,7 @@ impl World {
             error: Arc::default(),
             running: false,
             is_strict: false,
+            reserve_bytes: 64 << 10,
             was_damaged: Arc::default(),
         };
         let machines = (1..=plan.nodes).map(machine).collect();
@@ -133,7 +135,7 @@ impl World {
             .segment_bytes(16 << 10)
             .timeout(Duration::from_secs(5))
             .disk(Arc::new(machine.disk.clone()));
-        config.reserve_bytes = 64 << 10;
+        config.reserve_bytes = machine.reserve_bytes;
         if machine.is_strict {
             config = config.fence_at_start();
         }
