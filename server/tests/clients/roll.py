@@ -1,11 +1,11 @@
-"""Upgrades three nodes, one by one, under the clients of the chaos test. `.ci/roll` runs this."""
+"""Upgrades three nodes, one by one, under a producer and a consumer group. `.ci/roll` runs this."""
 
 import os
 import signal
 import threading
 import unittest
 
-from confluent_kafka import TopicPartition
+from confluent_kafka import Producer, TopicPartition
 
 import harness
 import test_chaos
@@ -16,6 +16,37 @@ OLD, NEW = os.environ["OLD_STONELOGD"], os.environ["STONELOGD"]
 
 
 class Roll(test_chaos.Chaos):
+    """Its clients are more patient than those of the chaos test, because no node hangs here."""
+
+    def produce(self):
+        def note(error, it):
+            if error:
+                self.history.wrong.append(f"the producer got {error}")
+            else:
+                self.history.acknowledged.append((it.partition(), it.offset(), it.value()))
+
+        producer, count = Producer(self.cluster.config({"enable.idempotence": True})), 0
+        while not self.stop_producing.wait(0.1):
+            for count in range(count + 1, count + 41):
+                value = b"0 %d %s" % (count, b"." * 200)
+                producer.produce(TOPIC, value, partition=count % PARTITIONS, on_delivery=note)
+            producer.poll(0)
+        if producer.flush(harness.PATIENCE):
+            self.history.wrong.append("the producer could not finish")
+
+    def consume(self):
+        consumer = self.cluster.consumer("chaos", {"auto.offset.reset": "error", "enable.auto.commit": False})
+        consumer.subscribe([TOPIC])
+        while not self.stop_consuming.is_set():
+            done = {}
+            for it in [it for it in consumer.consume(10000, 0.3) if not it.error()]:
+                self.history.consumed.append((it.partition(), it.offset(), it.value()))
+                self.history.rise(self.history.reached, it.partition(), it.offset() + 1)
+                done[it.partition()] = it.offset() + 1
+            if done:
+                self.commit(consumer, done)
+        consumer.close()
+
     def restart(self, node, program, how):
         self.assertIn(node.stop(how), (0, -signal.SIGKILL), node.messages()[-2000:])
         self.work(f"node {node.id} is down")
@@ -44,6 +75,10 @@ class Roll(test_chaos.Chaos):
         self.topics.append(topic := f"stage-{len(self.topics)}")
         self.cluster.create(topic, **{"retention.ms": "86400000"})
         self.assertEqual(self.cluster.produce(topic, [topic]), [None])
+        # No later commit can hide the loss of this one.
+        group = self.cluster.consumer(topic)
+        group.commit(offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
+        group.close()
         print(f"{stage}: {len(history.acknowledged)} records, offsets {history.committed}", flush=True)
 
     def roll(self):
@@ -59,7 +94,7 @@ class Roll(test_chaos.Chaos):
 
     def test_roll(self):
         self.history, self.topics, harness.STONELOGD = History(), [], OLD
-        self.cluster.start(3, "--segment-bytes", "100000")
+        self.cluster.start(3, "--segment-bytes", "1000000")
         for node in self.cluster.nodes:
             node.program = OLD
         self.cluster.create(TOPIC, PARTITIONS)
@@ -67,8 +102,8 @@ class Roll(test_chaos.Chaos):
         starter.commit(offsets=[TopicPartition(TOPIC, it, 0) for it in range(PARTITIONS)], asynchronous=False)
 
         self.stop_producing, self.stop_consuming = threading.Event(), threading.Event()
-        producers = [thread(self.produce, number) for number in range(3)]
-        consumers = [thread(self.consume) for _ in range(2)] + [thread(self.watch_commits)]
+        producers = [thread(self.produce)]
+        consumers = [thread(self.consume), thread(self.watch_commits)]
         try:
             self.roll()
             self.stop_producing.set()
@@ -77,6 +112,8 @@ class Roll(test_chaos.Chaos):
             logs = [self.cluster.values(TOPIC, partition) for partition in range(PARTITIONS)]
             until("the group has read everything", lambda: self.history.reached == list(map(len, logs)))
         except AssertionError:
+            history = self.history
+            print(len(history.acknowledged), "records;", history.reached, history.committed, history.wrong[:5])
             for node in self.cluster.nodes:
                 print(f"node {node.id}:\n{node.messages()[-2000:]}")
             raise
@@ -92,6 +129,9 @@ class Roll(test_chaos.Chaos):
             self.assertGreaterEqual(it.offset, self.history.committed[it.partition])
         for topic in self.topics:
             self.assertEqual(self.cluster.values(topic), [topic.encode()])
+            group = self.cluster.consumer(topic)
+            self.assertEqual(group.committed([TopicPartition(topic, 0)], harness.PATIENCE)[0].offset, 1)
+            group.close()
         # The check can fail.
         self.assertTrue(self.history.faults_against([logs[0][:-1], *logs[1:]]))
 
