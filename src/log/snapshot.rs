@@ -68,7 +68,7 @@ impl Log {
     /// # Errors
     /// If the records that a fallback needs are gone, returns [`Error::Damaged`]. If the log lacks
     /// its first records, and no snapshot replaces them, returns [`Error::NoSnapshot`]. The first
-    /// record has the offset [`Options::first_offset`](crate::Options::first_offset).
+    /// record has the [offset](crate::Options::first_offset) with which the log was created.
     pub fn load_snapshot(&self) -> Result<(Option<Snapshot>, Records)> {
         let core = self.core()?;
         let look = || {
@@ -92,6 +92,19 @@ impl Log {
         Err(Error::Busy { path: core.shared.place.directory.clone() })
     }
 
+    /// Lists the snapshots that [`Log::load_snapshot`] can choose from, oldest first. There are at
+    /// most two. This call does not read their files, so it finds no damage.
+    ///
+    /// # Errors
+    /// The errors of [`Log::meta`].
+    pub fn snapshots(&self) -> Result<Vec<SnapshotInfo>> {
+        let list = self.meta(snapshots::KEY)?;
+        let view = self.core()?.shared.view();
+        let entries = snapshots::valid(list.as_deref(), &view.history).into_iter();
+        let info = |entry: Entry| SnapshotInfo { offset: entry.offset, bytes: entry.length };
+        Ok(entries.filter(|entry| entry.offset >= view.front).map(info).collect())
+    }
+
     fn load_newest(&self, entries: &[Entry]) -> Result<(Option<Snapshot>, Records)> {
         let shared = &self.core()?.shared;
         let (place, offsets) = (&shared.place, self.offsets());
@@ -107,17 +120,26 @@ impl Log {
             first_damage.get_or_insert(damage);
         }
         match first_damage {
-            _ if offsets.start <= shared.options.first_offset.unwrap_or(0) => {
+            _ if offsets.start <= shared.view().history.first().start => {
                 Ok((None, self.records(offsets.start..)))
             }
             Some(mut damage) => {
-                damage.what +=
-                    ". The records before it are gone. Copy the file from a backup, or restore the log";
+                damage.what += ". The records before it are gone. To take the file from a backup, run: log-repair repair DIR --search BACKUP";
                 Err(damage.into())
             }
             None => Err(Error::NoSnapshot { offsets }),
         }
     }
+}
+
+/// Describes a saved snapshot. See [`Log::snapshots`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SnapshotInfo {
+    /// The offset of the first record that the snapshot does not include.
+    pub offset: u64,
+    /// The number of bytes that the program wrote.
+    pub bytes: u64,
 }
 
 /// A snapshot that is being written. See [`Log::save_snapshot`].

@@ -108,8 +108,9 @@ impl Retention {
         self
     }
 
-    /// Never deletes a record that the newest [snapshot](crate::Log::save_snapshot) does not include,
-    /// whatever the limits say. Without a snapshot, the log then deletes nothing.
+    /// Keeps the records after the older of the log's two [snapshots](crate::Log::save_snapshot),
+    /// whatever the limits say. So a load can fall back on it if the newer one is damaged. Without a
+    /// snapshot, the log then deletes nothing.
     #[must_use]
     pub fn keep_after_snapshot(mut self) -> Retention {
         self.keeps_after_snapshot = true;

@@ -204,6 +204,65 @@ fn retention_can_stop_at_the_newest_snapshot() {
 }
 
 #[test]
+fn retention_keeps_the_records_that_the_older_snapshot_needs() {
+    let disk = SimDisk::new(1);
+    let retention = Retention::new().keep_after_snapshot().max_records(50);
+    let log = options(&disk).retention(retention).open("/log").unwrap();
+    let grow = |offset| {
+        append(&log, 100);
+        let name = added(&disk, || save(&log, offset, false).unwrap());
+        log.retain().unwrap();
+        name
+    };
+    grow(100);
+    let newer = grow(200);
+    disk.flip_bit(path(&newer), 600, 0).unwrap();
+    assert_eq!((load(&log).unwrap(), log.offsets()), ((Some(100), 100..200), 100..200));
+    // The next snapshot replaces the damaged one, and the one after it lets retention go on.
+    grow(300);
+    assert_eq!(log.offsets(), 100..300);
+    grow(400);
+    assert_eq!(log.offsets(), 300..400);
+    // A snapshot that a truncation has passed holds nothing.
+    log.truncate_front(301).unwrap();
+    log.retain().unwrap();
+    assert_eq!(log.offsets(), 350..400);
+}
+
+#[test]
+fn a_log_remembers_the_offset_at_which_it_began() {
+    let disk = SimDisk::new(1);
+    let log = options(&disk).first_offset(1000).open("/log").unwrap();
+    append(&log, 5);
+    log.close().unwrap();
+    for log in [options(&disk).open_read_only("/log").unwrap(), open(&disk)] {
+        let (snapshot, records) = log.load_snapshot().unwrap();
+        assert_eq!((snapshot.is_none(), records.count()), (true, 5));
+        log.close().unwrap();
+    }
+    let log = open(&disk);
+    log.truncate_front(1001).unwrap();
+    assert!(matches!(log.load_snapshot(), Err(Error::NoSnapshot { .. })));
+}
+
+#[test]
+fn a_program_can_list_its_snapshots() {
+    let disk = SimDisk::new(1);
+    let listed = |log: &Log| Vec::from_iter(log.snapshots().unwrap().iter().map(|it| (it.offset, it.bytes)));
+    let saved = |offset| (offset, state(offset).len() as u64);
+    let log = open(&disk);
+    append(&log, 30);
+    assert_eq!(listed(&log), []);
+    [2, 8, 20].into_iter().for_each(|offset| save(&log, offset, false).unwrap());
+    assert_eq!(listed(&log), [saved(8), saved(20)]);
+    assert_eq!(listed(&options(&disk).open_read_only("/log").unwrap()), [saved(8), saved(20)]);
+    log.truncate_front(9).unwrap();
+    assert_eq!(listed(&log), [saved(20)]);
+    log.truncate_back(19).unwrap();
+    assert_eq!(listed(&log), []);
+}
+
+#[test]
 fn a_snapshot_leaves_held_records_and_the_values_of_the_program() {
     let disk = SimDisk::new(1);
     let log = open(&disk);

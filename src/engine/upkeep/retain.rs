@@ -54,7 +54,12 @@ impl Upkeep {
         self.writer.review_clock();
         let mut expired = self.first_to_keep(&retention.usual, errors);
         if retention.keeps_after_snapshot && !mutant::on(Mutant::RetainPastSnapshot) {
-            expired = expired.min(self.snapshots().last().map_or(front, |newest| newest.offset));
+            // The older snapshot is a fallback only with the records after it.
+            let mut usable =
+                self.snapshots().into_iter().map(|it| it.offset).filter(|offset| *offset >= front);
+            let kept =
+                if mutant::on(Mutant::RetainPastOlderSnapshot) { usable.next_back() } else { usable.next() };
+            expired = expired.min(kept.unwrap_or(front));
         }
         self.expired_end.store(expired, Ordering::Relaxed);
         let mut expire = |outside| {
