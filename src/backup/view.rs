@@ -29,18 +29,19 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Shows each store once, in its longest form, and the newest catalog of each epoch.
+    /// Shows each store and snapshot once, in its longest form, and the newest catalog of each epoch.
     pub(super) fn of(vault: Box<dyn Vault>) -> Result<View> {
         let (mut files, mut epochs) = (BTreeMap::new(), BTreeSet::new());
         let mut shown: BTreeMap<u64, Vec<Vec<Piece>>> = BTreeMap::new();
         let history = vault.path().join(names::HISTORY);
         for number in vault.numbers().iter().rev() {
             let Found::Backup(catalog) = vault.catalog(*number)? else { continue };
-            for (id, pieces) in catalog.stores.iter().filter(|(id, _)| !names::is_snapshot(**id)) {
+            for (id, pieces) in &catalog.stores {
                 let shown = shown.entry(*id).or_default();
                 if !shown.iter().any(|longer| longer.starts_with(pieces)) {
-                    let path = match epochs.is_empty() {
-                        true => vault.path().join(names::store(*id)),
+                    // A snapshot never changes, so its id names one file.
+                    let path = match epochs.is_empty() || names::is_snapshot(*id) {
+                        true => vault.path().join(names::file(*id)),
                         false => history.join(format!("{id:016x}-{number:016x}.store")),
                     };
                     files.insert(path, Content::Store(*id, pieces.clone()));

@@ -21,6 +21,8 @@ pub const HISTORY: &str = "history";
 /// The name of the file that marks a new backup as unfinished. The file contains the log's uuid,
 /// and is removed when the backup is complete.
 pub const UNFINISHED_BACKUP: &str = "BACKUP.unfinished";
+/// Marks the stores of an import or a salvage, until their MANIFEST exists.
+pub const UNFINISHED_IMPORT: &str = "IMPORT.unfinished";
 /// Each consumer in another process has a file in this directory.
 pub const CONSUMERS: &str = "consumers";
 /// This empty file exists while the writer decides which records to delete.
@@ -82,6 +84,16 @@ pub(crate) fn is_temporary(name: &str) -> bool {
         || name.strip_suffix(".next").and_then(id_of_snapshot).is_some()
         || name == DELETING
         || name == UNFINISHED_BACKUP
+        || name == UNFINISHED_IMPORT
+}
+
+/// Tells the operator what a directory with [`UNFINISHED_IMPORT`] and no MANIFEST is.
+pub fn unfinished_import(directory: &Path) -> String {
+    format!(
+        "{} contains no log, but a part of an import or a salvage that has not finished. If that command no longer \
+         runs, delete the directory, and run the command again",
+        shell(directory)
+    )
 }
 
 /// The segment id in a store's file name.

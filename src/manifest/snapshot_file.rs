@@ -72,11 +72,15 @@ pub(crate) struct File {
 }
 
 impl File {
+    pub(crate) fn of(path: PathBuf, file: Arc<dyn DiskFile>) -> io::Result<File> {
+        Hold::on(&file).map(|hold| File { path, file: Some((file, hold)) })
+    }
+
     pub(crate) fn open(disk: &dyn Disk, directory: &Path, id: u64) -> Result<File> {
         let path = directory.join(names::file(id));
         let opened = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read));
-        match opened.and_then(|file| Hold::on(&file).map(|hold| (file, hold))) {
-            Ok(file) => Ok(File { path, file: Some(file) }),
+        match opened.and_then(|file| File::of(path.clone(), file)) {
+            Ok(file) => Ok(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(File { path, file: None }),
             Err(error) => Err(Error::io("opening", &path, None, error)),
         }

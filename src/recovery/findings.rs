@@ -40,6 +40,11 @@ impl Listing {
     pub fn is_unfinished_backup(&self) -> bool {
         !self.manifest && self.temporary.iter().any(|name| name == names::UNFINISHED_BACKUP)
     }
+
+    /// Whether the stores are only the first part of an import or a salvage.
+    pub(crate) fn is_unfinished_import(&self) -> bool {
+        !self.manifest && self.temporary.iter().any(|name| name == names::UNFINISHED_IMPORT)
+    }
 }
 
 /// The facts about a store file.

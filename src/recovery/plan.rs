@@ -177,8 +177,12 @@ fn begin(findings: &Findings) -> Result<Planned> {
         file: findings.directory.join(manifest::FILE_NAME),
         position: None,
         offsets: None,
-        what: "the MANIFEST is missing, but other Stonelog files exist".to_string(),
-        proof: Some(format!("the file {file} proves that the log had a MANIFEST")),
+        what: match findings.listing.is_unfinished_import() {
+            true => "the MANIFEST is missing, because an import or a salvage has not finished".to_string(),
+            false => "the MANIFEST is missing, but other Stonelog files exist".to_string(),
+        },
+        proof: (!findings.listing.is_unfinished_import())
+            .then(|| format!("the file {file} proves that the log had a MANIFEST")),
     }
     .into())
 }

@@ -148,7 +148,8 @@ pub enum Action {
         /// The id of the segment.
         id: u64,
     },
-    /// Move a file into `repair/`. No new file takes its place.
+    /// Move a file into `repair/`. No new file takes its place, except that an intact copy replaces
+    /// a snapshot.
     TakeOut {
         /// The name of the file.
         name: String,
@@ -210,6 +211,9 @@ impl fmt::Display for Action {
                 segment.map_or(Ok(()), |id| write!(f, " ({})", names::store(id)))
             }
             Action::WriteIndex { id } => write!(f, "write {} again from its store", names::index(*id)),
+            Action::TakeOut { name, why } if names::id_of_snapshot(name).is_some() => {
+                write!(f, "replace {name} with an intact copy: {why}")
+            }
             Action::TakeOut { name, why } => write!(f, "remove {name} from the log: {why}"),
             Action::WriteManifest { generation, next_offset } => {
                 write!(

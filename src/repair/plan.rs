@@ -13,7 +13,9 @@ use std::ops::Range;
 use super::action::{Action, Loss, LossRefused};
 use super::cause::{Cause, Recovered, causes};
 use super::files::corrected_view::Arrangement;
+use super::files::places::FileAt;
 use super::rebuild::store::How;
+use super::search::snapshots::SnapshotCopy;
 use super::search::unused_records::{Fork, substitutes};
 use super::stated_end::{check_stated_end, room_for_records, with_end};
 use super::survey::{Mend, Survey};
@@ -57,6 +59,7 @@ pub struct Plan {
     pub(super) indexes: Vec<u64>,
     pub(super) take_out: Vec<String>,
     pub(super) arranged: Arrangement,
+    pub(super) snapshots: Vec<SnapshotCopy>,
 }
 
 impl Plan {
@@ -68,6 +71,11 @@ impl Plan {
     /// Returns the total number of lost records, including those from previous repairs.
     pub fn lost_in_all(&self) -> u64 {
         self.state.lost.count()
+    }
+
+    /// The offset of each damaged snapshot that the repair replaces, and the file with its copy.
+    pub fn recovered_snapshots(&self) -> impl ExactSizeIterator<Item = (u64, &FileAt)> {
+        self.snapshots.iter().map(|copy| (copy.entry.offset, &copy.file))
     }
 
     /// Returns the offset ranges that will be lost. The caller must accept this loss before the
@@ -246,6 +254,7 @@ impl Planner<'_> {
             indexes,
             take_out,
             arranged: self.survey.arranged.clone(),
+            snapshots: self.survey.snapshots.clone(),
         };
         plan.unknown.extend(substitutes(
             &self.findings.directory,
@@ -561,6 +570,10 @@ impl Planner<'_> {
                 actions.push(Action::TakeOut { name: name.clone(), why: self.why_out(plan, name, dropped) });
             }
         }
+        let why = "it is damaged or missing";
+        actions.extend(
+            plan.snapshots.iter().map(|copy| Action::TakeOut { name: names::file(copy.entry.id), why }),
+        );
         let changed = plan.state.lost != self.old.lost
             || !self.old.damaged.is_empty()
             || self.old.closed.is_none()

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use super::files::corrected_view::{Arrangement, View};
 use super::files::places::{FileAt, Places, Reach, store_at};
+use super::files::reserved_names::refuse_unfinished_import;
 use super::offsets::{self, Rules};
 use super::rebuild::manifest::{self as rebuild, Hints};
 use super::rebuild::records::{Restored, Restorer};
@@ -18,6 +19,7 @@ use super::rebuild::store::Back;
 use super::rebuild::{snapshots, values};
 use super::search::identify::{self, Known};
 use super::search::skipped::Skipped;
+use super::search::snapshots::{self as copies, SnapshotCopy};
 use super::search::unused_records::{self, Fork};
 use crate::disk::Disk;
 use crate::error::Result;
@@ -165,6 +167,8 @@ pub struct Survey {
     knows_start: bool,
     /// The offsets of all found records, including records of removed segments.
     pub(super) seen: Vec<(Range<u64>, FileAt)>,
+    /// The intact copies of damaged snapshots.
+    pub(super) snapshots: Vec<SnapshotCopy>,
 }
 
 impl Survey {
@@ -269,7 +273,7 @@ impl Survey {
             values::restore(state, segments, saved, &mut rebuilt.unknown);
         }
         rebuilt.unknown.extend(values::consumer_notes(&before, state));
-        rebuilt.unknown.extend(snapshots::list_again(reach.disk, &mut self.findings, end)?);
+        rebuilt.unknown.extend(snapshots::list_again(reach, &mut self.findings, end)?);
         Ok(())
     }
 
@@ -286,8 +290,8 @@ impl Survey {
 /// function changes no files.
 ///
 /// # Errors
-/// Returns an error if the directory or the MANIFEST cannot be read. Also returns an error if a
-/// newer version of Stonelog wrote one of the files. Returns
+/// Returns an error if the directory or the MANIFEST cannot be read, if the system refuses a read,
+/// or if a newer version of Stonelog wrote one of the files. Returns
 /// [`Error::Damaged`](crate::Error::Damaged) if no file contains the log's uuid.
 pub fn survey(disk: &dyn Disk, directory: &Path, basis: Basis) -> Result<Survey> {
     survey_with(disk, directory, basis, &Places::default())
@@ -313,8 +317,13 @@ pub fn survey_seen(
     places: &Places,
     seen: &[SegmentFindings],
 ) -> Result<Survey> {
+    places.unless_refused(disk, directory, |reach| survey_in(reach, basis, seen))
+}
+
+fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result<Survey> {
+    let Reach { disk, directory, places } = reach;
     let listing = list(disk, directory)?;
-    let reach = Reach { disk, directory, places };
+    refuse_unfinished_import(&listing, directory)?;
     let mut known = Known::of(reach, &listing)?;
     let mut arranged = Arrangement { misnamed: known.misnamed.clone(), ..Arrangement::default() };
     let view = View::new(disk, directory, places, &arranged);
@@ -368,7 +377,8 @@ pub fn survey_seen(
     survey.forks = unused_records::forks(directory, &restored.forks);
     survey.arrange(arranged, restored.back, files);
     survey.settle_values(reach, &known.reading, basis)?;
-    places.failure().map(|()| survey)
+    survey.snapshots = survey.state().map(|state| copies::find(reach, state)).unwrap_or_default();
+    Ok(survey)
 }
 
 /// Surveys the log. Assumes that every store on `disk` has the correct file name.
@@ -455,7 +465,11 @@ fn rebuild(
         let seal = Seal { next_offset: end, length, first_millis: millis, last_millis: 0 };
         seals.insert(place.id, seal);
     }
-    let state = rebuild::state(&guess, &hints, &settled, &seals);
+    let mut state = rebuild::state(&guess, &hints, &settled, &seals);
+    // Only segment 1 shows where a log began. A program must not take the rest for all its records.
+    if !hints.knows_origin() && !listing.snapshots.is_empty() && !state.segments.contains_key(&1) {
+        state.first_offset = 0;
+    }
     let unknown = rebuild::unknown(&hints, &settled);
     let findings = inspect_as(disk, &directory, listing, reading(state), Depth::Everything)?;
     let mut survey = mended(disk, findings, Some(Rebuilt { why, found_in: None, unknown }))?;
@@ -529,6 +543,7 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         notes: Vec::new(),
         knows_start: true,
         seen: Vec::new(),
+        snapshots: Vec::new(),
     };
     let Reading::Whole { state, .. } = &survey.findings.manifest else { return Ok(survey) };
     let placed: Vec<(u64, u64)> = findings

@@ -15,6 +15,8 @@ mod mended;
 mod misnamed;
 mod mutants;
 mod random;
+mod refused;
 mod review;
 mod searched;
+mod snapshots;
 mod strays;

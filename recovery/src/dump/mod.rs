@@ -117,6 +117,7 @@ fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> 
     if let Some(bookmark) = &bookmark {
         selection.offsets.start = bookmark.start(&log, output)?;
     }
+    remark_on_snapshot(&log, arguments, output)?;
     let is_raw = matches!(arguments.format, Format::Raw | Format::Lines) && !output.is_terminal();
     let raw = if is_raw { Some(output.raw()?) } else { None };
     let (format, times) = (arguments.format, Times::default());
@@ -155,6 +156,20 @@ fn open(directory: &Path) -> Result<Log, Failure> {
             names::shell(directory)
         )),
     })
+}
+
+/// Somebody who dumps a log from its start may take the output for the program's whole state.
+fn remark_on_snapshot(log: &Log, arguments: &Arguments, output: &mut Output) -> Result<(), Failure> {
+    let is_part = arguments.from.is_some_and(|from| from > log.offsets().start)
+        || arguments.since.is_some()
+        || arguments.consumer.is_some();
+    if let Some(newest) = log.snapshots()?.pop().filter(|_| !is_part) {
+        output.remark(&format!(
+            "the output omits the snapshot at offset {}. To copy the log with its snapshots, use `log-repair backup`",
+            newest.offset
+        ));
+    }
+    Ok(())
 }
 
 fn remark_on_what_is_in_flight(log: &Log, arguments: &Arguments, output: &mut Output) {

@@ -20,10 +20,13 @@ pub(crate) fn damaged_snapshots(disk: &dyn Disk, findings: &Findings) -> stonelo
         }
     }
     let (code, next) = match has_fallback {
-        true => (Code::SnapshotSpare, "let the program save a new snapshot, or copy this file from a backup"),
+        true => (
+            Code::SnapshotSpare,
+            "let the program save a new snapshot, or take this file from a backup with `log-repair repair --search`",
+        ),
         false => (
             Code::Snapshot,
-            "a repair cannot rebuild a snapshot. Restore a backup, or copy this file from one",
+            "take this file from a backup with `log-repair repair --search`, or restore a backup",
         ),
     };
     let finding = |(entry, damage): (snapshots::Entry, stonelog::Damage)| {

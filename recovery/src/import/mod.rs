@@ -1,12 +1,13 @@
 //! `import` creates a new log from the output of `dump`.
 //!
-//! Invariant: the log is whole, or it does not exist. The library's `Importer` writes the MANIFEST
-//! last, and a failed import removes its stores, so that no repair can make a log of them.
+//! Invariant: the log is whole, or it does not exist. The library's `Importer` marks the directory
+//! until the MANIFEST exists, so that no repair can make a log of a part. A failed import removes its files.
 
 mod formats;
 
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use stonelog::disk::{Disk, OsDisk};
 use stonelog::internals::{Imported, Importer, manifest, names};
@@ -14,7 +15,11 @@ use stonelog::{Error, Options};
 
 use crate::exit::{Exit, Failure};
 use crate::output::{self, GOOD, Output};
+use crate::time;
 use formats::{Format, Item, Items};
+
+/// The clocks of two machines may differ by this much without a warning.
+const CLOCK_ERROR: Duration = Duration::from_secs(60);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -176,9 +181,12 @@ fn remove(directory: &Path, existed: bool) {
             || name.contains(".store")
             || name.contains(".index")
     };
-    // A file that stays has no MANIFEST, so no program can open it.
-    for entry in entries.iter().filter(|entry| is_ours(&entry.name)) {
-        let _ = OsDisk.remove(&directory.join(&entry.name));
+    // The marker stays as long as any store does.
+    let mut ours = entries.iter().filter(|entry| is_ours(&entry.name));
+    if ours.all(|entry| OsDisk.remove(&directory.join(&entry.name)).is_ok())
+        && OsDisk.sync_dir(directory).is_ok()
+    {
+        let _ = OsDisk.remove(&directory.join(names::UNFINISHED_IMPORT));
     }
     if !existed {
         let _ = OsDisk.remove_dir(directory);
@@ -212,6 +220,14 @@ fn report(imported: &Imported, doubts: &Doubts, directory: &Path, output: &mut O
         output.remark(&format!(
             "a carriage return ends {}. If that is wrong, save the file with Unix line ends",
             output::count(doubts.carriage_returns, "record")
+        ));
+    }
+    let latest = UNIX_EPOCH + Duration::from_nanos(doubts.latest_nanos);
+    if latest > time::now() + CLOCK_ERROR {
+        output.remark(&format!(
+            "the input has times in the future, up to {}. Until then, new records get that time too, and max_age \
+             does not delete them. If that is wrong, correct the times, and import again",
+            time::exact(latest).unwrap_or_default()
         ));
     }
     if doubts.early > 0 {

@@ -313,20 +313,23 @@ impl<'a> Task<'a> {
     }
 }
 
-/// Describes a damaged snapshot that the program cannot do without. No repair can mend it.
+/// Describes a damaged snapshot that the program cannot do without. Only a copy can mend it.
 fn lost_snapshot(disk: &dyn Disk, survey: &Survey) -> Result<Option<String>, Failure> {
     let newest = findings::damaged_snapshots(disk, &survey.findings)?.pop();
     Ok(newest.filter(Finding::is_damage).map(|finding| {
         let file = finding.file.unwrap_or_default();
-        format!("the snapshot {file} is damaged, and no repair can rebuild it. Restore a backup, or copy this file from one")
+        format!("the snapshot {file} is damaged, and the search found no intact copy. To search a backup, add --search BACKUP. Or restore a backup")
     }))
 }
 
-/// Returns an error if a repair, an undo or a backup is unfinished.
+/// Returns an error if a repair, an undo, a backup or an import is unfinished.
 pub(crate) fn refuse_unfinished(disk: &dyn Disk, directory: &Path) -> Result<(), Failure> {
     let exists = |name: &str| disk.exists(&directory.join(name)).unwrap_or(false);
     if exists(names::UNFINISHED_BACKUP) && !exists(manifest::FILE_NAME) {
         return Err(stonelog::Error::BackupUnfinished { directory: directory.to_path_buf() }.into());
+    }
+    if exists(names::UNFINISHED_IMPORT) && !exists(manifest::FILE_NAME) {
+        return Err(Failure::Left(names::unfinished_import(directory)));
     }
     repair::pending(disk, directory)?.map_or(Ok(()), |pending| Err(interrupted(directory, pending)))
 }

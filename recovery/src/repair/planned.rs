@@ -57,7 +57,9 @@ impl Planned {
         let declared = survey.state().is_some_and(|state| !state.damaged.is_empty());
         let has_damage =
             !plan.loss.is_nothing() || survey.was_damaged || declared || !plan.actions.iter().all(by_itself);
-        let has_damage = has_damage || plan.recovered.iter().any(words::is_elsewhere);
+        let has_damage = has_damage
+            || plan.recovered.iter().any(words::is_elsewhere)
+            || plan.recovered_snapshots().len() > 0;
         // With `--from-stores`, the log counts as damaged only if the plan marks records as lost.
         let has_damage = has_damage && (basis == Basis::Manifest || !plan.loss.is_nothing());
         let cause = words::happened(&plan, survey, basis);
@@ -293,6 +295,9 @@ impl ActionDocument {
                 ("give-up", segment.map(names::store), *segment, Some(offsets))
             }
             Action::WriteIndex { id } => ("write-index", Some(names::index(*id)), Some(*id), None),
+            Action::TakeOut { name, .. } if names::id_of_snapshot(name).is_some() => {
+                ("replace-snapshot", Some(name.clone()), None, None)
+            }
             Action::TakeOut { name, .. } => {
                 ("remove-file", Some(name.clone()), names::id_of_store(name), None)
             }

@@ -79,6 +79,14 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
         output.field(BAD, "lost", &open_loss(planned, from))?;
     }
     fields(output, GOOD, "repair", plan.recovered.iter().map(words::comes_back), most)?;
+    for (offset, file) in plan.recovered_snapshots() {
+        let from = words::shown(file.path());
+        output.field(
+            GOOD,
+            "repair",
+            &format!("the snapshot at offset {offset} can be restored from {from}"),
+        )?;
+    }
     let offsets = &plan.offsets;
     let kept = (offsets.end - offsets.start).saturating_sub(plan.lost_in_all());
     let kept = format!("{}, offsets {}..{}", output::count(kept, "record"), offsets.start, offsets.end);

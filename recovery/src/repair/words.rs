@@ -20,6 +20,8 @@ pub(super) fn happened(plan: &Plan, survey: &Survey, basis: Basis) -> String {
     let mut clauses: Vec<String> = Vec::new();
     clauses.extend(survey.rebuilt.as_ref().map(manifest));
     clauses.extend(alike(&plan.causes));
+    clauses
+        .extend(plan.recovered_snapshots().map(|(at, _)| format!("the snapshot at offset {at} is damaged")));
     let more = clauses.len().saturating_sub(MOST_CAUSES);
     if more > 0 {
         clauses.truncate(MOST_CAUSES);

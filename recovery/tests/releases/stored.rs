@@ -247,6 +247,29 @@ fn consumers_and_snapshots_keep_their_places() {
 }
 
 #[test]
+fn a_repair_takes_damaged_snapshots_from_every_backup() {
+    for release in since("f9fe43e2") {
+        let backups = unpack(release, "backups");
+        let directory = backups.path().join("directory").to_str().unwrap().to_string();
+        for place in [directory, url(&backups.path().join("objects"))] {
+            let home = unpack(release, "logs");
+            let (home, log) = (home.path(), home.path().join("consumed"));
+            let files = fs::read_dir(&log).unwrap().map(|entry| entry.unwrap().path());
+            for path in files.filter(|path| path.extension().is_some_and(|it| it == "snapshot")) {
+                fs::write(path, "damaged").unwrap();
+            }
+            run(home, "repair consumed --apply", 4);
+            let plan = run(home, &format!("plan consumed --search {place}"), 4);
+            assert!(plan.contains("the snapshot at offset 110 can be restored from"), "{plan}");
+            let done = run(home, &format!("repair consumed --search {place} --apply --json"), 1);
+            assert_eq!(done.matches("\"replace-snapshot\"").count(), 2, "{done}");
+            Content::whole(30..120).is_healthy(home, "consumed");
+            assert_eq!(read_to_string(open(&log).load_snapshot().unwrap().0.unwrap()).unwrap(), "state 110");
+        }
+    }
+}
+
+#[test]
 fn every_backup_can_be_verified_restored_and_continued() {
     for release in since("fb34738d") {
         for kind in ["directory", "objects"] {

@@ -149,6 +149,7 @@ fn is_ours(name: &str) -> bool {
     name == manifest::FILE_NAME
         || names::id_of_store(name).is_some()
         || names::id_of_index(name).is_some()
+        || names::id_of_snapshot(name).is_some()
         || names::id_of_unfinished_index(name).is_some()
 }
 

@@ -21,7 +21,7 @@ use crate::recovery::unfinished::{
     JOURNAL, Pending, UNDOING, exists, numbers, pending, place_of, refuse_unfinished,
 };
 use crate::repair::files::places::Places;
-use crate::repair::files::reserved_names::refuse_occupied;
+use crate::repair::files::reserved_names::{refuse_occupied, refuse_unfinished_import};
 use crate::repair::plan::Plan;
 use crate::repair::search::misplaced::strays;
 use crate::repair::search::uuid::traces;
@@ -153,6 +153,7 @@ impl Session {
         refuse_occupied(disk.as_ref(), directory)?;
         let Entered { disk, directory } = manifest::log_directory::enter(&disk, directory)?;
         let listing = recovery::list(disk.as_ref(), &directory)?;
+        refuse_unfinished_import(&listing, &directory)?;
         let is_elsewhere = || match strays(disk.as_ref(), &directory).as_slice() {
             [] => traces(disk.as_ref(), &directory, &places).uuid().is_some(),
             strays => strays.iter().any(|stray| !stray.is_in_log),
@@ -301,7 +302,9 @@ impl Session {
         for path in [&above, &place, &place.join(NEW), &place.join(OLD)] {
             create_dir(disk, path)?;
         }
-        let mut journal = stage(disk, &self.directory, &place.join(NEW), plan, &self.places, room)?;
+        let mut journal = self
+            .places
+            .unless_refused(disk, &self.directory, |reach| stage(reach, &place.join(NEW), plan, room))?;
         journal.ballast = ballast;
         journal.lock.clone_from(&self.old_lock);
         // If a new file's name is already in use, move the existing file to `old/`.

@@ -11,12 +11,13 @@ use crate::error::{Error, Result};
 use crate::format::frame::Seed;
 use crate::format::names;
 use crate::manifest::file::encode;
-use crate::manifest::{self, Close, State};
+use crate::manifest::{self, Close, State, snapshot_file};
 use crate::recovery::apply::{Copied, copy_records};
 use crate::recovery::copy_is_named;
 use crate::repair::files::corrected_view::View;
-use crate::repair::files::places::Places;
+use crate::repair::files::places::Reach;
 use crate::repair::plan::Plan;
+use crate::repair::search::snapshots::SnapshotCopy;
 use crate::repair::survey::Mend;
 use crate::segment::index::MemoryIndex;
 use crate::segment::store::{BASE_POSITION, Base, FIRST_FRAME, Store, encode_base};
@@ -37,14 +38,8 @@ pub(crate) enum Room {
 
 /// Writes the new files of `plan` into `target`. Returns the journal, which lists the files that
 /// must be moved.
-pub(crate) fn stage(
-    disk: &dyn Disk,
-    directory: &Path,
-    target: &Path,
-    plan: &Plan,
-    places: &Places,
-    room: Room,
-) -> Result<Journal> {
+pub(crate) fn stage(reach: Reach<'_>, target: &Path, plan: &Plan, room: Room) -> Result<Journal> {
+    let Reach { disk, directory, places } = reach;
     let view = View::new(disk, directory, places, &plan.arranged);
     let disk: &dyn Disk = &view;
     let mut state = plan.state.clone();
@@ -65,6 +60,9 @@ pub(crate) fn stage(
     for id in &plan.indexes {
         let mended = plan.mends.iter().any(|mend| mend.id == *id);
         put_in.extend(index(disk, if mended { target } else { directory }, target, &state, *id)?);
+    }
+    for copy in &plan.snapshots {
+        put_in.push(write_snapshot(reach, target, &state.uuid, copy)?);
     }
     if mutant::on(Mutant::RepairWithoutClose) {
         state.closed = None;
@@ -137,6 +135,27 @@ fn rewrite(disk: &dyn Disk, directory: &Path, target: &Path, state: &State, mend
     write(file.as_ref(), &to, &encode_base(Base { offset: mend.base, epoch }, seed), BASE_POSITION)?;
     sync(disk, file.as_ref(), &to)?;
     Ok(length)
+}
+
+/// Copies a snapshot. Reads the result, because the source may have changed since the survey.
+fn write_snapshot(reach: Reach<'_>, target: &Path, uuid: &[u8; 16], copy: &SnapshotCopy) -> Result<PutIn> {
+    let (name, length) = (names::file(copy.entry.id), snapshot_file::file_length(&copy.entry));
+    let failed = |error| Error::io("reading", copy.file.path(), None, error);
+    let (source, path) = (reach.open(&copy.file).map_err(failed)?, target.join(&name));
+    let (file, mut piece) = (create(reach.disk, &path, length)?, vec![0; PIECE_BYTES]);
+    for position in (0..length).step_by(PIECE_BYTES) {
+        piece.truncate(usize::try_from(length - position).unwrap_or(PIECE_BYTES));
+        disk::read_exact_at(source.as_ref(), &mut piece, position).map_err(failed)?;
+        write(file.as_ref(), &path, &piece, position)?;
+    }
+    sync(reach.disk, file.as_ref(), &path)?;
+    if snapshot_file::check(reach.disk, target, uuid, &copy.entry)?.is_some() {
+        let from = names::shell(copy.file.path());
+        let why =
+            format!("{from} is no longer an intact copy of {name}. Nothing was changed. Make a new plan");
+        return Err(Error::RepairRefused { why });
+    }
+    Ok(PutIn { name, length, checksum: None })
 }
 
 /// Reads `file` into the buffer `bytes`, starting at `position`. Uses zeros for sectors that the

@@ -5,3 +5,4 @@ pub(super) mod corrected_view;
 pub(super) mod places;
 pub(super) mod reserved_names;
 pub(super) mod virtual_file;
+pub(super) mod watched;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use super::converted::{Conversion, Original};
+use super::watched::{Needed, Refusal};
 use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::error::Error;
 use crate::format::names;
@@ -39,8 +40,30 @@ impl Places {
         self.0.push(Place { disk, path, failure });
     }
 
+    /// Runs `read` on the log in `directory` and on these places. Fails if the system refused a
+    /// read, or if a place could not be reached, because `read` takes both for damage.
+    pub(crate) fn unless_refused<T>(
+        &self,
+        disk: &dyn Disk,
+        directory: &Path,
+        read: impl FnOnce(Reach<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let refusal = Refusal::default();
+        let watch = |place: &Place| Place {
+            disk: Arc::new(refusal.watch(place.disk.clone(), Needed::None)),
+            ..place.clone()
+        };
+        let places = Places(self.0.iter().map(watch).collect());
+        let outcome = read(Reach {
+            disk: &refusal.watch(disk, Needed::Log(directory.into())),
+            directory,
+            places: &places,
+        });
+        refusal.check().and(self.failure()).and(outcome)
+    }
+
     /// Returns an error if the search could not reach one of the places.
-    pub(crate) fn failure(&self) -> Result<(), Error> {
+    fn failure(&self) -> Result<(), Error> {
         self.0.iter().find_map(|place| place.failure.get()).map_or(Ok(()), |error| Err(error.clone()))
     }
 

@@ -12,6 +12,7 @@ use crate::disk::{self, Disk, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest;
+use crate::recovery::Listing;
 
 /// Checks that `directory` has no unexpected entry named `LOCK` or `MANIFEST`.
 ///
@@ -41,6 +42,14 @@ pub fn refuse_occupied(disk: &dyn Disk, directory: &Path) -> Result<()> {
         return Err(Error::RepairRefused { why });
     }
     Ok(())
+}
+
+/// A repair would make a log of the first records, and nobody could tell that the others are missing.
+pub(crate) fn refuse_unfinished_import(listing: &Listing, directory: &Path) -> Result<()> {
+    match listing.is_unfinished_import() {
+        true => Err(Error::RepairRefused { why: names::unfinished_import(directory) }),
+        false => Ok(()),
+    }
 }
 
 fn is_binary(disk: &dyn Disk, directory: &Path) -> bool {

@@ -101,6 +101,11 @@ impl Hints {
         written.or_else(|| self.bases.get(&id)?.or_else(before))
     }
 
+    /// Whether an intact edit says at which offset the log was created.
+    pub(crate) fn knows_origin(&self) -> bool {
+        self.first_offset.is_some()
+    }
+
     /// Whether any intact edit contains the log's first offset.
     pub(crate) fn knows_start(&self) -> bool {
         self.front.or(self.first_offset).is_some()

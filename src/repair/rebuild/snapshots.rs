@@ -5,29 +5,35 @@
 
 use std::ops::Range;
 
-use crate::disk::Disk;
 use crate::error::Result;
 use crate::format::names;
 use crate::manifest::snapshot_file::{self, File};
 use crate::manifest::snapshots::{self, Entry};
 use crate::manifest::{Reading, State};
 use crate::recovery::Findings;
+use crate::repair::files::places::Reach;
+use crate::repair::search::snapshots::find;
 
 /// The offsets of a store, and its epoch if that is known.
 type Span = (Range<u64>, Option<u64>);
 
 /// Replaces the list of snapshots in the rebuilt state. The log ends at `end`. Returns a message for
 /// each file that is left out.
-pub(crate) fn list_again(disk: &dyn Disk, findings: &mut Findings, end: u64) -> Result<Vec<String>> {
+pub(crate) fn list_again(reach: Reach<'_>, findings: &mut Findings, end: u64) -> Result<Vec<String>> {
     let Findings { manifest: Reading::Whole { state, .. }, segments, listing, directory, .. } = findings
     else {
         return Ok(Vec::new());
     };
     let bases = segments.iter().filter_map(|segment| Some((segment.base?, segment.store.epoch())));
     let epochs = spans(&bases.collect::<Vec<_>>(), end);
-    let (mut kept, mut notes) = (Vec::new(), Vec::new());
-    for id in listing.snapshots.keys() {
-        let file = File::open(disk, directory, *id)?;
+    // The remains of the MANIFEST, or a backup, may list a snapshot of which only a copy is intact.
+    let copied: Vec<Entry> = find(reach, state).into_iter().map(|copy| copy.entry).collect();
+    let fitting = copied.iter().filter(|entry| entry.offset <= end);
+    let mut kept: Vec<Entry> =
+        fitting.map(|entry| Entry { epoch: state.history.current().id, ..*entry }).collect();
+    let mut notes = Vec::new();
+    for id in listing.snapshots.keys().filter(|id| copied.iter().all(|entry| entry.id != **id)) {
+        let file = File::open(reach.disk, directory, *id)?;
         match snapshot_file::describe(&file, &state.uuid)?.filter(|head| head.id == *id) {
             // The rebuilt history may not know the snapshot's own epoch.
             Some(head) if belongs(&head, state, &epochs, end) => {

@@ -4,9 +4,8 @@
 //! and marks the offsets in a gap as lost. The result is a closed log. All its segments are sealed
 //! and have indexes.
 //!
-//! The MANIFEST is written last. So if an import is interrupted, the directory contains stores but
-//! no MANIFEST. That directory counts as a damaged log, and cannot be opened. To repeat the import,
-//! delete the directory first.
+//! A marker is written first, and the MANIFEST last. So what an interrupted import leaves can be
+//! neither opened nor repaired. To repeat the import, delete the directory first.
 //!
 //! The new log gets a new uuid, even if its records come from an old log. Stonelog uses the uuid to
 //! distinguish the files of the two logs.
@@ -16,22 +15,23 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::{self, Disk, DiskLock, Entered, LockAttempt};
+use crate::disk::{self, Disk, DiskLock, Entered, LockAttempt, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::frame::{
     HEADER_BYTES, Kind, MAX_PAYLOAD_BYTES, PayloadChecksum, TIMED_EVERY, frame_bytes,
 };
 use crate::format::names::{self, LARGEST_END};
 use crate::manifest::edit::{check_meta_size, check_meta_total};
-use crate::manifest::file::ManifestFile;
+use crate::manifest::file::{ManifestFile, remove_if_present};
 use crate::manifest::log_directory::durable_directory;
 use crate::manifest::snapshot_file::{self, Stored};
 use crate::manifest::snapshots::{self, Entry};
-use crate::manifest::{Close, Seal, SegmentState, State};
+use crate::manifest::{self, Close, Seal, SegmentState, State};
 use crate::options::{MAX_BATCH_BYTES, MAX_OFFSET, Options};
 use crate::segment::bulk_writer::{MOST_RECORDS, SegmentWriter};
 use crate::segment::store::{self, Base, Head, Origin, Store};
 use crate::segment::{self, Place};
+use crate::support::mutant::{self, Mutant};
 
 /// The maximum number of consecutive lost offsets inside a segment. Each lost offset takes 16 bytes
 /// in the store. If a gap exceeds this limit, the importer starts a new segment.
@@ -135,7 +135,10 @@ impl Importer {
         }
         let directory = directory.as_ref();
         let disk = options.disk_to_use();
-        check_empty(disk.as_ref(), directory)?;
+        // If another import has marked the directory, the lock shows whether that import still runs.
+        if !disk.exists(&directory.join(names::UNFINISHED_IMPORT)).unwrap_or(false) {
+            check_empty(disk.as_ref(), directory)?;
+        }
         durable_directory(disk.as_ref(), directory)?;
         let Entered { disk, directory } = disk::enter(&disk, directory)
             .map_err(|error| Error::io("opening directory", directory, None, error))?;
@@ -149,6 +152,9 @@ impl Importer {
         // Check again, because another program may have created a log before this program locked
         // the directory.
         check_empty(disk.as_ref(), &directory)?;
+        if !mutant::on(Mutant::ImportUnmarked) {
+            mark(disk.as_ref(), &directory)?;
+        }
         let (low, high) = (disk.random().to_le_bytes(), disk.random().to_le_bytes());
         let mut uuid = [0; 16];
         for (byte, random) in uuid.iter_mut().zip(low.into_iter().chain(high)) {
@@ -304,7 +310,11 @@ impl Importer {
         let lost: Vec<Range<u64>> = self.state.lost.iter().collect();
         let segments = self.state.segments.len();
         let (uuid, offsets) = (self.state.uuid, self.state.front..self.next);
-        ManifestFile::create(self.disk, &directory, self.state, 1).map_err(|failure| failure.into_error())?;
+        ManifestFile::create(self.disk.clone(), &directory, self.state, 1)
+            .map_err(|failure| failure.into_error())?;
+        remove_if_present(self.disk.as_ref(), &directory.join(names::UNFINISHED_IMPORT))?;
+        disk::sync_dir(self.disk.as_ref(), &directory)
+            .map_err(|error| Error::failed_sync(&directory, error))?;
         tracing::info!(directory = %directory.display(), records = self.records, "built");
         Ok(Imported { uuid, offsets, records: self.records, bytes: self.bytes, segments, lost })
     }
@@ -372,12 +382,24 @@ impl Importer {
     }
 }
 
+/// Creates the marker. Its name is durable before that of any store.
+fn mark(disk: &dyn Disk, directory: &Path) -> Result<()> {
+    let path = directory.join(names::UNFINISHED_IMPORT);
+    disk::retry_interrupted(|| disk.open(&path, OpenMode::CreateNew))
+        .map_err(|error| Error::io_or_no_space("creating", &path, 1, error))?;
+    disk::sync_dir(disk, directory).map_err(|error| Error::failed_sync(directory, error))
+}
+
 fn check_empty(disk: &dyn Disk, directory: &Path) -> Result<()> {
     let entries = match disk::retry_interrupted(|| disk.list(directory)) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(Error::io("listing", directory, None, error)),
     };
+    let has = |name: &str| entries.iter().any(|entry| entry.name == name);
+    if has(names::UNFINISHED_IMPORT) && !has(manifest::FILE_NAME) {
+        return Err(Error::InvalidOption { option: "directory", why: names::unfinished_import(directory) });
+    }
     match entries.iter().find(|entry| entry.name != names::LOCK) {
         None => Ok(()),
         Some(entry) => Err(Error::InvalidOption {

@@ -17,6 +17,7 @@ use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest::OffsetRanges;
+use crate::repair::files::watched::{Needed, Refusal};
 use crate::repair::offsets::Inferred;
 use crate::segment::store::Origin;
 
@@ -49,8 +50,16 @@ impl Salvage {
     /// Reads `source`, and decides the offset of every record.
     ///
     /// # Errors
-    /// Fails if `source` cannot be read, or contains neither a record nor a usable MANIFEST.
+    /// Fails if `source` cannot be read, or contains neither a record nor a usable MANIFEST. Also
+    /// fails if the system refuses a read, because those bytes are not lost.
     pub fn survey(disk: &dyn Disk, source: &Path, wishes: Wishes) -> Result<Salvage> {
+        let (refusal, needed) =
+            (Refusal::default(), if wishes.carve { Needed::All } else { Needed::Log(source.into()) });
+        let outcome = Salvage::read(&refusal.watch(disk, needed), source, wishes);
+        refusal.check().and(outcome)
+    }
+
+    fn read(disk: &dyn Disk, source: &Path, wishes: Wishes) -> Result<Salvage> {
         let find = if wishes.carve { image::files } else { directory::directory };
         let mut found = find(disk, source, wishes.uuid)?;
         let snapshots =

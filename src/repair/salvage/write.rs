@@ -17,6 +17,7 @@ use crate::error::Result;
 use crate::manifest::OffsetRanges;
 use crate::manifest::snapshots::is_list;
 use crate::options::Options;
+use crate::repair::files::watched::{Needed, Refusal};
 use crate::repair::words;
 
 /// The maximum number of conflicts that the report lists. The report still counts all conflicts.
@@ -90,7 +91,8 @@ impl Salvage {
     /// `options` writes the new log. Calls `on_record` for each record.
     ///
     /// # Errors
-    /// The errors of [`Importer`]. A record that cannot be read is not an error.
+    /// The errors of [`Importer`]. A damaged record is not an error, but a read that the system refuses
+    /// is.
     pub fn write_log(
         &self,
         source: &dyn Disk,
@@ -98,7 +100,8 @@ impl Salvage {
         destination: &Path,
         on_record: &dyn Fn(),
     ) -> Result<Written> {
-        let Salvage { found, placement, snapshots } = self;
+        let (Salvage { found, placement, snapshots }, refusal) = (self, Refusal::default());
+        let source = &refusal.watch(source, Needed::All);
         let options = options.clone().first_offset(placement.first_offset);
         let mut builder = Importer::begin(&options, destination, placement.offsets.start)?;
         if let Some(millis) = found.created_millis {
@@ -115,6 +118,7 @@ impl Salvage {
         let mut waiting = placement.placed.iter().peekable();
         let mut active: Vec<Cursor<'_>> = Vec::new();
         loop {
+            refusal.check()?;
             let next = active.iter().filter_map(Cursor::offset).min();
             // Open a file only when its first record is needed.
             if let Some(placed) =
@@ -152,6 +156,8 @@ impl Salvage {
         destination: &Path,
         on_record: &dyn Fn(),
     ) -> Result<Unplaced> {
+        let refusal = Refusal::default();
+        let source = &refusal.watch(source, Needed::All);
         let mut builder = Importer::begin(options, destination, 0)?;
         let (mut next, mut failed, mut offsets) = (0u64, Vec::new(), Vec::new());
         for Loose { piece, .. } in &self.placement.unplaced {
@@ -171,6 +177,7 @@ impl Salvage {
                 };
                 records = read.and(records);
             }
+            refusal.check()?;
             if let Err(error) = records {
                 let name = self.found.name(piece.file);
                 failed.push(format!("{name} from byte {} on: {error}", piece.run.positions.start));

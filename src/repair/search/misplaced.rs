@@ -75,7 +75,8 @@ pub(crate) fn look(disk: &dyn Disk, directory: &Path) -> Strays {
     let mut left = vec![(String::new(), 0)];
     while let Some((inside, depth)) = left.pop() {
         let Ok(entries) = disk::retry_interrupted(|| disk.list(&directory.join(&inside))) else { continue };
-        let is_in_log = depth > 0 && entries.iter().any(|entry| entry.name == manifest::FILE_NAME);
+        let claims = |name: &str| [manifest::FILE_NAME, names::UNFINISHED_IMPORT].contains(&name);
+        let is_in_log = depth > 0 && entries.iter().any(|entry| claims(&entry.name));
         for entry in entries {
             let path =
                 if inside.is_empty() { entry.name.clone() } else { format!("{inside}/{}", entry.name) };

@@ -10,6 +10,7 @@ pub(super) mod misplaced;
 pub(super) mod missing;
 pub(super) mod renamed;
 pub(super) mod skipped;
+pub(super) mod snapshots;
 pub(super) mod unlisted;
 pub(super) mod unused_records;
 pub(super) mod uuid;
