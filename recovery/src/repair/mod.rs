@@ -318,7 +318,7 @@ fn lost_snapshot(disk: &dyn Disk, survey: &Survey) -> Result<Option<String>, Fai
     let newest = findings::damaged_snapshots(disk, &survey.findings)?.pop();
     Ok(newest.filter(Finding::is_damage).map(|finding| {
         let file = finding.file.unwrap_or_default();
-        format!("the snapshot {file} is damaged, and the search found no intact copy. To search a backup, add --search BACKUP. Or restore a backup")
+        format!("the snapshot {file} is damaged, and no repair can rebuild it. The search found no intact copy. To take one from a backup, add --search BACKUP")
     }))
 }
 

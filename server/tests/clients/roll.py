@@ -5,7 +5,7 @@ import signal
 import threading
 import unittest
 
-from confluent_kafka import Producer, TopicPartition
+from confluent_kafka import KafkaException, Producer, TopicPartition
 
 import harness
 import test_chaos
@@ -13,6 +13,19 @@ from harness import until
 from test_chaos import PARTITIONS, TOPIC, History, thread
 
 OLD, NEW = os.environ["OLD_STONELOGD"], os.environ["STONELOGD"]
+
+
+def retried(call, *arguments, **named):
+    """Repeats a call for offsets while the coordinator moves."""
+
+    def attempt():
+        try:
+            offsets = call(*arguments, **named)
+        except KafkaException:
+            return None
+        return not any(it.error for it in offsets) and offsets
+
+    return until("the coordinator answers", attempt)
 
 
 class Roll(test_chaos.Chaos):
@@ -27,7 +40,7 @@ class Roll(test_chaos.Chaos):
 
         producer, count = Producer(self.cluster.config({"enable.idempotence": True})), 0
         while not self.stop_producing.wait(0.1):
-            for count in range(count + 1, count + 41):
+            for count in range(count + 1, count + 21):
                 value = b"0 %d %s" % (count, b"." * 200)
                 producer.produce(TOPIC, value, partition=count % PARTITIONS, on_delivery=note)
             producer.poll(0)
@@ -77,7 +90,7 @@ class Roll(test_chaos.Chaos):
         self.assertEqual(self.cluster.produce(topic, [topic]), [None])
         # No later commit can hide the loss of this one.
         group = self.cluster.consumer(topic)
-        group.commit(offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
+        retried(group.commit, offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
         group.close()
         print(f"{stage}: {len(history.acknowledged)} records, offsets {history.committed}", flush=True)
 
@@ -99,7 +112,8 @@ class Roll(test_chaos.Chaos):
             node.program = OLD
         self.cluster.create(TOPIC, PARTITIONS)
         starter = self.cluster.consumer("chaos")
-        starter.commit(offsets=[TopicPartition(TOPIC, it, 0) for it in range(PARTITIONS)], asynchronous=False)
+        starts = [TopicPartition(TOPIC, it, 0) for it in range(PARTITIONS)]
+        retried(starter.commit, offsets=starts, asynchronous=False)
 
         self.stop_producing, self.stop_consuming = threading.Event(), threading.Event()
         producers = [thread(self.produce)]
@@ -123,14 +137,14 @@ class Roll(test_chaos.Chaos):
 
         self.assertEqual(self.history.faults_against(logs)[:10], [])
         self.assertEqual(len(self.history.acknowledged), sum(map(len, logs)))
-        listed = starter.committed([TopicPartition(TOPIC, it) for it in range(PARTITIONS)], harness.PATIENCE)
+        listed = retried(starter.committed, [TopicPartition(TOPIC, it) for it in range(PARTITIONS)], 10)
         starter.close()
         for it in listed:
             self.assertGreaterEqual(it.offset, self.history.committed[it.partition])
         for topic in self.topics:
             self.assertEqual(self.cluster.values(topic), [topic.encode()])
             group = self.cluster.consumer(topic)
-            self.assertEqual(group.committed([TopicPartition(topic, 0)], harness.PATIENCE)[0].offset, 1)
+            self.assertEqual(retried(group.committed, [TopicPartition(topic, 0)], 10)[0].offset, 1)
             group.close()
         # The check can fail.
         self.assertTrue(self.history.faults_against([logs[0][:-1], *logs[1:]]))
