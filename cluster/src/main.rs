@@ -6,7 +6,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, OsDisk};
-use stonelog_cluster::offline::{self, Position};
+use stonelog_cluster::offline::tool::{self, Done, Plain};
+use stonelog_cluster::offline::{self, Position, RepairOptions};
 
 const HELP: &str = "\
 stonelog-cluster dump DIR LOG       prints the offset, the state and the bytes of each record of a log
@@ -18,6 +19,13 @@ stonelog-cluster history TO         lists the backups of a node
 stonelog-cluster restore TO DIR [N] copies the newest backup, or backup N, to a new directory
 stonelog-cluster start-alone DIR    makes a stopped node the only member of a new cluster. Use this only
                                     if a majority of the nodes is lost for ever
+stonelog-cluster repair DIR         checks all logs of a stopped node, and shows a plan. Its options:
+    --apply                         repairs the directory
+    --accept-loss                   gives up what cannot be found
+    --search BACKUP                 also looks there. You can repeat this
+    --next-offset LOG=N             names the next offset of a log whose end is lost
+    --start-alone                   also begins a new cluster. A node with peers needs this
+    --undo                          takes the last repair back
 
 DIR is the data directory of a node. LOG is a log's name.
 ";
@@ -29,17 +37,18 @@ fn main() -> ExitCode {
     let done = match words.as_slice() {
         ["dump", directory, log] => dump(disk, directory, log),
         ["positions", directory] => show(offline::positions(&disk, directory)),
-        ["backup", directory, to] => offline::backup(&disk, directory, to).map_err(Into::into),
-        ["backup", directory, to, "--force"] => {
-            offline::force_backup(&disk, directory, to).map_err(Into::into)
-        }
-        ["history", backups] => history(&disk, backups),
-        ["restore", from, to] => offline::restore(&disk, from, to, None).map_err(Into::into),
+        ["backup", directory, to] => tool::backup(&disk, directory.as_ref(), to.as_ref(), false),
+        ["backup", directory, to, "--force"] => tool::backup(&disk, directory.as_ref(), to.as_ref(), true),
+        ["history", backups] => tool::history(&disk, backups.as_ref()),
+        ["restore", from, to] => tool::restore(&disk, from.as_ref(), to.as_ref(), None),
         ["restore", from, to, number] if number.parse::<u64>().is_ok() => {
-            offline::restore(&disk, from, to, number.parse().ok()).map_err(Into::into)
+            tool::restore(&disk, from.as_ref(), to.as_ref(), number.parse().ok())
         }
-        ["start-alone", directory] => start_alone(&disk, directory),
-        ["help" | "--help" | "-h"] => write!(io::stdout(), "{HELP}").map_err(Into::into),
+        ["start-alone", directory] => tool::start_alone(&disk, directory.as_ref(), &Plain),
+        ["help" | "--help" | "-h"] | ["repair", "--help" | "-h"] => {
+            writeln!(io::stdout(), "{HELP}\n{}", tool::EXIT_CODES).map_err(Into::into)
+        }
+        ["repair", words @ ..] => return repair(&disk, words).into(),
         _ => {
             let _ = write!(io::stderr(), "{HELP}");
             return ExitCode::from(2);
@@ -54,7 +63,34 @@ fn main() -> ExitCode {
     }
 }
 
-type Done = Result<(), Box<dyn std::error::Error>>;
+/// Returns `None` if the words are no options of `repair`.
+fn repair_options(words: &[&str]) -> Option<RepairOptions> {
+    let (mut options, mut directories) = (RepairOptions::default(), Vec::new());
+    let mut words = words.iter().copied();
+    while let Some(word) = words.next() {
+        match word {
+            "--search" => options.search.push(words.next()?.into()),
+            "--next-offset" => options.next_offset.push(tool::next_offset(words.next()?).ok()?),
+            "--apply" => options.apply = true,
+            "--accept-loss" => options.accept_loss = true,
+            "--start-alone" => options.start_alone = true,
+            "--undo" => options.undo = true,
+            _ if word.starts_with('-') => return None,
+            _ => directories.push(word),
+        }
+    }
+    let [directory] = directories[..] else { return None };
+    options.directory = directory.into();
+    Some(options)
+}
+
+fn repair(disk: &Arc<dyn Disk>, words: &[&str]) -> u8 {
+    let Some(options) = repair_options(words) else {
+        let _ = writeln!(io::stderr(), "{HELP}\n{}", tool::EXIT_CODES);
+        return tool::USAGE;
+    };
+    tool::repair_command(disk, &options, &Plain)
+}
 
 fn dump(disk: Arc<dyn Disk>, directory: &str, log: &str) -> Done {
     let mut output = BufWriter::new(io::stdout().lock());
@@ -76,44 +112,10 @@ fn dump(disk: Arc<dyn Disk>, directory: &str, log: &str) -> Done {
     Ok(())
 }
 
-fn history(disk: &Arc<dyn Disk>, directory: &str) -> Done {
-    let mut output = io::stdout().lock();
-    for (number, millis) in offline::backups(disk, directory)? {
-        let minutes = millis.map(|millis| disk.now_millis().saturating_sub(millis) / 60_000);
-        let age = minutes.map(|minutes| format!("made {} h {} min ago", minutes / 60, minutes % 60));
-        writeln!(output, "{number}: {}", age.as_deref().unwrap_or("unknown time"))?;
-    }
-    Ok(())
-}
-
 fn show(positions: stonelog_cluster::Result<Vec<Position>>) -> Done {
     let mut output = io::stdout().lock();
     for Position { log, term, entry, next_offset, .. } in positions? {
         writeln!(output, "{log}: term {term}, entry {entry}, next offset {next_offset}")?;
     }
-    Ok(())
-}
-
-fn start_alone(disk: &Arc<dyn Disk>, directory: &str) -> Done {
-    let positions = offline::start_alone(disk, directory)?;
-    let mut output = io::stdout().lock();
-    writeln!(output, "This node is now the only member. What may be missing:\n")?;
-    for Position { log, committed_offset, next_offset, .. } in positions {
-        if !log.starts_with('_') {
-            write!(output, "{log}: any acknowledged records with offset {next_offset} or higher")?;
-            if committed_offset < next_offset {
-                write!(
-                    output,
-                    "\n  Records {committed_offset}..{next_offset} are kept, but may never have been acknowledged"
-                )?;
-            }
-            writeln!(output)?;
-        }
-    }
-    writeln!(
-        output,
-        "\nStart this node with its usual configuration and no peers. Start the other nodes with empty\n\
-         directories, and with this node as their peer."
-    )?;
     Ok(())
 }

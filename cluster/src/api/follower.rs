@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::log::ReplicatedLog;
+use crate::api::reading::{failed, refuse_lost};
 use crate::api::record::{Record, each_record};
 use crate::replica::group::Group;
 use crate::replica::machine::Progress;
@@ -63,8 +64,9 @@ impl Follower {
     /// future, you do not miss a record.
     ///
     /// # Errors
-    /// Returns [`Error::OutOfRange`] if the record was deleted. To continue after this error, call
-    /// [`Follower::seek`]. The other possible errors are [`Error::Closed`] and [`Error::Io`].
+    /// Returns [`Error::OutOfRange`] if the record was deleted, and [`Error::Lost`] if a repair has
+    /// given it up. To continue after these errors, call [`Follower::seek`]. The other possible errors
+    /// are [`Error::Closed`] and [`Error::Io`].
     pub async fn next(&mut self) -> Result<Record> {
         if let Some(pending) = &mut self.pending {
             let (position, record) = pending.await;
@@ -123,7 +125,7 @@ impl Position {
                     true => {
                         Error::OutOfRange { offset: next, first: now.first_offset, next: now.next_offset }
                     }
-                    false => Error::io("reading records")(error),
+                    false => failed("reading records", error),
                 });
             }
             self.source = Some((group, progress));
@@ -141,6 +143,10 @@ impl Position {
             let (mut ready, mut taken, mut after) = (VecDeque::new(), 0, first);
             // Compressed entries can hold far more than their own size.
             for entry in &entries {
+                if entry.is_lost() && entry.records() > 0 && !ready.is_empty() {
+                    break;
+                }
+                refuse_lost(store, entry, next, now.end)?;
                 let take = |record: Record| {
                     taken += record.size();
                     ready.push_back(record);

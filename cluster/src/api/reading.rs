@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::api::log::ReplicatedLog;
 use crate::api::record::{Record, each_record, record};
+use crate::format::entry::Entry;
 use crate::replica::machine::Progress;
 use crate::replica::store::Store;
 use crate::support::error::{Error, Result};
@@ -20,11 +21,14 @@ impl ReplicatedLog {
     /// there, fetches it from another node.
     ///
     /// # Errors
-    /// Returns [`Error::OutOfRange`] if there is no record at `offset`. Returns [`Error::Io`] if
-    /// the record cannot be read. For other errors, see [`ReplicatedLog::offsets`].
+    /// Returns [`Error::OutOfRange`] if there is no record at `offset`, and [`Error::Lost`] if a
+    /// repair has given it up. Returns [`Error::Io`] if the record cannot be read. For other errors,
+    /// see [`ReplicatedLog::offsets`].
     pub async fn read(&self, offset: u64) -> Result<Record> {
         self.read_with(offset, move |store, now| {
-            let record = record(&store.entry_with(offset, now.end)?, offset).map_err(damaged)?;
+            let entry = store.entry_with(offset, now.end)?;
+            refuse_lost(store, &entry, offset, now.end)?;
+            let record = record(&entry, offset).map_err(damaged)?;
             record.ok_or_else(|| missing(offset))
         })
         .await
@@ -96,7 +100,7 @@ impl ReplicatedLog {
                 return Err(out_of_range(now));
             }
             if !group.store.holes.is_stopped() || Instant::now() >= deadline {
-                return Err(Error::io("reading a record")(error));
+                return Err(failed("reading a record", error));
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -107,9 +111,25 @@ fn missing(offset: u64) -> io::Error {
     damaged(format!("the record at offset {offset} is missing"))
 }
 
+/// The error of a read, which may come from [`refuse_lost`].
+pub(super) fn failed(action: &'static str, error: io::Error) -> Error {
+    error.downcast().unwrap_or_else(Error::io(action))
+}
+
+/// Fails if `entry` is the placeholder for the record at `offset`. Looks at the entries below `end`.
+pub(super) fn refuse_lost(store: &Store, entry: &Entry, offset: u64, end: u64) -> io::Result<()> {
+    if !entry.is_lost() || !entry.offsets().contains(&offset) {
+        return Ok(());
+    }
+    let next = (entry.log_id.index() + 1..end).map_while(|index| store.peek(index).ok());
+    let last = next.take_while(|next| next.is_lost() && next.records() > 0).last();
+    Err(io::Error::other(Error::Lost { offsets: offset..last.as_ref().unwrap_or(entry).offsets().end }))
+}
+
 /// Reads records from the entries below the index `end`.
 fn many(store: &Store, offset: u64, end: u64, bytes: usize) -> io::Result<Vec<Record>> {
     let (mut entry, mut records, mut taken) = (store.entry_with(offset, end)?, Vec::new(), 0);
+    refuse_lost(store, &entry, offset, end)?;
     loop {
         let next = offset + records.len() as u64;
         let is_wanted = |record: Record| {
@@ -123,9 +143,9 @@ fn many(store: &Store, offset: u64, end: u64, bytes: usize) -> io::Result<Vec<Re
         }
         each_record(&entry, next, is_wanted).map_err(damaged)?;
         let index = entry.log_id.index() + 1;
-        // If the next entry is damaged, the next read begins there, and waits for a copy.
+        // If the next entry is damaged or lost, the next read begins there.
         match (taken < bytes && index < end).then(|| store.entry(index)) {
-            Some(Ok(following)) => entry = following,
+            Some(Ok(following)) if !following.is_lost() || following.records() == 0 => entry = following,
             _ if records.is_empty() => return Err(missing(offset)),
             _ => break,
         }

@@ -77,6 +77,9 @@ pub(crate) fn each_record(
     mut take: impl FnMut(Record) -> bool,
 ) -> Result<(), Malformed> {
     let EntryPayload::Normal(operations) = &entry.payload else { return Ok(()) };
+    if entry.is_lost() {
+        return Ok(());
+    }
     let (operations, payloads) = operations.unpack()?;
     let (mut all, mut offsets) = (payloads.iter(), entry.first_offset..entry.first_offset);
     for operation in operations {

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use stonelog::disk::Disk;
 
 use crate::files::sidecar::Sidecar;
+use crate::files::unfinished;
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::health::Generation;
 use crate::format::ids::{LogId, log_id, put_log_id};
@@ -170,9 +171,20 @@ pub(crate) fn is_incomplete(disk: &Arc<dyn Disk>, directory: &Path, log: &str) -
 }
 
 impl Ledger {
+    /// Like [`Ledger::load`], for a node that starts. Fails if a tool has left its work unfinished.
+    pub(crate) fn open(
+        disk: &Arc<dyn Disk>,
+        directory: &Path,
+        run: u64,
+        expected: bool,
+    ) -> io::Result<Ledger> {
+        unfinished::refuse_start(disk, directory)?;
+        Ledger::load(disk, directory, run, expected)
+    }
+
     /// Loads the ledger, and begins the first generation of `run`. Saves nothing. `expected` says
     /// that the directory once had a ledger.
-    pub(crate) fn open(
+    pub(crate) fn load(
         disk: &Arc<dyn Disk>,
         directory: &Path,
         run: u64,
@@ -204,9 +216,10 @@ impl Ledger {
         })
     }
 
-    /// Replaces the ledger of a stopped node with one that trusts every log.
-    pub(crate) fn clear(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<()> {
-        file(disk, directory).save(&Book::default().encode())
+    /// Replaces the ledger of a stopped node with one that lists `logs`, and trusts every log.
+    pub(crate) fn trust(disk: &Arc<dyn Disk>, directory: &Path, logs: Vec<String>) -> io::Result<()> {
+        let logs = logs.into_iter().map(|log| (log, Standing::default())).collect();
+        file(disk, directory).save(&Book { logs, ..Book::default() }.encode())
     }
 
     /// Saves the ledger. Returns the generation that is now durable.

@@ -2,11 +2,15 @@
 //!
 //! `sidecar` replaces a small file atomically. `identity` stores the node's identity in a sidecar
 //! file. `space` keeps a reserve of disk space. `logs` lists the node's logs. `witness` and
-//! `ledger` let a node notice that it has lost data.
+//! `ledger` let a node notice that it has lost data. `unfinished` and `recovered` are what the tools
+//! tell the next start. `tree` handles whole directories.
 
 pub(crate) mod identity;
 pub(crate) mod ledger;
 pub(crate) mod logs;
+pub(crate) mod recovered;
 pub(crate) mod sidecar;
 pub(crate) mod space;
+pub(crate) mod tree;
+pub(crate) mod unfinished;
 pub(crate) mod witness;

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use stonelog::disk::{Disk, OpenMode, read_exact_at, retry_interrupted, sync_dir, sync_file, write_all_at};
 
-use crate::support::io::damage;
+use crate::support::io::{damage, is_damage, is_refusal};
 
 const MAGIC: &[u8; 8] = b"STONSTAT";
 const HEADER_BYTES: usize = 12;
@@ -111,7 +111,7 @@ impl Sidecar {
     /// The file's content, if the file exists.
     pub(crate) fn load(&self) -> io::Result<Option<Bytes>> {
         let first = self.read(self.path());
-        if !self.has_copy || !first.as_ref().map_or_else(crate::support::io::is_damage, Option::is_none) {
+        if !self.has_copy || !first.as_ref().map_or_else(is_damage, Option::is_none) {
             return first;
         }
         self.read(self.directory.join(self.copy()))?.map_or(first, |copy| Ok(Some(copy)))
@@ -125,8 +125,13 @@ impl Sidecar {
         let length = retry_interrupted(|| file.length())?;
         let wrong = || damage(format!("{}: checksum mismatch", path.display()));
         let mut bytes = vec![0; usize::try_from(length).map_err(|_| wrong())?];
-        read_exact_at(&*file, &mut bytes, 0)
-            .map_err(|error| damage(format!("{}: {error}", path.display())))?;
+        // A bad sector fails every time.
+        read_exact_at(&*file, &mut bytes, 0).or_else(|_| read_exact_at(&*file, &mut bytes, 0)).map_err(
+            |error| {
+                let why = format!("{}: {error}", path.display());
+                if is_refusal(&error) { io::Error::new(error.kind(), why) } else { damage(why) }
+            },
+        )?;
         let bytes = Bytes::from(bytes);
         if bytes.len() < HEADER_BYTES || !bytes.starts_with(MAGIC) {
             return Err(wrong());

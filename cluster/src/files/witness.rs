@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::health::{put_some_vote, some_vote};
 use crate::format::ids::{LogId, Vote, log_id, put_log_id};
-use crate::support::io::{damage, damaged};
+use crate::support::io::{damage, damaged, is_refusal};
 
 const MAGIC: &[u8; 8] = b"STONWITN";
 const VERSION: u8 = 1;
@@ -112,8 +112,9 @@ impl Witness {
             file => file?,
         };
         let mut slot = [0; SLOT_BYTES];
-        let seen = match read_up_to(&*file, &mut slot, 0) {
+        let seen = match read_up_to(&*file, &mut slot, 0).or_else(|_| read_up_to(&*file, &mut slot, 0)) {
             Ok(_) => Seen::decode(&slot).map_err(damaged)?.unwrap_or_default(),
+            Err(error) if is_refusal(&error) => return Err(error),
             Err(_) => Seen::default(),
         };
         Ok(Witness {

@@ -40,6 +40,8 @@ const COMPRESSED: u8 = 3;
 
 /// No leader puts more bytes of records into one entry.
 const MOST_UNPACKED: usize = 64 << 20;
+/// So no entry has more records. Each needs four bytes for its length.
+pub(crate) const MOST_RECORDS: u64 = MOST_UNPACKED as u64 / 4;
 
 type Payload = EntryPayload<Operations, u64, EmptyNode>;
 
@@ -71,6 +73,11 @@ impl Entry {
     /// The offsets of the user records in the entry.
     pub(crate) fn offsets(&self) -> Range<u64> {
         self.first_offset..self.first_offset.saturating_add(u64::from(self.records()))
+    }
+
+    /// Whether this is a placeholder for a lost entry. It owns its offsets, but has no records.
+    pub(crate) fn is_lost(&self) -> bool {
+        matches!(&self.payload, EntryPayload::Normal(it) if it.body.len() < 16 && *it == Operations::lost(it.records))
     }
 
     /// The approximate size of the entry in memory.
@@ -156,6 +163,14 @@ pub(crate) struct Operations {
 }
 
 impl Operations {
+    /// The content of a placeholder that owns this many offsets.
+    pub(crate) fn lost(records: u32) -> Operations {
+        let mut body = Vec::new();
+        body.put_u32(1);
+        Operation::Lost { records }.encode(&mut body);
+        Operations { records, body: body.into(), is_compressed: false }
+    }
+
     /// Decodes the operations, without the records.
     pub(crate) fn operations(&self) -> Result<Vec<Operation>, Malformed> {
         Ok(self.split()?.0)

@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::senders::Sequence;
 use crate::format::values::{Pair, pairs, put_pairs};
@@ -52,7 +54,15 @@ pub(crate) enum Operation {
     Send { sequence: Option<Sequence>, records: u32, latest: Option<i64> },
     /// Changes named values, if each of the `conditions` is a current value.
     Put { conditions: Vec<Pair>, changes: Vec<Pair> },
+    /// A placeholder for an entry that a repair has given up. It owns the offsets of `records`
+    /// records, but has none. It is the only operation of its entry.
+    Lost { records: u32 },
+    /// Replaces the state, except for the members and the next offset. A repair ends with this.
+    Restate { state: Bytes },
 }
+
+const LOST: u8 = 15;
+const RESTATE: u8 = 16;
 
 const WRITE: u8 = 1;
 const REGISTER: u8 = 2;
@@ -72,16 +82,18 @@ const RETAIN_IF: u8 = 14;
 impl Operation {
     /// The number of records that the operation appends.
     pub(crate) fn records(&self) -> u32 {
-        if let Operation::Write { records, .. } | Operation::Send { records, .. } = self {
-            *records
-        } else {
-            0
+        match self {
+            Operation::Write { records, .. }
+            | Operation::Send { records, .. }
+            | Operation::Lost { records } => *records,
+            _ => 0,
         }
     }
 
     /// The format version that a node must support to read this operation. See [`LEVEL`].
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Operation::Lost { .. } | Operation::Restate { .. } => 4,
             Operation::Write { .. }
             | Operation::Register
             | Operation::Commit { .. }
@@ -136,6 +148,14 @@ impl Operation {
                 bytes.put_u32(*records);
             }
             Operation::Register => bytes.put_u8(REGISTER),
+            Operation::Lost { records } => {
+                bytes.put_u8(LOST);
+                bytes.put_u32(*records);
+            }
+            Operation::Restate { state } => {
+                bytes.put_u8(RESTATE);
+                bytes.put_bytes(state);
+            }
             Operation::Commit { consumer, expected, position } => {
                 bytes.put_u8(COMMIT);
                 bytes.put_bytes(consumer.as_bytes());
@@ -202,6 +222,8 @@ impl Operation {
                 records: reader.u32()?,
             },
             REGISTER => Operation::Register,
+            LOST => Operation::Lost { records: reader.u32()? },
+            RESTATE => Operation::Restate { state: reader.bytes()? },
             COMMIT => Operation::Commit {
                 consumer: reader.string()?,
                 expected: reader.option()?,

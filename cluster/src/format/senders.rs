@@ -38,6 +38,7 @@ pub(crate) enum Misfit {
 pub(crate) struct Sender {
     epoch: u32,
     /// The first number, the count and the first offset of each batch. The newest comes last.
+    /// A last batch without records says that later batches may be lost.
     batches: VecDeque<(u32, u32, u64)>,
 }
 
@@ -46,6 +47,7 @@ impl Sender {
         if std::mem::replace(&mut self.epoch, sequence.epoch) != sequence.epoch {
             self.batches.clear();
         }
+        self.batches.retain(|(_, count, _)| *count > 0);
         self.batches.drain(..self.batches.len().saturating_sub(BATCHES - 1));
         self.batches.push_back((sequence.first, records, offset));
     }
@@ -60,9 +62,11 @@ pub(crate) fn misfit(known: Option<&Sender>, sequence: Sequence, records: u32) -
     let batches = known.batches.iter().filter(|_| sequence.epoch == known.epoch);
     let next =
         batches.clone().next_back().map_or(0, |(first, count, _)| first.wrapping_add(*count) & LAST_NUMBER);
+    let may_skip = known.batches.back().is_some_and(|(_, count, _)| *count == 0);
+    let is_ahead = sequence.epoch > known.epoch || sequence.first.wrapping_sub(next) & LAST_NUMBER < 1 << 30;
     match batches.clone().find(|(first, count, _)| (*first, *count) == (sequence.first, records)) {
         Some((.., offset)) => Some(Misfit::Repeated(*offset)),
-        None => (sequence.first != next).then_some(Misfit::OutOfOrder),
+        None => (sequence.first != next && !(may_skip && is_ahead)).then_some(Misfit::OutOfOrder),
     }
 }
 
@@ -83,6 +87,15 @@ impl Senders {
         if self.0.len() > MOST_SENDERS {
             let oldest = self.0.iter().min_by_key(|(_, sender)| sender.batches.back().map(|batch| batch.2));
             oldest.map(|(id, _)| *id).and_then(|id| self.0.remove(&id));
+        }
+    }
+
+    /// Lets each sender skip forward once, because its newest batches may be lost.
+    pub(crate) fn allow_skip(&mut self) {
+        for sender in self.0.values_mut() {
+            if let Some((first, count @ 1.., offset)) = sender.batches.back().copied() {
+                sender.batches.push_back((first.wrapping_add(count) & LAST_NUMBER, 0, offset));
+            }
         }
     }
 
@@ -136,6 +149,18 @@ mod tests {
         }
         senders.note(at(1, LAST_NUMBER - 1), 3, 200);
         assert_eq!(misfit(senders.get(7), at(1, 1), 1), None);
+    }
+
+    #[test]
+    fn after_a_loss_a_sender_may_skip_forward_once() {
+        let (at, mut senders) = (|first| Sequence { sender: 7, epoch: 0, first }, Senders::default());
+        senders.note(at(10), 2, 100);
+        senders.allow_skip();
+        let fits = |senders: &Senders, first| misfit(senders.get(7), at(first), 2);
+        let expected = [Some(Misfit::OutOfOrder), Some(Misfit::Repeated(100)), None, None];
+        assert_eq!([4, 10, 12, 50].map(|first| fits(&senders, first)), expected);
+        senders.note(at(50), 2, 140);
+        assert_eq!([52, 90].map(|first| fits(&senders, first)), [None, Some(Misfit::OutOfOrder)]);
     }
 
     #[test]

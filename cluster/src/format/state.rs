@@ -146,7 +146,11 @@ impl State {
             }
             EntryPayload::Normal(operations) => {
                 let operations = operations.operations().map_err(|error| error.to_string())?;
-                operations.into_iter().map(|operation| self.perform(operation, entry.index())).collect()
+                let perform = |operation| match operation {
+                    Operation::Restate { state } => self.restate(state).map_err(|error| error.to_string()),
+                    operation => Ok(self.perform(operation, entry.index())),
+                };
+                operations.into_iter().map(perform).collect::<Result<_, _>>()?
             }
         };
         self.applied = Some(entry.log_id());
@@ -171,6 +175,10 @@ impl State {
                 Outcome::Written(first)
             }
             Operation::Register => self.register(index),
+            Operation::Lost { records } => {
+                self.next_offset = self.next_offset.saturating_add(u64::from(records));
+                Outcome::Done
+            }
             Operation::Commit { consumer, expected, position } => {
                 let current = self.consumers.get(&consumer).copied();
                 // Succeed if the consumer is already at `position`. The client may be retrying,
@@ -213,6 +221,19 @@ impl State {
             Operation::Put { conditions, changes } => self.put(&conditions, changes),
             operation => self.catalogue.perform(operation),
         }
+    }
+
+    fn restate(&mut self, bytes: Bytes) -> Result<Outcome, Malformed> {
+        let (new, membership) = (State::decode(bytes)?, self.membership.clone());
+        let first_offset = self.first_offset.max(new.first_offset).min(self.next_offset);
+        *self = State { membership, first_offset, next_offset: self.next_offset, ..new };
+        Ok(Outcome::Done)
+    }
+
+    /// Moves past lost entries. The last of them is `last`, and their records end at `next_offset`.
+    pub(crate) fn skip(&mut self, last: LogId, next_offset: u64) {
+        (self.applied, self.next_offset) = (Some(last), next_offset);
+        self.senders.allow_skip();
     }
 
     fn register(&mut self, index: u64) -> Outcome {

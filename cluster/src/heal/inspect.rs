@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use openraft::LogIdOptionExt;
-use stonelog::disk::{Disk, retry_interrupted, sync_dir};
+use stonelog::disk::{retry_interrupted, sync_dir};
 use stonelog::{DamagePolicy, Options, ReadMode};
 
 use crate::config::Config;
 use crate::files::logs::check_own_directory;
 use crate::files::sidecar::Sidecar;
+use crate::files::tree::{create_all, files_in, remove_tree};
 use crate::files::witness::{Seen, Witness};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, higher};
@@ -59,7 +60,7 @@ pub(crate) struct Found {
     pub(crate) snapshot: Option<(LogId, u64)>,
     /// What shows that the log has lost its end or its vote.
     pub(crate) loss: Option<String>,
-    /// The names of the damaged state files that were removed.
+    /// The names of the damaged state files that were moved to `damaged/`.
     pub(crate) discarded: Vec<String>,
     pub(crate) voters: Mutex<Option<KnownVoters>>,
 }
@@ -102,7 +103,7 @@ pub(crate) fn inspect(config: &Config, name: &str, must_exist: bool, usable: Usa
     let mut read = |file: &Sidecar| match load(file) {
         Err(error) if is_damage(&error) => {
             discarded.push(file.path().display().to_string());
-            file.remove().map(|()| State::default())
+            move_state(config, file).map(|()| State::default())
         }
         state => state,
     };
@@ -226,7 +227,7 @@ pub(crate) fn accept_loss(config: &Config, found: &Found, own: u64, vote: Option
     let has = |id: &LogId| matches!(intact(store.peek(id.index())), Ok(Some(entry)) if entry.log_id == *id);
     let checkpoint = load(&found.files.checkpoint)?.applied;
     if found.loss.is_some() && !checkpoint.as_ref().is_some_and(has) {
-        found.files.checkpoint.remove()?;
+        move_state(config, &found.files.checkpoint)?;
     }
     let committed = witness.seen().committed.filter(has);
     witness.reset(Seen { vote: store.vote()?, last: store.end().0, committed })?;
@@ -248,6 +249,33 @@ pub(crate) fn mend(config: &Config, name: &str, entries: &[Entry]) -> io::Result
     }
 }
 
+/// Moves a checkpoint or a snapshot, if it exists, to `damaged/`. It may be the only copy, and the
+/// disk may read it again later.
+fn move_state(config: &Config, file: &Sidecar) -> io::Result<()> {
+    let inner = Path::new("damaged");
+    let (disk, from, to) = (&*config.disk, file.path(), config.directory.join(inner));
+    if !retry_interrupted(|| disk.exists(&from))? {
+        return Ok(());
+    }
+    create_all(disk, &config.directory, inner)?;
+    // No key of a log contains a `+`.
+    let name = format!("{}+{:016x}", from.file_name().unwrap_or_default().display(), disk.random());
+    retry_interrupted(|| disk.rename(&from, &to.join(&name)))?;
+    sync_dir(disk, &to)?;
+    sync_dir(disk, &config.directory.join("state"))
+}
+
+/// The checkpoints and snapshots of a log that were moved aside, each with whether it is a snapshot.
+pub(crate) fn set_aside_states(config: &Config, name: &str) -> io::Result<Vec<(Sidecar, bool)>> {
+    let state = |path: PathBuf| {
+        let file = path.file_name()?.to_str()?;
+        let kind = file.split_once('+')?.0.strip_prefix(name)?;
+        let sidecar = Sidecar::new(config.disk.clone(), path.parent()?, file.to_string());
+        [".snapshot", ".checkpoint"].contains(&kind).then_some((sidecar, kind == ".snapshot"))
+    };
+    Ok(files_in(&*config.disk, &config.directory.join("damaged"))?.into_iter().filter_map(state).collect())
+}
+
 /// Moves a log's files to `damaged/NAME/NUMBER/`. They may hold the last copy of some record, so
 /// they stay until the log is whole again.
 fn set_aside(config: &Config, name: &str) -> io::Result<()> {
@@ -256,14 +284,9 @@ fn set_aside(config: &Config, name: &str) -> io::Result<()> {
     if files.is_empty() {
         return Ok(());
     }
-    let mut to = config.directory.clone();
-    for part in ["damaged", name, &format!("{:016x}", disk.random())] {
-        match retry_interrupted(|| disk.create_dir(&to.join(part))) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            _ => sync_dir(disk, &to)?,
-        }
-        to.push(part);
-    }
+    let inner = Path::new("damaged").join(name).join(format!("{:016x}", disk.random()));
+    create_all(disk, &config.directory, &inner)?;
+    let to = config.directory.join(inner);
     // Without its MANIFEST, a half-moved log cannot be taken for a whole one.
     files.sort_by_key(|file| *file != from.join("MANIFEST"));
     for file in files {
@@ -301,36 +324,11 @@ pub(crate) fn discard_all(config: &Config, name: &str) -> io::Result<()> {
         Err(Error::Config(_)) => return Ok(()),
         checked => checked.map_err(io::Error::other)?,
     }
+    set_aside_states(config, name)?.iter().try_for_each(|(file, _)| file.remove())?;
     discard_damaged(config, name)?;
     let state = config.directory.join("state");
     for kind in ["checkpoint", "checkpoint.new", "snapshot", "snapshot.new", "witness"] {
         Sidecar::new(config.disk.clone(), &state, format!("{name}.{kind}")).remove()?;
     }
     remove_tree(&*config.disk, &directory(config, name))
-}
-
-fn remove_tree(disk: &dyn Disk, top: &Path) -> io::Result<()> {
-    let files = files_in(disk, top)?;
-    files.iter().try_for_each(|file| retry_interrupted(|| disk.remove(file)))?;
-    // An empty directory does no harm, and not every disk can remove one.
-    for file in files.iter().rev().map(PathBuf::as_path).chain([top.join("MANIFEST").as_path()]) {
-        let above = file.ancestors().skip(1).take_while(|directory| directory.starts_with(top));
-        above.for_each(|directory| drop(disk.remove_dir(directory)));
-    }
-    Ok(())
-}
-
-/// The files in a directory and below it.
-fn files_in(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let (mut files, mut directories) = (Vec::new(), vec![directory.to_path_buf()]);
-    while let Some(directory) = directories.pop() {
-        let entries = match retry_interrupted(|| disk.list(&directory)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            entries => entries?,
-        };
-        for entry in entries {
-            if entry.is_directory { &mut directories } else { &mut files }.push(directory.join(entry.name));
-        }
-    }
-    Ok(files)
 }

@@ -19,6 +19,7 @@ use crate::heal::inspect::Found;
 use crate::heal::ward::Ward;
 use crate::replica::group::Shared;
 use crate::replica::store::{Store, intact};
+use crate::support::io::commands;
 
 /// The pause between two rounds. It lets readers finish, and lets one restart mend several entries.
 const PAUSE: Duration = Duration::from_millis(300);
@@ -63,7 +64,7 @@ pub(crate) async fn mend(shared: &Shared, ward: &Ward, found: &Found, store: &Ar
                 Fetched::Upto(end) => from = end,
                 Fetched::Remedy(remedy) => return remedy,
                 Fetched::Missed(reasons) => {
-                    misses.push(trouble(found, index, &reasons));
+                    misses.push(trouble(shared, found, index, &reasons));
                     from = index.saturating_add(1);
                 }
             }
@@ -85,17 +86,22 @@ pub(crate) async fn mend(shared: &Shared, ward: &Ward, found: &Found, store: &Ar
     }
 }
 
-fn trouble(found: &Found, index: u64, reasons: &[String]) -> String {
-    let asked = if reasons.is_empty() { "there is no other node".to_string() } else { reasons.join(", ") };
-    let advice = match found.applied.bypass(index) {
-        Some(offset) => format!("Or give up the older records with truncate_front({offset})"),
-        None => "Until then, the log does not get past that entry on this node".to_string(),
+fn trouble(shared: &Shared, found: &Found, index: u64, reasons: &[String]) -> String {
+    let effect = match found.applied.bypass(index) {
+        true => "Its records cannot be read",
+        false => "The log does not get past that entry",
     };
-    format!(
-        "entry {index} is damaged on this node, and no copy can be fetched: {asked}. No replica that \
-         is behind it can catch up from here. Start a node that has the entry, or restore it with \
-         log-repair. {advice}"
-    )
+    let repair = |flags| commands("repair", &shared.config.directory, flags);
+    let advice = match shared.peers.others().is_empty() {
+        true => format!("there is no other node. {effect}. Stop the node, and run {}", repair("")),
+        false => format!(
+            "{}. {effect}, and no replica that is behind it can catch up from here. Start a node that has \
+             the entry. If none has it, stop all nodes, and run {} on one",
+            reasons.join(", "),
+            repair(" --start-alone")
+        ),
+    };
+    format!("entry {index} is damaged on this node, and no copy can be fetched: {advice}")
 }
 
 /// Fetches the damaged entry at `start`, and the damaged entries right after it.

@@ -107,6 +107,7 @@ impl Gathered {
             _ if proposed.operation.level() > limits.level => refused(
                 "a member runs an older version of Stonelog, which cannot read this data. Upgrade all members",
             ),
+            Operation::Lost { .. } | Operation::Restate { .. } => refused("only a repair may write this"),
             Operation::Write { producer, number, .. } => {
                 self.check_write(state, (producer, number), proposed.expected, full)
             }

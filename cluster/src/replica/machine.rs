@@ -99,14 +99,14 @@ impl Applied {
         }
     }
 
-    /// Prepares a way around the damaged entry at `index`. Returns the offset to which the log must
-    /// be truncated for this. Returns `None` if the entry is not applied yet.
-    pub(crate) fn bypass(&self, index: u64) -> Option<u64> {
+    /// Prepares a way around the damaged entry at `index`. So a later truncation can
+    /// purge it. Returns `false` if the entry is not applied yet.
+    pub(crate) fn bypass(&self, index: u64) -> bool {
         let mut bypass = self.bypass.lock().unwrap_or_else(PoisonError::into_inner);
         if bypass.as_ref().is_none_or(|state| state.end() <= index) {
             *bypass = Some(self.state().clone());
         }
-        bypass.as_ref().filter(|state| state.end() > index).map(|state| state.next_offset)
+        bypass.as_ref().is_some_and(|state| state.end() > index)
     }
 
     /// Tells all waiting readers that this state will never change again.

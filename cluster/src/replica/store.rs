@@ -98,10 +98,7 @@ impl Store {
     /// The store ends at the last intact entry below the index `limit`. If the files contain more,
     /// call [`Store::cut_rest`] before any other change.
     pub(crate) fn open(log: Log, io: Io, witness: Arc<Witness>, limit: u64) -> io::Result<Store> {
-        let purged = match log.meta(PURGED)? {
-            Some(bytes) => Some(Base::decode(bytes).map_err(damaged)?),
-            None => None,
-        };
+        let purged = saved_base(&log)?.map(|(log_id, next_offset)| Base { log_id, next_offset });
         let mut tail = Tail {
             last: purged.as_ref().map(|base| base.log_id),
             next_offset: purged.as_ref().map_or(0, |base| base.next_offset),
@@ -230,8 +227,7 @@ impl Store {
     }
 
     pub(crate) fn vote(&self) -> io::Result<Option<Vote>> {
-        let vote = self.log.meta(VOTE)?.map(|bytes| decode_vote(&mut Reader::new(bytes.into())));
-        vote.transpose().map_err(damaged)
+        saved_vote(&self.log)
     }
 
     /// Syncs all appended entries, and then saves the vote. This order is required by openraft.
@@ -533,6 +529,25 @@ pub(crate) fn intact(entry: io::Result<Entry>) -> io::Result<Option<Entry>> {
 pub(crate) fn read(log: &Log, index: u64) -> io::Result<Entry> {
     let record = log.read(index)?;
     Entry::decode(index, Bytes::from_owner(record)).map_err(damaged)
+}
+
+pub(crate) fn saved_vote(log: &Log) -> io::Result<Option<Vote>> {
+    log.meta(VOTE)?.map(|bytes| decode_vote(&mut Reader::new(bytes.into()))).transpose().map_err(damaged)
+}
+
+/// The last entry that was removed from the front, and the offset after it.
+pub(crate) fn saved_base(log: &Log) -> io::Result<Option<(LogId, u64)>> {
+    let base = log.meta(PURGED)?.map(Base::decode).transpose().map_err(damaged)?;
+    Ok(base.map(|base| (base.log_id, base.next_offset)))
+}
+
+/// Lets `change` set what [`saved_base`] and [`saved_vote`] return.
+pub(crate) fn with_marks(change: Change, base: Option<(LogId, u64)>, vote: &Vote) -> Change {
+    let change = change.put(VOTE, encode_vote(vote));
+    match base {
+        Some((log_id, next_offset)) => change.put(PURGED, Base { log_id, next_offset }.encode()),
+        None => change,
+    }
 }
 
 impl Base {

@@ -81,6 +81,13 @@ pub enum Error {
         next: u64,
     },
 
+    /// A repair has given up these records. Their offsets are never used again.
+    #[error("a repair has given up the records {offsets:?} of this log. Read on at offset {}", offsets.end)]
+    Lost {
+        /// The offsets, from the requested one to the end of the gap.
+        offsets: Range<u64>,
+    },
+
     /// Another worker moved the consumer's position.
     #[error(
         "the consumer is at {}, not at the expected position. Read the position of the consumer again",

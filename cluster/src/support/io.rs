@@ -4,6 +4,7 @@
 //! they run in the current task, because threads would make the simulation nondeterministic.
 
 use std::io;
+use std::path::Path;
 
 use stonelog::disk::{Background, Disk};
 
@@ -62,12 +63,18 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
     }
 }
 
-/// Whether the OS lacked file handles, memory or permissions. That says nothing about the file.
-fn is_refusal(error: &io::Error) -> bool {
+/// Whether the OS lacked file handles, memory, permissions, or its connection to the filesystem. That
+/// says nothing about the file.
+pub(crate) fn is_refusal(error: &io::Error) -> bool {
+    use io::ErrorKind::{
+        NotConnected, OutOfMemory, PermissionDenied, StaleNetworkFileHandle, TimedOut, WouldBlock,
+    };
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
-    matches!(error.kind(), io::ErrorKind::OutOfMemory | io::ErrorKind::PermissionDenied)
-        || (cfg!(unix) && matches!(error.raw_os_error(), Some(ENFILE | EMFILE)))
+    matches!(
+        error.kind(),
+        OutOfMemory | PermissionDenied | WouldBlock | TimedOut | NotConnected | StaleNetworkFileHandle
+    ) || (cfg!(unix) && matches!(error.raw_os_error(), Some(ENFILE | EMFILE)))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +84,20 @@ struct Broken(String);
 /// Creates an error for which [`is_damage`] holds.
 pub(crate) fn damage(why: String) -> io::Error {
     damaged(Broken(why))
+}
+
+/// A path as one word of a command that the operator can copy.
+pub(crate) fn shell(path: &Path) -> String {
+    let text = path.to_string_lossy().replace(char::is_control, "?");
+    let is_plain =
+        |it: char| it.is_alphanumeric() || "/._-~:".contains(it) || it == std::path::MAIN_SEPARATOR;
+    if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
+}
+
+/// The commands of both tools for this data directory. `flags` begins with a space.
+pub(crate) fn commands(verb: &str, directory: &Path, flags: &str) -> String {
+    let directory = shell(directory);
+    format!("`stonelogd {verb} --data {directory}{flags}` or `stonelog-cluster {verb} {directory}{flags}`")
 }
 
 #[cfg(all(test, unix))]

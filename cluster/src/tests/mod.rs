@@ -19,6 +19,8 @@ mod mending;
 #[path = "../../tests/processes/ports.rs"]
 mod ports;
 mod promises;
+mod refusals;
+mod repairs;
 mod simulation;
 mod space;
 mod storage;

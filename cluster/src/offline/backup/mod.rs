@@ -13,13 +13,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 use stonelog::disk::{Disk, LockAttempt, retry_interrupted, sync_dir};
 use stonelog::{DamagePolicy, Log, Misfit, Options, ReadMode, RestorePoint};
 
 use crate::files::identity::Identity;
 use crate::files::ledger::is_incomplete;
 use crate::files::logs::logs;
+use crate::files::recovered::Recovered;
 use crate::files::sidecar::Sidecar;
+use crate::files::unfinished;
+use crate::format::operation::Operation;
+use crate::format::state::CATALOGUE;
+use crate::offline::progress::Progress;
+use crate::replica::store::read;
 use crate::support::error::{Error, Result};
 use crate::support::io::{damaged, is_damage};
 use runs::{HISTORY, History, Run, Saved};
@@ -40,7 +47,7 @@ const MOST_ATTEMPTS: u32 = 16;
 /// written, or if a log is behind its backup. If a log is damaged or still heals, the call saves
 /// the other logs first, and then returns [`Error::Io`].
 pub fn backup(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
-    Copier { disk, from: directory.as_ref(), history: History { disk, directory: to.as_ref() } }.run(false)
+    save(disk, directory.as_ref(), to.as_ref(), false, &Progress::default())
 }
 
 /// Like [`backup`], but goes on if a log is behind its backup or differs from it. The earlier
@@ -49,7 +56,17 @@ pub fn backup(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>, to: impl AsRef<
 /// # Errors
 /// See [`backup`].
 pub fn force_backup(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
-    Copier { disk, from: directory.as_ref(), history: History { disk, directory: to.as_ref() } }.run(true)
+    save(disk, directory.as_ref(), to.as_ref(), true, &Progress::default())
+}
+
+pub(super) fn save(
+    disk: &Arc<dyn Disk>,
+    from: &Path,
+    to: &Path,
+    is_forced: bool,
+    progress: &Progress,
+) -> Result<()> {
+    Copier { disk, from, history: History { disk, directory: to }, progress }.run(is_forced)
 }
 
 /// Returns the numbers of the backups in `directory`, each with its time in milliseconds since the
@@ -61,8 +78,13 @@ pub fn backups(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<BTre
     let history = History { disk, directory: directory.as_ref() };
     let numbers = history.numbers().map_err(Error::io("listing the backups of a node"))?;
     if numbers.is_empty() {
+        let has = |name| disk.exists(&history.directory.join(name)).unwrap_or(false);
+        let advice = match has("node") && !has("LOCK") {
+            true => "An older release made this backup. To restore it, give no number",
+            false => "Check the path",
+        };
         return Err(Error::Config(format!(
-            "{} has no history of backups. Check the path",
+            "{} has no history of backups. {advice}",
             history.directory.display()
         )));
     }
@@ -82,7 +104,17 @@ pub fn restore(
     to: impl AsRef<Path>,
     number: Option<u64>,
 ) -> Result<()> {
-    let (history, to) = (History { disk, directory: from.as_ref() }, to.as_ref());
+    copy_back(disk, from.as_ref(), to.as_ref(), number, &Progress::default())
+}
+
+pub(super) fn copy_back(
+    disk: &Arc<dyn Disk>,
+    from: &Path,
+    to: &Path,
+    number: Option<u64>,
+    progress: &Progress,
+) -> Result<()> {
+    let history = History { disk, directory: from };
     let failed = Error::io("restoring a node");
     let run = match number.or(history.numbers().map_err(&failed)?.pop()) {
         Some(number) => history.load(number),
@@ -99,7 +131,8 @@ pub fn restore(
         )));
     }
     create(disk, &to.join("state")).map_err(&failed)?;
-    for (log, saved) in &run.logs {
+    for (done, (log, saved)) in run.logs.iter().enumerate() {
+        progress.begin("restoring", log, done, run.logs.len());
         let restored =
             history.of_log(log).restore(to.join("logs").join(log), RestorePoint::backup(saved.number));
         restored.map_err(|error| failed(error.into()))?;
@@ -107,6 +140,7 @@ pub fn restore(
             put(&state_file(disk, to, log, kind), bytes.as_ref()).map_err(&failed)?;
         }
     }
+    Recovered::add(disk, to, []).map_err(&failed)?;
     Identity::file(disk.clone(), to).save(&run.identity).map_err(&failed)
 }
 
@@ -149,10 +183,15 @@ fn foreign_name(disk: &Arc<dyn Disk>, directory: &Path, expected: &[&str]) -> io
         .find(|name| name != "lost+found" && !expected.contains(&name.as_str())))
 }
 
+fn is_put(operation: &Operation) -> bool {
+    matches!(operation, Operation::Put { .. })
+}
+
 struct Copier<'a> {
     disk: &'a Arc<dyn Disk>,
     from: &'a Path,
     history: History<'a>,
+    progress: &'a Progress,
 }
 
 impl Copier<'_> {
@@ -164,7 +203,10 @@ impl Copier<'_> {
         })?;
         let is_known = self.check_target(&identity)?;
         let (mut plan, mut troubles) = (Vec::new(), Vec::new());
-        for log in logs(disk, self.from)? {
+        unfinished::refuse_start(disk, self.from).map_err(&failed)?;
+        let mut all = logs(disk, self.from)?;
+        all.sort_by_cached_key(|log| self.turn_of(log));
+        for log in all {
             match self.admit(&log, is_known, is_forced) {
                 Ok(Ok(starts_anew)) => plan.push((log, starts_anew)),
                 Ok(Err(trouble)) => troubles.push(format!("log {log} was skipped: {trouble}")),
@@ -180,6 +222,25 @@ impl Copier<'_> {
             tracing::warn!(%error, "expired backups could not be deleted yet");
         }
         Ok(())
+    }
+
+    /// The logs with values but no records come first, because they hold the positions of readers. A
+    /// position that is older than the records repeats some, but a newer one would skip some. The
+    /// catalogue comes before the records, so that it names every log that those positions know.
+    fn turn_of(&self, log: &str) -> u8 {
+        let Ok(entries) = self.open(self.from, log) else { return 3 };
+        let newest = entries.offsets().rev().take(64).filter_map(|index| read(&entries, index).ok());
+        let mut turn = if log == CATALOGUE { 2 } else { 1 };
+        for entry in newest {
+            match &entry.payload {
+                _ if entry.offsets().end > 0 => return 3,
+                EntryPayload::Normal(it) if it.operations().is_ok_and(|all| all.iter().any(is_put)) => {
+                    turn = 0
+                }
+                _ => {}
+            }
+        }
+        turn
     }
 
     /// Returns whether the target is a backup of this node, and an error if it is anything else.
@@ -283,7 +344,8 @@ impl Copier<'_> {
         }
         // A skipped log keeps its earlier backup.
         let mut logs = history.newest()?.map(|run| run.logs).unwrap_or_default();
-        for (log, starts_anew) in plan {
+        for (done, (log, starts_anew)) in plan.iter().enumerate() {
+            self.progress.begin("copying", log, done, plan.len());
             logs.insert(log.clone(), self.copy(log, *starts_anew, troubles)?);
         }
         let run = Run { made_millis: disk.now_millis(), identity, logs };

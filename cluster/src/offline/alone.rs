@@ -1,0 +1,250 @@
+//! Makes a stopped node the only member of a new cluster, and shows where its logs end.
+//!
+//! Invariants: `start_alone` never removes an intact entry. It first rehearses every log on an
+//! overlay. Then it marks the directory, so that no node starts on some changed logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use openraft::entry::RaftEntry;
+use openraft::{EmptyNode, EntryPayload, LogIdOptionExt};
+use stonelog::disk::Disk;
+
+use crate::config::Config;
+use crate::files::identity::Identity;
+use crate::files::ledger::Ledger;
+use crate::files::logs::logs;
+use crate::files::recovered::Recovered;
+use crate::files::unfinished;
+use crate::format::entry::{Batch, Entry};
+use crate::format::ids::{LeaderId, LogId, Membership, Vote};
+use crate::format::names;
+use crate::format::operation::Operation;
+use crate::format::payloads::Payloads;
+use crate::format::state::{CATALOGUE, State};
+use crate::heal::inspect::{Found, Need, Usable, accept_loss, inspect};
+use crate::offline::lock::Stopped;
+use crate::offline::overlay::Overlay;
+use crate::offline::progress::Progress;
+use crate::replica::store::{Store, intact};
+use crate::support::error::{Error, Result};
+use crate::support::io::{commands, damage, damaged, is_damage};
+
+/// The end position of a log, according to one node's data directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Position {
+    /// The log's name.
+    pub log: String,
+    /// The Raft term of the log's last entry. Run `start_alone` on the surviving node with the
+    /// highest term, even if another node has more entries.
+    pub term: u64,
+    /// The Raft index of the log's last entry. If several nodes share the highest term, run
+    /// `start_alone` on the one with the highest index.
+    pub entry: u64,
+    /// According to the node's files, all records below this offset are committed.
+    pub committed_offset: u64,
+    /// The offset after the log's last record.
+    pub next_offset: u64,
+}
+
+fn open(config: &Config, log: &str) -> io::Result<(Found, Arc<Store>)> {
+    let found = inspect(config, log, false, Usable::ALL)?;
+    let Some(store) = found.store.clone() else {
+        return Err(damage(found.loss.unwrap_or_default()));
+    };
+    Ok((found, store))
+}
+
+/// Finds the end of each log in the data directory of a stopped node. To find the node with the
+/// newest records, compare the results of all surviving nodes.
+///
+/// # Errors
+/// Returns [`Error::Io`] if a log cannot be opened, for example because the node is running.
+pub fn positions(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Vec<Position>> {
+    let directory = directory.as_ref();
+    let config = Config::new(directory).disk(disk.clone());
+    let position = |log: String| {
+        let (found, store) = open(&config, &log)?;
+        let (last, next_offset) = store.end();
+        let mut committed_offset = found.applied.state().next_offset.min(next_offset);
+        for index in (store.indexes().start..last.next_index()).rev() {
+            let Some(entry) = intact(store.peek(index))? else { continue };
+            if matches!(entry.payload, EntryPayload::Normal(_)) {
+                committed_offset = committed_offset.max(entry.first_offset);
+                break;
+            }
+        }
+        store.close()?;
+        let (term, entry) = last.map_or((0, 0), |last| (last.committed_leader_id().term, last.index()));
+        Ok(Position { log, term, entry, committed_offset, next_offset })
+    };
+    let logs = logs(disk, directory)?;
+    logs.into_iter().map(position).collect::<io::Result<_>>().map_err(Error::io("opening a log"))
+}
+
+/// Makes a stopped node the only member of a new cluster. The node keeps all its records. The other
+/// nodes of the old cluster cannot join with their old data. Start them with empty directories.
+///
+/// The new cluster contains only the records that this node has received. Any records from
+/// [`Position::next_offset`] onwards are lost, even if the old cluster acknowledged them. The new
+/// cluster may also contain records that were never acknowledged. Those records are at or after
+/// [`Position::committed_offset`].
+///
+/// A log that is fenced, or whose end is damaged, continues after its last intact record.
+///
+/// The call first checks all logs, and changes nothing if one of them could not start. If a crash or
+/// a full disk interrupts it later, the node does not start until you repeat the call.
+///
+/// # Errors
+/// Returns [`Error::Config`] if the node is running, or if `directory` is not a data directory.
+/// Returns [`Error::Io`] if a file cannot be read or written.
+pub fn start_alone(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Vec<Position>> {
+    run(disk, directory.as_ref(), &Arc::default())
+}
+
+const ACTION: &str = "making the node the only member";
+
+pub(super) fn run(disk: &Arc<dyn Disk>, directory: &Path, progress: &Arc<Progress>) -> Result<Vec<Position>> {
+    load_identity(disk, directory)?;
+    let stopped = Stopped::lock(disk, directory).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidInput => Error::Config(error.to_string()),
+        _ => Error::io(ACTION)(error),
+    })?;
+    run_locked(disk, directory, &stopped, progress)
+}
+
+fn load_identity(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Identity> {
+    let bytes = Identity::file(disk.clone(), directory).load().map_err(Error::io(ACTION))?;
+    let bytes = bytes.ok_or_else(|| {
+        Error::Config(format!("{} does not contain the data of a node", directory.display()))
+    })?;
+    Identity::decode(bytes).map_err(damaged).map_err(Error::io(ACTION))
+}
+
+pub(super) fn run_locked(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    _stopped: &Stopped,
+    progress: &Arc<Progress>,
+) -> Result<Vec<Position>> {
+    let failed = Error::io(ACTION);
+    unfinished::refuse_repair(&**disk, directory).map_err(&failed)?;
+    let mut identity = load_identity(disk, directory)?;
+    let old = identity.raft;
+    // The other nodes of the old cluster might come back online. Choose a new Raft id and cluster
+    // id, so that those nodes cannot connect to this node.
+    identity.raft = disk.random().max(1);
+    identity.cluster = Some(u128::from(disk.random()) << 64 | u128::from(disk.random()));
+    identity.founding = 0;
+    identity.peers = BTreeMap::new();
+    let rehearse = |log: &str| {
+        let overlay = Overlay::new(disk, directory, progress);
+        let taken = take_over(&Config::new(directory).disk(overlay.clone()), log, &identity, old);
+        overlay.check_reads().and(taken).map_err(|error| {
+            let repair = commands("repair", directory, " --start-alone");
+            let advice = if is_damage(&error) { format!(". Run {repair}") } else { String::new() };
+            failed(io::Error::new(error.kind(), format!("log {log}: {error}. Nothing was changed{advice}")))
+        })
+    };
+    // A log whose directory is lost begins anew.
+    let mut all = rehearse(CATALOGUE)?.logs;
+    all.extend(logs(disk, directory)?.into_iter().chain([CATALOGUE.to_string()]));
+    let mut cut = Vec::new();
+    for (done, log) in all.iter().enumerate() {
+        progress.begin("checking", log, done, all.len());
+        cut.extend(rehearse(log)?.was_cut.then(|| (names::split(log).0.to_string(), Vec::new())));
+    }
+    let (config, marker) =
+        (Config::new(directory).disk(disk.clone()), unfinished::start_alone(disk, directory));
+    marker.save(&[]).map_err(&failed)?;
+    let change = || {
+        Recovered::add(disk, directory, cut)?;
+        for (done, log) in all.iter().enumerate() {
+            progress.begin("changing", log, done, all.len());
+            take_over(&config, log, &identity, old)?;
+        }
+        Ledger::trust(disk, directory, all.into_iter().collect())?;
+        Identity::file(disk.clone(), directory).save(&identity.encode())?;
+        marker.remove()
+    };
+    change().map_err(|error| {
+        failed(io::Error::new(
+            error.kind(),
+            format!("{error}. The node does not start until you repeat the command"),
+        ))
+    })?;
+    positions(disk, directory)
+}
+
+/// What [`take_over`] has found in a log.
+struct Taken {
+    /// The keys of the logs, if it is the catalogue.
+    logs: BTreeSet<String>,
+    /// Whether the log had lost its end.
+    was_cut: bool,
+}
+
+/// Appends Raft entries to `log`, so that this node becomes the log's only member.
+fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> io::Result<Taken> {
+    let (lost, _) = open(config, log)?;
+    let seen = lost.witness.seen();
+    accept_loss(config, &lost, old, None)?;
+    let (found, store) = open(config, log)?;
+    if found.align(&store)? != Need::Nothing {
+        let file = found.files.snapshot.path();
+        return Err(damage(format!("{} is missing or does not fit the log", file.display())));
+    }
+    // A log does not start without the entries after its checkpoint.
+    let catalogue = everything(&found, &store)?.catalogue;
+    let (last, _) = store.end();
+    // The new term must lie above everything that this node has seen.
+    let terms = [last, seen.last].into_iter().flatten().map(|id| id.committed_leader_id().term);
+    let term = terms.chain(store.vote()?.map(|vote| vote.leader_id().term)).max().unwrap_or_default();
+    let leader = LeaderId { term: term.saturating_add(1), node_id: identity.raft };
+    let mut next = last.next_index();
+    let mut entry = |payload| {
+        next = next.saturating_add(1);
+        Entry::new(LogId::new(leader, next - 1), payload)
+    };
+    let members = BTreeSet::from([identity.raft]);
+    let nodes = BTreeMap::from([(identity.raft, EmptyNode {})]);
+    let membership = Membership::new(vec![members], nodes).map_err(io::Error::other)?;
+    let mut entries = vec![entry(EntryPayload::Membership(membership))];
+    if log == CATALOGUE {
+        let mut batch = Batch::default();
+        batch.push(&Operation::Found { size: 1 }, Payloads::default());
+        for (member, known) in &catalogue.members {
+            if *member == identity.member {
+                let join = Operation::Join {
+                    member: *member,
+                    raft: identity.raft,
+                    address: known.address.clone(),
+                    level: known.level,
+                    replaces: Some(if known.raft == old { old } else { known.raft }),
+                };
+                batch.push(&join, Payloads::default());
+            }
+        }
+        for member in
+            catalogue.members.iter().filter(|(id, _)| **id != identity.member).map(|(_, member)| member)
+        {
+            batch.push(&Operation::Leave { raft: member.raft }, Payloads::default());
+        }
+        entries.push(entry(EntryPayload::Normal(batch.finish())));
+    }
+    store.add(entries, &Vote::new_committed(leader.term, leader.node_id))?;
+    store.close()?;
+    Ok(Taken { logs: catalogue.logs.keys().cloned().collect(), was_cut: lost.loss.is_some() })
+}
+
+/// Returns a log's state with all entries applied, including uncommitted entries.
+fn everything(found: &Found, store: &Store) -> io::Result<State> {
+    let mut state = found.applied.state().clone();
+    for index in state.end()..store.indexes().end {
+        state.apply(&store.entry(index)?).map_err(damaged)?;
+    }
+    Ok(state)
+}

@@ -1,0 +1,97 @@
+//! The first half of a log's repair: what `log-repair` does, without knowledge of entries. It
+//! corrects flipped bits, searches for missing frames, and rebuilds a MANIFEST.
+//!
+//! Invariant: this works on an overlay. So it may give up frames before the operator has agreed.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use stonelog::disk::Disk;
+use stonelog::repair::{Action, Basis, Places, Plan, Session, Survey, plan};
+
+use crate::support::io::shell;
+
+/// What the frames of a log needed.
+#[derive(Debug, Default)]
+pub(super) struct Cure {
+    /// What was wrong, for the operator. Empty if the log's own start would have done.
+    pub(super) damage: Vec<String>,
+    /// The indexes of the entries that are intact again.
+    pub(super) recovered: Vec<Range<u64>>,
+    /// Whether the files do not show where the log ended.
+    pub(super) is_open: bool,
+}
+
+/// Makes the log in `directory` fit to be opened. Other files prove that it had the entries below
+/// `known_end`.
+pub(super) fn cure(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    places: Places,
+    known_end: u64,
+) -> io::Result<Cure> {
+    if !disk.exists(directory)? {
+        disk.create_dir(directory)?;
+    }
+    let files: Vec<_> = disk.list(directory)?.into_iter().filter(|file| !file.is_directory).collect();
+    let has_store = files.iter().any(|file| file.name.ends_with(".store") && file.length > 0);
+    let surveyed = Session::lock_with(disk.clone(), directory, places).and_then(|session| {
+        let survey = session.survey(Basis::Manifest)?;
+        Ok((choose(&survey, known_end)?, survey, session))
+    });
+    let (plan, survey, session) = match surveyed {
+        Err(stonelog::Error::RepairRefused { .. } | stonelog::Error::Damaged(_)) if !has_store => {
+            files.iter().try_for_each(|file| disk.remove(&directory.join(&file.name)))?;
+            let damage = vec!["Its files are missing.".to_string()];
+            return Ok(Cure { damage, recovered: Vec::new(), is_open: true });
+        }
+        Err(error @ (stonelog::Error::RepairRefused { .. } | stonelog::Error::Damaged(_))) => {
+            return Err(io::Error::other(format!(
+                "{error}. Add --search with a backup. To give up all its records, move {} away",
+                shell(directory)
+            )));
+        }
+        surveyed => surveyed?,
+    };
+    let damage = describe(&survey, &plan);
+    if !damage.is_empty() && !plan.is_nothing() {
+        session.apply(&plan, &plan.to_accept())?;
+    }
+    let recovered = plan.recovered.iter().map(|recovered| recovered.offsets.clone()).collect();
+    Ok(Cure { damage, recovered, is_open: plan.loss.open_from.is_some() })
+}
+
+/// Makes a plan that keeps every intact entry which may have been acknowledged.
+fn choose(survey: &Survey, known_end: u64) -> stonelog::Result<Plan> {
+    let usual = plan(survey, None)?;
+    if usual.loss.open_from.is_none() && usual.offsets.end >= known_end {
+        return Ok(usual);
+    }
+    let ends = usual.beyond.iter().map(|range| range.end).chain(usual.loss.open_from);
+    let intact_end = ends.fold(usual.offsets.end, u64::max);
+    // The files may have no room for all known entries. The caller appends the rest.
+    plan(survey, Some(intact_end.max(known_end))).or_else(|_| plan(survey, Some(intact_end)))
+}
+
+fn describe(survey: &Survey, plan: &Plan) -> Vec<String> {
+    let mut damage = Vec::new();
+    if survey.rebuilt.is_some() {
+        damage.push("Its MANIFEST is missing or damaged, and is built again.".to_string());
+    }
+    let is_declared = survey.state().is_some_and(|state| !state.damaged.is_empty());
+    // A start does the same after any crash.
+    let is_routine = |action: &Action| match action {
+        Action::RewriteStore { mend } => mend.unsynced && !survey.mends.iter().any(|it| it.id == mend.id),
+        action => !matches!(action, Action::Drop { .. } | Action::DeclareLost { .. }),
+    };
+    let is_hit = is_declared || !plan.loss.is_nothing() || !plan.actions.iter().all(is_routine);
+    if is_hit || (survey.was_damaged && damage.is_empty()) {
+        damage.push("A store is damaged or missing.".to_string());
+    }
+    if plan.has_unplaced {
+        damage.push("Some intact entries have no known place. They stay in the old files.".to_string());
+    }
+    damage
+}

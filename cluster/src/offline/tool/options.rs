@@ -1,0 +1,61 @@
+//! The arguments of a repair, and its result.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+/// The arguments of [`repair`](crate::offline::repair). Each field is a flag of the command.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct RepairOptions {
+    /// The data directory of a stopped node.
+    pub directory: PathBuf,
+    /// Backups, and other places that may have the lost entries. They stay unchanged.
+    pub search: Vec<PathBuf>,
+    /// The offset that the next record gets, for each named log whose end is lost.
+    pub next_offset: Vec<(String, u64)>,
+    /// Without this, the call only makes a plan.
+    pub apply: bool,
+    /// Lets the repair give up what it cannot find.
+    pub accept_loss: bool,
+    /// Also makes the node the only member of a new cluster. A node with peers needs this.
+    pub start_alone: bool,
+    /// Takes the last repair back. That works until the node starts again.
+    pub undo: bool,
+}
+
+impl RepairOptions {
+    /// The options for a plan, which changes nothing.
+    pub fn new(directory: impl AsRef<Path>) -> RepairOptions {
+        RepairOptions { directory: directory.as_ref().to_path_buf(), ..RepairOptions::default() }
+    }
+}
+
+/// The result of [`repair`](crate::offline::repair). Print it for the operator.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct RepairReport {
+    /// Whether the directory still needs a repair. After an undo, this is not checked.
+    pub is_damaged: bool,
+    /// Whether the call has changed the directory.
+    pub is_changed: bool,
+    /// The offsets that this repair gives up, by the name of the log.
+    pub lost: BTreeMap<String, Vec<Range<u64>>>,
+    pub(super) text: String,
+}
+
+impl fmt::Display for RepairReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// Parses the value of `--next-offset`.
+///
+/// # Errors
+/// Says what is expected.
+pub fn next_offset(text: &str) -> Result<(String, u64), String> {
+    let parsed = text.split_once('=').and_then(|(log, offset)| Some((log.to_string(), offset.parse().ok()?)));
+    parsed.ok_or_else(|| "use LOG=OFFSET, for example orders-0=1000".to_string())
+}
