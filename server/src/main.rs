@@ -4,7 +4,8 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `serve`, `remote` | the subcommands |
+//! | `serve`, `remote`, `offline` | the subcommands |
+//! | `recovery` | what the first start after a restore or a repair does |
 //! | `net` | connections, authentication and HTTP |
 //! | `api`, `status` | the answers to requests |
 //! | `broker`, `settings` | what all connections share |
@@ -20,7 +21,9 @@ mod broker;
 mod groups;
 mod limits;
 mod net;
+mod offline;
 mod protocol;
+mod recovery;
 mod registry;
 mod remote;
 mod security;
@@ -69,6 +72,10 @@ enum Command {
         #[arg(long, env = "STONELOGD_USERS", value_name = "FILE")]
         users: PathBuf,
     },
+    /// Checks the directory of a stopped node, and repairs it. Without --apply, only shows the plan
+    Repair(offline::Repair),
+    #[command(flatten)]
+    Offline(offline::Command),
 }
 
 fn password() -> Result<String, String> {
@@ -83,19 +90,30 @@ fn password() -> Result<String, String> {
     Ok(line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_string())
 }
 
-async fn run(arguments: Arguments) -> Result<(), String> {
-    match arguments.command {
+async fn run(arguments: Arguments) -> Result<ExitCode, String> {
+    let done = match arguments.command {
         None => serve::run(arguments.flags.check()?).await,
         Some(Command::Replace(flags)) => serve::run(flags.check_replacement()?).await,
         Some(Command::Status(remote)) => remote.status().await,
         Some(Command::Remove { id, remote }) => remote.remove(id).await,
         Some(Command::AddUser { name, users }) => security::users::add(&users, &name, &password()?),
-    }
+        Some(Command::Repair(repair)) => return Ok(repair.run().into()),
+        Some(Command::Offline(command)) => command.run().map_err(|error| error.to_string()),
+    };
+    done.map(|()| ExitCode::SUCCESS)
 }
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let Err(why) = run(Arguments::parse()).await else { return ExitCode::SUCCESS };
-    let _ = writeln!(std::io::stderr(), "stonelogd: {why}");
-    ExitCode::FAILURE
+    let arguments = match Arguments::try_parse() {
+        Err(error) if error.use_stderr() && std::env::args_os().nth(1).is_some_and(|it| it == "repair") => {
+            let _ = error.print();
+            return stonelog_cluster::offline::tool::USAGE.into();
+        }
+        parsed => parsed.unwrap_or_else(|error| error.exit()),
+    };
+    run(arguments).await.unwrap_or_else(|why| {
+        let _ = writeln!(std::io::stderr(), "stonelogd: {why}");
+        ExitCode::FAILURE
+    })
 }

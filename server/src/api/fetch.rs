@@ -3,12 +3,13 @@
 //! Invariant: a node calls an offset out of range only if no node has it. Otherwise, a new leader
 //! that is a moment behind would make consumers reset their position.
 
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use stonelog_cluster::{Record, ReplicatedLog};
+use stonelog_cluster::{Error, Health, Record, ReplicatedLog};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::broker::{Broker, Share};
@@ -53,7 +54,7 @@ pub async fn fetch(broker: &Broker, out: &mut Writer, version: i16, request: Fet
             true => broker.fetched.take(FETCH_BYTES).await,
             false => Share::default(),
         });
-        let (taken, is_final) = write_topics(out, version, &request, &sources, &share).await;
+        let (taken, is_final) = write_topics(broker, out, version, &request, &sources, &share).await;
         let mut share = Arc::into_inner(share).unwrap_or_default();
         if is_final || sources.is_empty() || taken >= bytes(request.min_bytes) || Instant::now() >= deadline {
             metrics::counter!("stonelogd_fetched_bytes_total").increment(taken as u64);
@@ -85,6 +86,7 @@ async fn source(broker: &Broker, name: &str, wanted: Wanted) -> Source {
 
 /// Returns the bytes of the records, and whether waiting for more would be useless.
 async fn write_topics(
+    broker: &Broker,
     out: &mut Writer,
     version: i16,
     request: &Fetch,
@@ -97,18 +99,21 @@ async fn write_topics(
         out.string(name).i32(size(partitions.len()));
         for (wanted, source) in partitions.iter().zip(&mut sources) {
             let room = bytes(wanted.max_bytes).min(bytes(request.max_bytes).saturating_sub(taken));
-            let read = read(source, room, taken == 0, share.clone()).await;
-            let (records, offsets) =
-                read.as_ref().map_or((&[][..], u64::MAX..u64::MAX), |(it, offsets)| (it, offsets.clone()));
+            let read = read(broker, source, room, taken == 0, share.clone()).await;
+            let failed = Read { offsets: u64::MAX..u64::MAX, ..Read::default() };
+            let Read { lost, records, offsets } = read.as_ref().unwrap_or(&failed);
             let after = records.last().map(|last| last.offset + 1);
-            let end = after.map_or(offsets.end, |after| after.max(offsets.end)).cast_signed();
+            let end = after.unwrap_or(lost.end).max(offsets.end).cast_signed();
             out.i32(wanted.partition).i16(read_code(&read)).i64(end).i64(end);
             out.when(version >= 5, |out| out.i64(offsets.start.cast_signed()))
                 .i32(0)
                 .when(version >= 11, |out| out.i32(-1));
             let start = out.i32(0).0.len();
             out.0.reserve(records.iter().map(|record| record.bytes.len() + 16).sum());
-            batches::encode(out, records);
+            match records.is_empty() {
+                true => batches::encode_gap(out, lost.clone()),
+                false => batches::encode(out, records),
+            }
             let length = out.0.len() - start;
             out.patch(start - 4, size(length));
             taken += length;
@@ -118,30 +123,66 @@ async fn write_topics(
     (taken, is_final)
 }
 
+#[derive(Default)]
+struct Read {
+    /// The offsets before the records that a repair has given up.
+    lost: Range<u64>,
+    records: Vec<Record>,
+    /// The offsets of the partition.
+    offsets: Range<u64>,
+}
+
+/// Reads on after the records that a repair has given up. Returns the offset at which it went on.
+async fn past_gaps(log: &ReplicatedLog, wanted: Range<u64>, room: usize) -> Answer<(u64, Vec<Record>)> {
+    let mut next = wanted.start;
+    while next < wanted.end {
+        match log.read_many(next, room).await {
+            Err(Error::Lost { offsets }) => next = offsets.end,
+            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::InvalidData => return Err(corrupt()),
+            records => return Ok((next, records?)),
+        }
+    }
+    Ok((next, Vec::new()))
+}
+
+/// Clients pass this code on to the program. After `STORAGE_ERROR`, they try again in silence.
+fn corrupt() -> Refusal {
+    Refusal::new(codes::CORRUPT_MESSAGE, "")
+}
+
 /// The first record of an answer may exceed the limits. Otherwise, it would stop its consumer for ever.
 async fn read(
+    broker: &Broker,
     source: &Source,
     room: usize,
     is_first: bool,
     share: Arc<Share>,
-) -> Answer<(Vec<Record>, Range<u64>)> {
+) -> Answer<Read> {
     let (log, offset, offsets) = source.clone()?;
     if offset == offsets.end || (room == 0 && !is_first) {
-        return Ok((Vec::new(), offsets));
+        return Ok(Read { offsets, ..Read::default() });
     }
     // The disk goes on reading if the client hangs up. So the share must outlive the request.
+    let (reader, wanted) = (log.clone(), offset..offsets.end);
     let reading = tokio::spawn(async move {
-        let records = soon(log.read_many(offset, room)).await;
+        let records = soon(past_gaps(&reader, wanted, room)).await;
         drop(share);
         records
     });
-    let mut records = reading.await.map_err(|_| Refusal::new(codes::STORAGE_ERROR, ""))??;
+    let has_no_copy =
+        || broker.node.status().logs.iter().any(|it| it.name == log.name() && it.health == Health::Damaged);
+    let (next, mut records) = match reading.await.map_err(|_| Refusal::new(codes::STORAGE_ERROR, ""))? {
+        Err(Refusal { code: codes::STORAGE_ERROR | codes::REQUEST_TIMED_OUT, .. }) if has_no_copy() => {
+            Err(corrupt())
+        }
+        read => read,
+    }?;
     if let [only] = &records[..] {
         let headers = only.headers().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
         let size = only.bytes.len() + only.key().map_or(0, <[u8]>::len) + headers.sum::<usize>();
         records.truncate(usize::from(is_first || size <= room));
     }
-    Ok((records, offsets))
+    Ok(Read { lost: offset..next, records, offsets })
 }
 
 pub async fn list_offsets(broker: &Broker, out: &mut Writer, version: i16, topics: Topics<(i32, i64)>) {

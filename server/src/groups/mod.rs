@@ -23,7 +23,7 @@ use crate::protocol::requests::{Claim, Join};
 use crate::registry::{Registry, random_id, unreadable};
 use crate::topics::Topics;
 use group::{Group, Joined, Profile, Synced};
-pub use stored::Committed;
+pub use stored::{Committed, OFFSET, parse_offset_key};
 
 const SESSION_MILLIS: std::ops::RangeInclusive<i32> = 1000..=30 * 60 * 1000;
 const MOST_PROTOCOLS: usize = 32;

@@ -8,13 +8,14 @@ use super::group::{Group, Member, Phase, Profile};
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
 
 pub const GROUP: &str = "group/";
+pub const OFFSET: &str = "offset/";
 
 pub fn group_key(group: &str) -> String {
     format!("{GROUP}{group}")
 }
 
 pub fn offsets_prefix(group: &str) -> String {
-    format!("offset/{}/{group}/", group.len())
+    format!("{OFFSET}{}/{group}/", group.len())
 }
 
 pub fn offset_key(group: &str, topic: &str, partition: i32) -> String {
@@ -25,6 +26,13 @@ pub fn offset_key(group: &str, topic: &str, partition: i32) -> String {
 pub fn split_offset_key<'a>(key: &'a str, group: &str) -> Option<(&'a str, i32)> {
     let (topic, partition) = key.strip_prefix(&offsets_prefix(group))?.split_once('/')?;
     Some((topic, partition.parse().ok()?))
+}
+
+/// The group, the topic and the partition in the key of any offset.
+pub fn parse_offset_key(key: &str) -> Option<(&str, &str, i32)> {
+    let (length, rest) = key.strip_prefix(OFFSET)?.split_once('/')?;
+    let group = rest.get(..length.parse().ok()?)?;
+    split_offset_key(key, group).map(|(topic, partition)| (group, topic, partition))
 }
 
 fn versioned(bytes: &[u8]) -> Decoded<Reader<'_>> {

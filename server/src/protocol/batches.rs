@@ -2,6 +2,8 @@
 //!
 //! Invariant: a batch is taken whole or refused whole. Its checksum is checked before anything else.
 
+use std::ops::Range;
+
 use stonelog_cluster::{MAX_APPEND_BYTES, Messages, Record};
 
 use super::codec::{Decoded, Malformed, Reader, Writer, size};
@@ -133,6 +135,15 @@ fn read_headers<'a>(record: &mut Reader<'a>, headers: &mut Vec<(&'a [u8], Option
     if record.rest().is_empty() { Ok(()) } else { Err(Malformed("bytes follow the headers of a record")) }
 }
 
+/// Writes a batch without records that makes a consumer go on after `offsets`, as after a compaction.
+pub fn encode_gap(out: &mut Writer, offsets: Range<u64>) {
+    let Some(last) = offsets.clone().next_back() else { return };
+    let (start, delta) = (out.0.len(), i32::try_from(last - offsets.start).unwrap_or(i32::MAX - 1));
+    out.i64(last.cast_signed() - i64::from(delta)).i32(0).i32(-1).i8(MAGIC).i32(0).i16(0).i32(delta);
+    out.i64(NO_TIMESTAMP).i64(NO_TIMESTAMP).i64(-1).i16(-1).i32(-1).i32(0);
+    seal(out, start);
+}
+
 /// Writes consecutive records as one batch. Writes nothing if there are none.
 pub fn encode(out: &mut Writer, records: &[Record]) {
     let Some(first) = records.first() else { return };
@@ -154,6 +165,11 @@ pub fn encode(out: &mut Writer, records: &[Record]) {
         out.varint(size(before.0.len() + record.bytes.len() + after.0.len()).into());
         out.raw(&before.0).raw(&record.bytes).raw(&after.0);
     }
+    seal(out, start);
+}
+
+/// Sets the length and the checksum of the batch at `start`.
+fn seal(out: &mut Writer, start: usize) {
     out.patch(start + LENGTH_AT, size(out.0.len() - start - LENGTH_AT - 4));
     let checksum = crc32c::crc32c(out.0.get(start + ATTRIBUTES_AT..).unwrap_or_default());
     out.patch(start + CHECKSUM_AT, checksum.cast_signed());

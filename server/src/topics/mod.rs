@@ -1,9 +1,11 @@
 //! Finds topics in the registry, and opens the logs of their partitions.
 //!
-//! `topic` defines what is stored, and `changes` creates, changes and deletes topics. Invariant: a
-//! handle belongs to the topic with this id, never to a deleted one with the same name.
+//! `topic` defines what is stored, and `changes` creates, changes and deletes topics. `recovered`
+//! makes topics and logs agree again. Invariant: a handle belongs to the topic with this id, never to
+//! a deleted one with the same name.
 
 mod changes;
+pub mod recovered;
 pub mod topic;
 
 use std::collections::HashMap;
@@ -16,7 +18,7 @@ use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, Refusal, UNKNOWN_TO
 use crate::registry::{Registry, soon, unreadable};
 use topic::{Kept, Topic, log_prefix};
 
-const TOPIC: &str = "topic/";
+pub const TOPIC: &str = "topic/";
 
 fn key(name: &str) -> String {
     format!("{TOPIC}{name}")

@@ -1,0 +1,118 @@
+//! The first start after a restore, after `start-alone`, or after a repair with a loss. The registry
+//! may then be older or newer than the partitions.
+//!
+//! Invariant: this runs before the first client and the first housekeeping. So no group skips the new
+//! records, and no outdated deletion or limit removes any.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use stonelog_cluster::offline::tool;
+use stonelog_cluster::{Change, Health};
+use tokio::time::sleep;
+
+use crate::broker::Broker;
+use crate::groups::{Committed, OFFSET, parse_offset_key};
+use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, Refusal};
+use crate::registry;
+use crate::topics::TOPIC;
+use crate::topics::recovered::Doubtful;
+use crate::topics::topic::log_prefix;
+
+/// What a value of the registry means to the operator. `None` if it comes back by itself.
+pub fn describe(name: &str) -> Option<String> {
+    match parse_offset_key(name) {
+        Some((group, topic, partition)) => {
+            Some(format!("the offset of group {group} in topic {topic}, partition {partition}"))
+        }
+        None => name.strip_prefix(TOPIC).map(|topic| format!("the settings of topic {topic}")),
+    }
+}
+
+pub async fn before_serving(broker: &Broker) {
+    let doubtful = match tool::recovered(&broker.node) {
+        Ok(Some(doubtful)) => doubtful,
+        Ok(None) => return,
+        Err(error) => return tracing::warn!(%error, "the file `recovered` cannot be read"),
+    };
+    for what in doubtful.get(registry::NAME).into_iter().flatten().filter_map(|name| describe(name)) {
+        tracing::warn!(what, "after the repair, this may be older than it was");
+    }
+    let why = loop {
+        let Err(refusal) = reconcile(broker, &doubtful).await else {
+            let Err(error) = tool::forget_recovered(&broker.node) else { return };
+            break error.to_string();
+        };
+        // A node without peers only has to wait until its logs have started.
+        let status = broker.node.status();
+        let is_whole = status.logs.iter().chain([&status.catalogue]).all(|log| log.health != Health::Damaged);
+        let is_slow = [REQUEST_TIMED_OUT, NOT_LEADER_OR_FOLLOWER].contains(&refusal.code);
+        if !(is_slow && is_whole && status.members.len() <= 1) || has_stayed_fenced(broker).await {
+            break refusal.message;
+        }
+    };
+    tracing::warn!(
+        why,
+        "some topics or offsets are unchecked after the recovery. The next start checks them"
+    );
+}
+
+/// A restored node fences its logs for a moment. A log that has lost its end stays fenced.
+async fn has_stayed_fenced(broker: &Broker) -> bool {
+    for _ in 0..50 {
+        sleep(Duration::from_millis(200)).await;
+        let status = broker.node.status();
+        if status.logs.iter().chain([&status.catalogue]).all(|log| log.health != Health::Fenced) {
+            return false;
+        }
+    }
+    true
+}
+
+async fn reconcile(broker: &Broker, doubtful: &Doubtful) -> Answer<()> {
+    broker.registry.catch_up().await?;
+    let mut offsets = Vec::new();
+    for (key, bytes) in broker.registry.log.values(OFFSET)? {
+        offsets.push((Committed::decode(&bytes).map_err(|why| registry::unreadable(&key, why))?, key));
+    }
+    offsets.sort_by_key(|(committed, _)| committed.millis);
+    let ids = offsets.iter().filter_map(|(committed, key)| Some((parse_offset_key(key)?.1, committed.topic)));
+    broker.topics.reconcile(doubtful, &ids.collect()).await?;
+    // One stopped partition must not keep the others from being checked.
+    let (mut failures, mut outcome) = (BTreeMap::<_, Refusal>::new(), Ok(()));
+    for (committed, key) in &offsets {
+        let Some((_, topic, partition)) = parse_offset_key(key) else { continue };
+        if !failures.contains_key(&(topic, partition))
+            && let Err(refusal) = move_into_partition(broker, key, committed).await
+        {
+            outcome = Err(failures.entry((topic, partition)).or_insert(refusal).clone());
+        }
+    }
+    outcome
+}
+
+/// Moves an offset that its partition lacks to the nearest one. With an offset beyond the end, the
+/// group would skip the next records. With one before the start, it may skip all.
+async fn move_into_partition(broker: &Broker, key: &str, committed: &Committed) -> Answer<()> {
+    let Some((group, name, partition)) = parse_offset_key(key) else { return Ok(()) };
+    let is_current =
+        broker.topics.known(name)?.is_some_and(|it| it.id == committed.topic && it.has(partition));
+    let (true, Ok(old)) = (is_current, u64::try_from(committed.offset)) else { return Ok(()) };
+    let open = async { broker.node.log(&format!("{}{partition}", log_prefix(name))).await?.latest().await };
+    let offsets = registry::soon(open).await?;
+    let new = old.clamp(offsets.start, offsets.end);
+    if new != old {
+        let moved = Committed { offset: new.cast_signed(), ..committed.clone() };
+        let change = Change::default().only_if(key, Some(committed.encode())).set(key, Some(moved.encode()));
+        broker.registry.log.change(change).await?;
+        tracing::warn!(
+            group,
+            topic = name,
+            partition,
+            old,
+            new,
+            "an offset was outside its partition, and is moved"
+        );
+    }
+    Ok(())
+}

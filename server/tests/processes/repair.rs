@@ -1,0 +1,297 @@
+//! Damages the directory of one node, and does what the server and the commands advise.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use rskafka::chrono::DateTime;
+use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandling};
+use rskafka::client::{Client, ClientBuilder};
+use rskafka::record::Record;
+
+use crate::raw::{Raw, string};
+use crate::server::{Server, stonelogd, until};
+
+const CORRUPT_MESSAGE: i16 = 2;
+
+fn value(offset: i64) -> Vec<u8> {
+    format!("record {offset:08}").into_bytes()
+}
+
+async fn connect(server: &Server) -> Client {
+    ClientBuilder::new(vec![server.address.clone()]).build().await.unwrap()
+}
+
+async fn partition(server: &Server, topic: &str) -> PartitionClient {
+    connect(server).await.partition_client(topic, 0, UnknownTopicHandling::Retry).await.unwrap()
+}
+
+async fn create(server: &Server, topic: &str) {
+    connect(server).await.controller_client().unwrap().create_topic(topic, 1, 1, 60_000).await.unwrap();
+}
+
+/// Appends batches of 100 records, and checks their offsets.
+async fn produce(server: &Server, topic: &str, offsets: Range<i64>) {
+    let (partition, timestamp) =
+        (partition(server, topic).await, DateTime::from_timestamp_millis(1).unwrap());
+    for first in offsets.step_by(100) {
+        let record = |offset| Record { key: None, value: Some(value(offset)), headers: [].into(), timestamp };
+        let records = (first..first + 100).map(record).collect();
+        assert_eq!(partition.produce(records, Compression::NoCompression).await.unwrap()[0], first);
+    }
+}
+
+/// The offsets that a consumer gets, as ranges.
+async fn served(server: &Server, topic: &str) -> Vec<(i64, i64)> {
+    let (partition, mut ranges) = (partition(server, topic).await, Vec::<(i64, i64)>::new());
+    loop {
+        let next = ranges.last().map_or(0, |last| last.1);
+        let (records, _) = partition.fetch_records(next, 1..1 << 20, 0).await.unwrap();
+        if records.is_empty() {
+            return ranges;
+        }
+        for read in records {
+            assert_eq!(read.record.value, Some(value(read.offset)));
+            match ranges.last_mut() {
+                Some(last) if last.1 == read.offset => last.1 += 1,
+                _ => ranges.push((read.offset, read.offset + 1)),
+            }
+        }
+    }
+}
+
+/// The error code and the batches of one fetch from `orders`.
+fn fetch(server: &Server, offset: i64) -> (i16, Vec<u8>) {
+    let (one, limit) = (1_i32.to_be_bytes(), (1_i32 << 20).to_be_bytes());
+    let partition = [&one[..], &string("orders"), &one, &[0; 4]].concat();
+    let request = [&[0xff; 4][..], &[0; 8], &limit, &[0], &partition, &offset.to_be_bytes(), &limit].concat();
+    let answer = Raw::to(server).call(1, 4, &request).unwrap().split_off(4 + partition.len());
+    (i16::from_be_bytes([answer[0], answer[1]]), answer[26..].to_vec())
+}
+
+fn commit(server: &Server, offset: i64) {
+    until("the commit succeeds", || (Raw::to(server).commit("orders", offset) == 0).then_some(()));
+}
+
+fn committed(server: &Server) -> i64 {
+    until("the offset is known", || Raw::to(server).committed("orders"))
+}
+
+/// One node with 1,000 records in `orders`, and 100 in `other`.
+async fn filled() -> Server {
+    let server = Server::alone(&[]);
+    for (topic, end) in [("orders", 1000), ("other", 100)] {
+        create(&server, topic).await;
+        produce(&server, topic, 0..end).await;
+    }
+    server
+}
+
+fn restart(server: &mut Server) {
+    server.start();
+    server.wait();
+}
+
+fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut all = BTreeMap::new();
+    for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
+        match entry.path() {
+            path if path.is_dir() => all.extend(files(&path)),
+            path if path.ends_with("reserve") => {}
+            path => drop(all.insert(path.clone(), std::fs::read(path).unwrap())),
+        }
+    }
+    all
+}
+
+fn data(server: &Server) -> PathBuf {
+    server.home.path().join("data")
+}
+
+/// Changes the last place in the stores of `log` that has these bytes.
+fn damage(server: &Server, log: &str, bytes: &[u8], change: impl Fn(&mut [u8])) {
+    let stores = files(&data(server).join("logs").join(log)).into_iter().rev();
+    for (path, mut all) in stores.filter(|(path, _)| path.extension().is_some_and(|end| end == "store")) {
+        if let Some(place) = all[..all.len().min(1 << 17)].windows(bytes.len()).rposition(|it| it == bytes) {
+            change(&mut all[place..place + 6]);
+            return std::fs::write(path, all).unwrap();
+        }
+    }
+    panic!("{log} lacks {bytes:?}");
+}
+
+/// Runs a command line, which must end with `code`. Returns its output on one line.
+fn run(server: &Server, line: &str, code: i32) -> String {
+    let words = line.split_whitespace().skip(1);
+    let output = stonelogd().args(words).current_dir(server.home.path()).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{line}\n{text}");
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Waits until the status advises a repair. Returns the command.
+fn advice(server: &Server) -> &'static str {
+    let command = "stonelogd repair --data data";
+    let status = until("the status advises a repair", || {
+        server.http("GET /status", "").filter(|status| status.contains("stonelogd repair --data"))
+    });
+    assert!(!status.contains("truncate_front"), "{status}");
+    command
+}
+
+/// Shows the plan, and then runs the command that the plan advises. Returns the plan.
+fn repair(server: &Server, command: &str) -> String {
+    let before = files(&data(server));
+    let plan = run(server, command, 4);
+    assert!(files(&data(server)) == before, "the plan has changed a file");
+    run(server, plan.rsplit_once("run: ").unwrap().1, 1);
+    run(server, "stonelogd repair", 0);
+    plan
+}
+
+#[tokio::test]
+async fn six_bad_bytes_after_a_kill_cost_one_batch() {
+    let mut server = filled().await;
+    server.kill();
+    damage(&server, "orders-0", &value(450), |bytes| bytes.fill(b'#'));
+    server.start();
+    let command = advice(&server);
+    assert!(run(&server, command, 8).contains("Stop the node first"));
+    server.kill();
+    run(&server, "stonelogd repair --apply", 4);
+    let plan = repair(&server, command);
+    assert!(plan.contains("topic orders, partition 0") && plan.contains("offsets 400..500"), "{plan}");
+
+    run(&server, "stonelogd repair --undo --apply", 1);
+    assert_eq!(repair(&server, command), plan);
+    restart(&mut server);
+    produce(&server, "orders", 1000..1100).await;
+    assert_eq!(served(&server, "orders").await, [(0, 400), (500, 1100)]);
+}
+
+#[tokio::test]
+async fn six_bad_bytes_in_the_registry_cost_one_commit() {
+    let mut server = filled().await;
+    [300, 777].into_iter().for_each(|offset| commit(&server, offset));
+    create(&server, "later").await;
+    server.kill();
+    damage(&server, "stonelogd", &777_i64.to_be_bytes(), |bytes| bytes.fill(b'#'));
+    let plan = repair(&server, "stonelogd repair");
+    assert!(plan.contains("may be older than they were: the offset of group g in topic orders, partition 0"));
+    restart(&mut server);
+    assert_eq!(committed(&server), 300);
+    assert_eq!(served(&server, "orders").await, [(0, 1000)]);
+    produce(&server, "later", 0..100).await;
+}
+
+#[tokio::test]
+async fn a_topic_survives_the_loss_of_any_change_of_it() {
+    let mut server = filled().await;
+    connect(&server).await.controller_client().unwrap().delete_topic("other", 60_000).await.unwrap();
+    create(&server, "other").await;
+    produce(&server, "other", 0..200).await;
+    commit(&server, 5);
+    server.kill();
+    // This loses the second creation and the end of the deletion, and all that is known of `orders`.
+    for name in ["topic/other"; 6].into_iter().chain(["topic/orders"; 4]) {
+        damage(&server, "stonelogd", name.as_bytes(), |bytes| bytes.fill(b'#'));
+    }
+    repair(&server, "stonelogd repair");
+    restart(&mut server);
+    assert_eq!(served(&server, "other").await, [(0, 200)]);
+    assert_eq!((served(&server, "orders").await, committed(&server)), (vec![(0, 1000)], 5));
+}
+
+#[tokio::test]
+async fn a_flipped_bit_is_an_error_for_consumers_and_costs_nothing() {
+    let mut server = filled().await;
+    server.terminate();
+    damage(&server, "orders-0", &value(450), |bytes| bytes[0] ^= 1);
+    restart(&mut server);
+    until("the partition has a leader", || (fetch(&server, 0).0 == 0).then_some(()));
+    assert_eq!(
+        [399, 400, 499, 500].map(|offset| fetch(&server, offset).0),
+        [0, CORRUPT_MESSAGE, CORRUPT_MESSAGE, 0]
+    );
+    let command = advice(&server);
+    server.terminate();
+    assert!(
+        repair(&server, command)
+            .contains("Recovered: 100 records, at the offsets 400..500. Nothing is lost.")
+    );
+    restart(&mut server);
+    assert_eq!(served(&server, "orders").await, [(0, 1000)]);
+}
+
+#[tokio::test]
+async fn start_alone_without_a_manifest_changes_nothing() {
+    let mut server = filled().await;
+    server.terminate();
+    std::fs::remove_file(data(&server).join("logs/other-0/MANIFEST")).unwrap();
+    let refusal = run(&server, "stonelogd start-alone --data data", 1);
+    assert!(refusal.contains("Nothing was changed"), "{refusal}");
+    server.start();
+    produce(&server, "orders", 1000..1100).await;
+    server.terminate();
+    assert!(
+        repair(&server, refusal.split('`').nth(1).unwrap().trim_end_matches(" --start-alone"))
+            .contains("MANIFEST")
+    );
+    restart(&mut server);
+    assert_eq!(
+        (served(&server, "other").await, served(&server, "orders").await),
+        (vec![(0, 100)], vec![(0, 1100)])
+    );
+}
+
+#[tokio::test]
+async fn a_consumer_passes_a_gap_at_the_end_and_no_offset_is_used_twice() {
+    let mut server = filled().await;
+    server.kill();
+    damage(&server, "orders-0", &value(950), |bytes| bytes.fill(b'#'));
+    let next = 900 + (1 << 24);
+    assert!(repair(&server, "stonelogd repair").contains(&format!("the next record gets offset {next}")));
+    restart(&mut server);
+    let batch = until("the partition has a leader", || Some(fetch(&server, 920)).filter(|it| it.0 == 0)).1;
+    let number = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | i64::from(*byte));
+    assert_eq!((number(&batch[..8]) + number(&batch[23..27]) + 1, &batch[57..]), (next, &[0; 4][..]));
+    assert_eq!(number(&batch[17..21]), i64::from(crc32c::crc32c(&batch[21..])));
+    produce(&server, "orders", next..next + 100).await;
+    assert_eq!(served(&server, "orders").await, [(0, 900), (next, next + 100)]);
+}
+
+#[tokio::test]
+async fn a_restored_group_never_skips_new_records() {
+    let mut server = filled().await;
+    // A follower's copy of a partition can be this far behind its copy of the offsets.
+    commit(&server, 1150);
+    create(&server, "later").await;
+    server.terminate();
+    run(&server, "stonelogd backup --data data saved", 0);
+    assert!(run(&server, "stonelogd history saved", 0).starts_with("1: made"));
+    assert!(run(&server, "stonelogd repair --data saved --search data", 8).contains("is a backup"));
+    assert!(run(&server, "stonelogd restore --data data saved", 1).contains("Choose a new directory"));
+    restart(&mut server);
+    assert_eq!(committed(&server), 1150);
+    server.terminate();
+
+    std::fs::remove_dir_all(data(&server)).unwrap();
+    run(&server, "stonelogd restore --data data saved", 0);
+    restart(&mut server);
+    produce(&server, "orders", 1000..1200).await;
+    assert_eq!(committed(&server), 1000);
+    commit(&server, 5000);
+    server.terminate();
+    restart(&mut server);
+    assert_eq!(committed(&server), 5000, "only the first start moves offsets");
+}
+
+#[test]
+fn a_wrong_command_has_the_exit_codes_of_log_repair() {
+    let home = tempfile::tempdir().unwrap();
+    for (arguments, code) in [(&["--data", "."][..], 8), (&["--next-offset", "7"], 16), (&["--help"], 0)] {
+        let output = stonelogd().arg("repair").args(arguments).current_dir(&home).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+    }
+    assert!(files(home.path()).is_empty());
+}
