@@ -79,7 +79,7 @@ fn committed(server: &Server) -> i64 {
 
 /// One node with 1,000 records in `orders`, and 100 in `other`.
 async fn filled() -> Server {
-    let server = Server::alone(&[]);
+    let server = Server::alone(&["--segment-bytes", "131072"]);
     for (topic, end) in [("orders", 1000), ("other", 100)] {
         create(&server, topic).await;
         produce(&server, topic, 0..end).await;
@@ -112,7 +112,7 @@ fn data(server: &Server) -> PathBuf {
 fn damage(server: &Server, log: &str, bytes: &[u8], change: impl Fn(&mut [u8])) {
     let stores = files(&data(server).join("logs").join(log)).into_iter().rev();
     for (path, mut all) in stores.filter(|(path, _)| path.extension().is_some_and(|end| end == "store")) {
-        if let Some(place) = all[..all.len().min(1 << 17)].windows(bytes.len()).rposition(|it| it == bytes) {
+        if let Some(place) = all.windows(bytes.len()).rposition(|it| it == bytes) {
             change(&mut all[place..place + 6]);
             return std::fs::write(path, all).unwrap();
         }
