@@ -62,7 +62,7 @@ enum Command {
         /// The --id of the member
         id: u64,
         #[command(flatten)]
-        remote: Remote,
+        remote: remote::Target,
     },
     /// Adds a user, or changes a password. Reads the password from standard input
     AddUser {

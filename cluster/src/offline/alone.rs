@@ -133,7 +133,7 @@ pub(super) fn run_locked(
     let failed = Error::io(ACTION);
     unfinished::refuse_repair(&**disk, directory).map_err(&failed)?;
     let mut identity = load_identity(disk, directory)?;
-    let old = identity.raft;
+    let (old, flags) = (identity.raft, if identity.peers.is_empty() { "" } else { " --start-alone" });
     // The other nodes of the old cluster might come back online. Choose a new Raft id and cluster
     // id, so that those nodes cannot connect to this node.
     identity.raft = disk.random().max(1);
@@ -144,7 +144,7 @@ pub(super) fn run_locked(
         let overlay = Overlay::new(disk, directory, progress);
         let taken = take_over(&Config::new(directory).disk(overlay.clone()), log, &identity, old);
         overlay.check_reads().and(taken).map_err(|error| {
-            let repair = commands("repair", directory, " --start-alone");
+            let repair = commands("repair", directory, flags);
             let advice = if is_damage(&error) { format!(". Run {repair}") } else { String::new() };
             failed(io::Error::new(error.kind(), format!("log {log}: {error}. Nothing was changed{advice}")))
         })

@@ -18,6 +18,7 @@ use stonelog::disk::{
 use crate::offline::progress::Progress;
 use crate::support::io::is_refusal;
 
+pub(super) const SCRATCH: &str = "scratch";
 const PAGE_BYTES: usize = 64 << 10;
 const PAGE: u64 = PAGE_BYTES as u64;
 /// This many changed pages stay in memory: 256 MiB.
@@ -85,7 +86,7 @@ impl Overlay {
             progress: progress.clone(),
             open: Mutex::default(),
             refusal: OnceLock::new(),
-            scratch_path: directory.join("scratch"),
+            scratch_path: directory.join(SCRATCH),
             scratch: Mutex::default(),
         };
         Arc::new(Overlay { real: Arc::new(real), names: Mutex::default() })

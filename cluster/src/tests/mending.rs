@@ -53,7 +53,7 @@ fn copies(offsets: &[u64]) -> Vec<(u64, Vec<u8>)> {
 #[test]
 fn a_power_cut_at_any_step_loses_nothing_and_a_second_call_finishes() {
     for kind in 0..5 {
-        for step in 1.. {
+        for step in (super::sized(1 + kind as u64, 1)..).step_by(super::sized(7, 1)) {
             let disk = damaged(kind);
             let bad = unreadable(&disk);
             assert!(!bad.is_empty());

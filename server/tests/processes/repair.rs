@@ -131,12 +131,11 @@ fn run(server: &Server, line: &str, code: i32) -> String {
 
 /// Waits until the status advises a repair. Returns the command.
 fn advice(server: &Server) -> &'static str {
-    let command = "stonelogd repair --data data";
     let status = until("the status advises a repair", || {
         server.http("GET /status", "").filter(|status| status.contains("stonelogd repair --data"))
     });
     assert!(!status.contains("truncate_front"), "{status}");
-    command
+    "stonelogd repair --data data"
 }
 
 /// Shows the plan, and then runs the command that the plan advises. Returns the plan.
@@ -176,9 +175,13 @@ async fn six_bad_bytes_in_the_registry_cost_one_commit() {
     create(&server, "later").await;
     server.kill();
     damage(&server, "stonelogd", &777_i64.to_be_bytes(), |bytes| bytes.fill(b'#'));
-    let plan = repair(&server, "stonelogd repair");
+    server.start();
+    let command = advice(&server);
+    server.kill();
+    let plan = repair(&server, command);
     assert!(plan.contains("may be older than they were: the offset of group g in topic orders, partition 0"));
     restart(&mut server);
+    server.says("the offset of group g in topic orders, partition 0");
     assert_eq!(committed(&server), 300);
     assert_eq!(served(&server, "orders").await, [(0, 1000)]);
     produce(&server, "later", 0..100).await;
@@ -232,11 +235,9 @@ async fn start_alone_without_a_manifest_changes_nothing() {
     assert!(refusal.contains("Nothing was changed"), "{refusal}");
     server.start();
     produce(&server, "orders", 1000..1100).await;
+    advice(&server);
     server.terminate();
-    assert!(
-        repair(&server, refusal.split('`').nth(1).unwrap().trim_end_matches(" --start-alone"))
-            .contains("MANIFEST")
-    );
+    assert!(repair(&server, refusal.split('`').nth(1).unwrap()).contains("MANIFEST"));
     restart(&mut server);
     assert_eq!(
         (served(&server, "other").await, served(&server, "orders").await),

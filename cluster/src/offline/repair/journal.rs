@@ -18,6 +18,7 @@ use crate::files::sidecar::Sidecar;
 use crate::files::tree::{create_all, files_in, remove_tree};
 use crate::files::unfinished::{Phase, phase, place, repairs};
 use crate::format::codec::{Malformed, Put, Reader, length};
+use crate::offline::overlay::SCRATCH;
 use crate::support::io::damaged;
 
 const CHUNK_BYTES: usize = 1 << 20;
@@ -65,6 +66,7 @@ impl Journal {
     pub(in crate::offline) fn begin(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Journal> {
         let mut journal = Journal::at(disk, directory, 0);
         let mut last = 0;
+        let _ = disk.remove(&directory.join(SCRATCH));
         for number in repairs(&**disk, directory)? {
             journal.number = number;
             if phase(&**disk, directory, number)?.is_some() || !journal.discard()? {

@@ -8,7 +8,7 @@ use crate::tests::sized;
 
 /// Runs `command` again and again, with a power cut at a later step each time. Passes each disk on.
 async fn at_each_step(sim: &SimDisk, command: impl Fn(&SimDisk) -> bool, check: impl AsyncFn(SimDisk)) {
-    for (round, nth) in (1..).step_by(sized(7, 1)).enumerate() {
+    for (round, nth) in (1..).step_by(sized(13, 1)).enumerate() {
         let sim = sim.fork();
         sim.crash_at_mutation(nth);
         if command(&sim) && !sim.has_crashed() {

@@ -85,6 +85,34 @@ async fn the_checksum_and_a_backup_bring_back_what_they_can() {
     offline::backup(&disk(&sim), "/node", "/backup").unwrap();
 }
 
+/// The backup has the entries that the placeholders have replaced.
+#[tokio::test]
+async fn backups_go_on_after_a_loss() {
+    let [killed, _] = filled(0).await;
+    offline::backup(&disk(&killed), "/node", "/backup").unwrap();
+    for is_cut in [false, true] {
+        let sim = killed.fork();
+        let (path, position) = find(&sim, &record(185)).unwrap();
+        if is_cut {
+            sim.truncate(path, position as u64).unwrap()
+        } else {
+            spoil(&sim, &record(185))
+        }
+        assert!(repair(&sim, &accept()).is_changed);
+        let node = Node::start(config(&sim)).await.unwrap();
+        let next = orders(&node).await.append(b"new").await.unwrap();
+        node.shutdown().await.unwrap();
+        let saved = offline::backup(&disk(&sim), "/node", "/backup");
+        saved.or_else(|_| offline::force_backup(&disk(&sim), "/node", "/backup")).unwrap();
+        offline::restore(&disk(&sim), "/backup", "/new", None).unwrap();
+        offline::start_alone(&disk(&sim), "/new").unwrap();
+        let report = repair(&sim, &RepairOptions::new("/new"));
+        assert!(!report.is_damaged, "{report}");
+        let node = Node::start(Config { directory: "/new".into(), ..config(&sim) }).await.unwrap();
+        assert_eq!(*orders(&node).await.read(next).await.unwrap().bytes, *b"new");
+    }
+}
+
 #[tokio::test]
 async fn a_lost_change_of_the_catalogue_or_of_a_value_takes_no_later_one_with_it() {
     let [sim, _] = filled(0).await;
@@ -101,7 +129,7 @@ async fn a_lost_change_of_the_catalogue_or_of_a_value_takes_no_later_one_with_it
 async fn a_read_that_the_system_refuses_loses_nothing() {
     let [whole, _] = filled(0).await;
     let before = files(&whole);
-    for nth in (1..120).step_by(3) {
+    for nth in (1..120).step_by(crate::tests::sized(11, 1)) {
         let sim = whole.fork();
         sim.inject(Fault::Error { operation: Operation::Read, nth, error: FaultError::OutOfMemory });
         let _ = offline::repair(&disk(&sim), &accept());
@@ -151,7 +179,7 @@ async fn a_backup_copies_positions_before_records() {
     positions.change(Change::default().set("group", Some(vec![1]))).await.unwrap();
     node.shutdown().await.unwrap();
     let mut has_seen_one = false;
-    for nth in (1..).step_by(5) {
+    for nth in (1..).step_by(crate::tests::sized(11, 1)) {
         let sim = sim.fork();
         sim.crash_at_mutation(nth);
         let is_done = offline::backup(&disk(&sim), "/node", "/backup").is_ok();
