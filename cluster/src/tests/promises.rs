@@ -175,7 +175,7 @@ async fn records_are_deleted_when_they_are_too_old() {
 /// own removal, in every log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_can_stop_as_soon_as_it_was_removed() {
-    for (caller, leaving) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+    for (caller, leaving) in [(0, 0), (0, 1), (1, 0), (1, 1)].into_iter().take(super::sized(2, 4)) {
         let cluster = Cluster::new(2);
         let mut nodes = cluster.start_all().await;
         let orders = nodes[1 - leaving].log("orders").await.unwrap();

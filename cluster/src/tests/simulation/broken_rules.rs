@@ -46,7 +46,10 @@ fn each_broken_rule_of_consensus_is_caught() {
         (Rule::SnapshotBeforeKept, &[LostDisk, Leave]),
     ];
     for (rule, faults) in rules.into_iter().take(sized(1, usize::MAX)) {
-        assert_caught(rule, Plan { faults, rounds: 8, truncate: rule == Rule::SnapshotBeforeKept, ..PLAN });
+        assert_caught(
+            rule,
+            Plan { faults, rounds: sized(2, 8), truncate: rule == Rule::SnapshotBeforeKept, ..PLAN },
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::broken_rules::needs;
 use super::many_logs::{has_files, node};
-use super::scenarios::{SECOND, Scene};
+use super::scene::{SECOND, Scene};
 use super::world::{LOG, World};
 use super::{PLAN, Plan};
 use crate::AppendOptions;

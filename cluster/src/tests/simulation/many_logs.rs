@@ -7,10 +7,11 @@ use tokio::time::{sleep, timeout};
 
 use super::broken_rules::needs;
 use super::damage::files;
-use super::scenarios::{SECOND, Scene, record};
+use super::scene::{SECOND, Scene, record};
 use super::world::{LOG, World};
 use super::{PLAN, Plan, faults, seeded, seeds, simulate_all};
 use crate::support::rules::{Rule, break_rule};
+use crate::tests::sized;
 use crate::{Error, Node, Retention, Role};
 
 pub(super) fn node(world: &World, id: usize) -> Arc<Node> {
@@ -36,7 +37,7 @@ fn a_parked_log_keeps_its_leader_and_wakes_for_an_append() {
     seeded(1, async {
         let mut scene = parked_scene().await;
         let ([leader, follower, other], before) = (scene.ids, term(&scene));
-        for _ in 0..100 {
+        for _ in 0..sized(10, 100) {
             sleep(SECOND / 5).await;
             assert_eq!(scene.logs[follower - 1].latest().await.unwrap(), 0..5);
             assert!((1..=3).all(|id| is_parked(&scene.world, id)));
@@ -88,10 +89,12 @@ fn replaces_its_leader(is_killed: bool) -> bool {
 fn a_parked_log_notices_that_its_leader_is_gone() {
     for (is_killed, rule) in [(true, Rule::SilenceWakes), (false, Rule::StopsReported)] {
         assert!(replaces_its_leader(is_killed), "{rule:?}");
-        break_rule(Some(rule));
-        let is_replaced = replaces_its_leader(is_killed);
-        break_rule(None);
-        assert!(!is_replaced, "the test does not need {rule:?}");
+        if sized(false, true) {
+            break_rule(Some(rule));
+            let is_replaced = replaces_its_leader(is_killed);
+            break_rule(None);
+            assert!(!is_replaced, "the test does not need {rule:?}");
+        }
     }
 }
 
@@ -141,7 +144,7 @@ fn a_parked_log_notices_a_damaged_disk() {
         let victim = scene.ids[1];
         scene.flip(victim, 2);
         assert!(scene.world.check_whole(victim).is_err());
-        scene.until("the scrub has healed the node", |world| world.check_whole(victim).is_ok()).await;
+        scene.until_whole(&[victim]).await;
         scene.finish(0..5).await;
     });
 }
@@ -150,7 +153,8 @@ fn a_parked_log_notices_a_damaged_disk() {
 fn leaders_spread_evenly_and_idle_logs_hold_no_entries() {
     seeded(1, async {
         let mut scene = Scene::new(0).await;
-        for number in 1..21 {
+        let each = sized(3, 7);
+        for number in 1..3 * each {
             let log = node(&scene.world, 1).log(&format!("log-{number}")).await.unwrap();
             log.append(vec![7; 10_000]).await.unwrap();
             let used = node(&scene.world, 1).host.shared.budget.used();
@@ -161,7 +165,7 @@ fn leaders_spread_evenly_and_idle_logs_hold_no_entries() {
                 let Some(node) = world.machines[id - 1].node() else { return false };
                 let led = node.status().logs.iter().filter(|log| log.role == Role::Leader).count();
                 let groups = node.host.groups();
-                (6..=8).contains(&led) && groups.len() == 22 && node.host.shared.budget.used() == 0
+                led.abs_diff(each) <= 1 && groups.len() == 3 * each + 1 && node.host.shared.budget.used() == 0
             })
         };
         scene.until("the leaders are spread", is_calm).await;

@@ -4,7 +4,7 @@ use tokio::time::{Instant, sleep};
 
 use super::broken_rules::needs;
 use super::many_logs::node;
-use super::scenarios::{SECOND, Scene};
+use super::scene::{SECOND, Scene};
 use super::seeded;
 use super::world::World;
 use crate::format::operation::{LEVEL, Operation};

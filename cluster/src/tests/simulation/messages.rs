@@ -3,8 +3,9 @@
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use super::scenarios::{SECOND, Scene};
+use super::scene::{SECOND, Scene};
 use super::seeded;
+use crate::tests::sized;
 use crate::{Change, Error, Messages, ReplicatedLog};
 
 fn batch(timestamps: &[i64]) -> Messages {
@@ -34,7 +35,7 @@ fn stop(mut scene: Scene) {
 
 #[test]
 fn numbered_batches_keep_their_order_and_are_appended_once_through_crashes() {
-    for seed in 1..=4 {
+    for seed in 1..=sized(1, 4) {
         seeded(seed, async {
             let mut scene = Scene::new(0).await;
             let numbered = |number: u32| batch(&[number.into(); 2]).numbered(9, 0, number * 2).compressed();

@@ -9,6 +9,7 @@
 //! | `world` | starts, crashes, and repairs the nodes |
 //! | `faults` | the faults |
 //! | `damage` | the faults that destroy data, and the check that a node is whole |
+//! | `scene` | a cluster without clients, for single faults |
 //! | `scenarios` | single faults, each with its own checks |
 //! | `many_logs` | parking, balance, deletion and retention |
 //! | `members` | removals, and what removed members can read |
@@ -33,6 +34,7 @@ mod network;
 mod panics;
 mod reserve;
 mod scenarios;
+mod scene;
 mod world;
 
 use std::collections::BTreeMap;
@@ -164,13 +166,14 @@ fn seeds(usual: u64, full: u64) -> Range<u64> {
     }
 }
 
-/// Runs the simulation with many seeds, and prints how often each fault happened.
+/// Runs the simulation with many seeds, and prints how often each fault happened. A small run has only
+/// two faults for each seed.
 fn simulate_all(plan: Plan, seeds: Range<u64>) {
     let (nodes, mut acknowledged, mut damages, mut stops) = (plan.nodes, 0, 0, 0);
     let mut faults: BTreeMap<Fault, (u32, u32)> = BTreeMap::new();
     let mut failures = Vec::new();
     for number in seeds.clone() {
-        let plan = Plan { truncate: number % 2 == 0, ..plan };
+        let plan = Plan { truncate: number % 2 == 0, rounds: super::sized(2, plan.rounds), ..plan };
         match simulate(number, plan) {
             Ok(report) => {
                 acknowledged += report.acknowledged;
@@ -197,7 +200,7 @@ fn simulate_all(plan: Plan, seeds: Range<u64>) {
 
 #[test]
 fn three_nodes_keep_their_promises_during_any_fault() {
-    simulate_all(Plan { faults: faults::ALL, ..PLAN }, seeds(2, 140));
+    simulate_all(Plan { faults: faults::ALL, ..PLAN }, seeds(1, 140));
 }
 
 #[test]
@@ -222,13 +225,13 @@ fn a_damaged_majority_heals_or_says_why_not() {
 
 #[test]
 fn a_damaged_single_node_heals_or_says_why_not() {
-    simulate_all(Plan { nodes: 1, faults: faults::BEYOND, rounds: 3, beyond: true, ..PLAN }, seeds(2, 16));
+    simulate_all(Plan { nodes: 1, faults: faults::BEYOND, rounds: 3, beyond: true, ..PLAN }, seeds(1, 16));
 }
 
 #[test]
 fn the_same_seed_gives_the_same_simulation() {
     let plan = Plan { faults: faults::ALL, rounds: super::sized(1, 3), truncate: true, ..PLAN };
-    for plan in [plan, Plan { faults: faults::DAMAGE, ..plan }] {
+    for plan in [plan, Plan { faults: faults::DAMAGE, ..plan }].into_iter().take(super::sized(1, 2)) {
         assert_eq!(simulate(1, plan), simulate(1, plan));
     }
 }

@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use super::broken_rules::needs;
 use super::many_logs::{has_files, node};
-use super::scenarios::{SECOND, Scene, record};
+use super::scene::{SECOND, Scene, record};
 use super::world::{LOG, World};
 use super::{PLAN, Plan};
 use crate::format::operation::Operation;

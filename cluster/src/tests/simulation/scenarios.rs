@@ -7,105 +7,14 @@ use std::time::Duration;
 use stonelog::disk::Disk;
 use tokio::time::{Instant, sleep};
 
-use super::damage::{active_store, files, flip_entry, used};
+use super::damage::{active_store, files};
+use super::scene::{SECOND, Scene, record};
 use super::world::{LOG, World};
-use super::{PLAN, Plan, finish, seeded};
+use super::{PLAN, finish, seeded};
 use crate::format::state::CATALOGUE;
 use crate::support::rules::{Rule, break_rule};
 use crate::tests::sized;
-use crate::{AppendOptions, Error, Health, LogStatus, ReplicatedLog};
-
-pub(super) const SECOND: Duration = Duration::from_secs(1);
-
-/// Three nodes without clients. `logs` has a handle for each node.
-pub(super) struct Scene {
-    pub(super) world: World,
-    pub(super) logs: Vec<ReplicatedLog>,
-    /// The leader, and the two followers.
-    pub(super) ids: [usize; 3],
-}
-
-pub(super) fn record(number: u64) -> String {
-    format!("record {number:0200}")
-}
-
-impl Scene {
-    pub(super) async fn new(records: u64) -> Scene {
-        let mut world = World::new(Plan { idle: true, ..PLAN });
-        world.repair(true);
-        let logs = world.logs().await;
-        let mut scene = Scene { world, logs, ids: [1, 2, 3] };
-        scene.until("all nodes vote", |world| world.all_vote()).await;
-        let leader = scene.world.leader().unwrap();
-        scene.ids = [leader, 1 + leader % 3, 1 + (leader + 1) % 3];
-        scene.append(leader, 0..records).await;
-        sleep(SECOND / 10).await;
-        scene
-    }
-
-    pub(super) async fn append(&self, id: usize, numbers: std::ops::Range<u64>) {
-        for number in numbers {
-            assert_eq!(self.logs[id - 1].append(record(number)).await.unwrap(), number);
-        }
-    }
-
-    pub(super) async fn until(&self, what: &str, holds: impl Fn(&World) -> bool) {
-        let end = Instant::now() + 60 * SECOND;
-        while !holds(&self.world) {
-            assert!(Instant::now() < end, "it never happened that {what}: {}", self.world.states());
-            sleep(SECOND / 50).await;
-        }
-    }
-
-    /// Starts a node, and replaces the handle.
-    pub(super) async fn boot(&mut self, id: usize) {
-        self.world.boot(id);
-        self.logs[id - 1] = self.world.machines[id - 1].log().await;
-    }
-
-    pub(super) fn remove(&mut self, id: usize, directory: &str, part: &str) {
-        self.world.mark_hurt(id);
-        let disk = &self.world.machine(id).disk;
-        let files = files(disk, directory).into_iter().filter(|file| file.to_string_lossy().contains(part));
-        assert!(files.map(|file| disk.remove_file(file).unwrap()).count() > 0);
-    }
-
-    /// Cuts the newest store of a stopped node in the middle of its records.
-    fn cut(&mut self, id: usize, log: &str) {
-        self.world.mark_hurt(id);
-        let disk = &self.world.machine(id).disk;
-        let store = active_store(disk, log).unwrap();
-        disk.truncate(&store, (1024 + used(disk, &store)) / 2).unwrap();
-    }
-
-    /// Flips a bit in a record of a running node.
-    pub(super) fn flip(&mut self, id: usize, offset: u64) {
-        self.world.mark_hurt(id);
-        let group = self.world.group(id).unwrap();
-        let index = group.store.find(offset, group.store.indexes().end).unwrap();
-        flip_entry(&self.world.machine(id).disk, &group, index);
-    }
-
-    pub(super) fn limit_disk(&mut self, id: usize, free: u64) {
-        let disk = &self.world.machine(id).disk;
-        disk.set_capacity(Some(disk.used_bytes() + free));
-    }
-
-    /// Checks that all nodes become whole, and have these records.
-    pub(super) async fn finish(mut self, records: std::ops::Range<u64>) {
-        self.world.repair(true);
-        self.until("all nodes are whole", |world| (1..=3).all(|id| world.check_whole(id).is_ok())).await;
-        for log in self.world.logs().await {
-            assert_eq!(log.latest().await.unwrap(), records);
-            for number in records.clone() {
-                assert_eq!(log.read(number).await.unwrap().bytes, record(number));
-            }
-        }
-        self.world.check_equal().unwrap();
-        assert_eq!(self.world.history.violation(), None);
-        (1..=3).for_each(|id| self.world.crash(id, false));
-    }
-}
+use crate::{AppendOptions, Error, Health, LogStatus};
 
 fn status(world: &World, id: usize) -> Option<LogStatus> {
     world.machines[id - 1].node()?.status().logs.into_iter().find(|log| log.name == LOG)
@@ -118,7 +27,7 @@ fn says(world: &World, id: usize, health: Health, words: &str) -> bool {
 
 #[test]
 fn a_node_that_lost_records_waits_for_the_node_that_has_them() {
-    for is_cut in [true, false] {
+    for is_cut in [true, false].into_iter().take(sized(1, 2)) {
         seeded(1, async {
             let mut scene = Scene::new(10).await;
             let [a, b, c] = scene.ids;
@@ -181,7 +90,8 @@ fn a_follower_that_went_back_is_told_so_by_its_leader() {
 #[test]
 fn damaged_records_on_every_node_do_not_stop_a_replacement() {
     seeded(3, async {
-        let mut scene = Scene::new(150).await;
+        let mut scene = Scene::new(0).await;
+        scene.append(1, 0..150).await;
         for id in 1..=3 {
             scene.flip(id, 10 * id as u64);
             scene.world.crash(id, false);
@@ -202,7 +112,7 @@ fn the_scrub_heals_what_no_reader_has_met() {
         scene.flip(2, 5);
         scene.flip(2, 148);
         assert!(scene.world.check_whole(2).is_err());
-        scene.until("the node is whole", |world| world.check_whole(2).is_ok()).await;
+        scene.until_whole(&[2]).await;
         assert!(status(&scene.world, 2).unwrap().healed > 0);
         scene.finish(0..150).await;
     });
@@ -267,7 +177,7 @@ fn a_fenced_node_forwards_appends() {
         scene.append(b, 10..20).await;
         assert_eq!(status(&scene.world, b).unwrap().health, Health::Fenced);
         scene.until("redundancy is gone", |world| status(world, a).unwrap().spare_voters == Some(0)).await;
-        for _ in 0..100 {
+        for _ in 0..sized(40, 100) {
             sleep(SECOND / 20).await;
             assert_eq!(status(&scene.world, a).unwrap().spare_voters, Some(0), "while the log tries to park");
         }
@@ -325,7 +235,7 @@ fn full_disks_on_a_majority_reject_appends_until_records_are_removed() {
         seeded(10, async {
             let mut scene = Scene::new(400).await;
             let log = scene.logs[scene.ids[0] - 1].clone();
-            scene.ids.into_iter().rev().take(count).for_each(|id| scene.limit_disk(id, 150 << 10));
+            scene.ids.into_iter().rev().take(count).for_each(|id| scene.limit_disk(id, sized(90, 150) << 10));
             let mut next = 400;
             let refusal = loop {
                 match log.append(record(next)).await {
@@ -358,7 +268,7 @@ fn a_leader_whose_disk_hangs_hands_over_to_a_living_node() {
 
 #[test]
 fn a_leader_does_not_hand_over_to_a_dead_follower() {
-    for dead in [1, 2] {
+    for dead in 1..=sized(1, 2) {
         seeded(12, async {
             let mut scene = Scene::new(10).await;
             let a = scene.ids[0];
@@ -431,7 +341,7 @@ fn clients_see_nothing_of_a_bad_sector() {
     seeded(16, async {
         let mut world = World::new(PLAN);
         world.repair(true);
-        sleep(5 * SECOND).await;
+        sleep(sized(4, 5) * SECOND).await;
         world.mark_hurt(2);
         let disk = &world.machine(2).disk;
         let mut stores = files(disk, "data/logs/orders").into_iter();
@@ -513,7 +423,7 @@ fn the_last_copy_of_a_record_serves_from_the_files_that_were_set_aside() {
         let mut scene = Scene::new(10).await;
         let [a, b, c] = scene.ids;
         scene.world.crash(c, false);
-        scene.append(a, 10..150).await;
+        scene.fill(a, 10..150).await;
         scene.world.shut_down(a).await;
         scene.boot(a).await;
         scene.append(a, 150..151).await;
@@ -535,7 +445,8 @@ fn the_last_copy_of_a_record_serves_from_the_files_that_were_set_aside() {
 /// Each log has one voter. The other two nodes have all entries, but are still learners.
 #[test]
 fn a_sole_voter_gets_its_lost_end_back_from_a_learner() {
-    for (log, is_cut, first) in [(CATALOGUE, true, 0), (LOG, true, 0), (LOG, false, 0), (LOG, false, 20)] {
+    let cases = [(LOG, true, 0), (CATALOGUE, true, 0), (LOG, false, 0), (LOG, false, 20)];
+    for (log, is_cut, first) in cases.into_iter().take(sized(1, usize::MAX)) {
         seeded(21, async {
             let mut scene = Scene::new(30).await;
             let group = |world: &World, id: usize| {

@@ -16,6 +16,7 @@ use super::{Plan, chance, clients};
 use crate::api::status::Role;
 use crate::format::state::CATALOGUE;
 use crate::support::runtime::{Tasks, random};
+use crate::tests::sized;
 use crate::{Config, Error, Node, ReplicatedLog};
 
 /// The log that the clients use.
@@ -171,7 +172,7 @@ impl World {
             if plan.is_quiet {
                 return clients::start_quiet(&node, &log, &history, id);
             }
-            clients::start(&log, &history, id, if is_long { 6 } else { 1 });
+            clients::start(&log, &history, id, if is_long { sized(20, 6) } else { sized(8, 1) });
             if plan.truncate {
                 crate::support::runtime::spawn(clients::truncate(log, history));
             }
