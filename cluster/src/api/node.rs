@@ -67,11 +67,9 @@ impl Node {
         let run = config.disk.random();
         let prepared = {
             let config = config.clone();
-            io.run(move || Ok((prepare(&config, run)?, open_gate(&config)?)))
-                .await
-                .map_err(Error::io("opening the data directory"))?
+            io.run(move || prepare(&config, run)).await.map_err(Error::io("opening the data directory"))?
         };
-        let ((lock, identity, ledger, space), gate) = prepared;
+        let Prepared { lock, identity, ledger, space, gate } = prepared;
         let file = Identity::file(config.disk.clone(), &config.directory);
         let peers = Peers::new(transport, address.clone(), run, identity, file, Arc::new(ledger), io);
         let peers = Arc::new(peers.with_gate(gate));
@@ -159,8 +157,9 @@ impl Node {
     /// member's vote to commit the removal.
     ///
     /// # Errors
-    /// Returns [`Error::Refused`] if `id` is the only member. Returns [`Error::TimedOut`] if the
-    /// removal does not finish within the timeout. After a timeout, repeat the call.
+    /// Returns [`Error::Refused`] if `id` is the only member, or if no majority of the other members
+    /// answers. Returns [`Error::TimedOut`] if the removal does not finish within the timeout. After
+    /// a timeout, repeat the call.
     pub async fn remove_member(&self, id: u64) -> Result<()> {
         self.host.remove_member(id, Instant::now() + self.host.timeout()).await
     }
@@ -190,9 +189,7 @@ impl Node {
     /// does. The node keeps running, so that a server can send its clients to the new leaders. Call
     /// `shutdown` soon afterwards.
     pub async fn hand_over(&self) {
-        for group in self.host.groups() {
-            group.hand_over().await;
-        }
+        self.host.hand_over().await;
     }
 
     /// Disconnects this node from its peers (`true`), or reconnects it (`false`). Use this method
@@ -235,8 +232,16 @@ impl Drop for Node {
     }
 }
 
+struct Prepared {
+    lock: Box<dyn DiskLock>,
+    identity: Identity,
+    ledger: Ledger,
+    space: Space,
+    gate: Option<Gate>,
+}
+
 /// Creates the directories, locks the data directory, and increments the start counter.
-fn prepare(config: &Config, run: u64) -> io::Result<(Box<dyn DiskLock>, Identity, Ledger, Space)> {
+fn prepare(config: &Config, run: u64) -> io::Result<Prepared> {
     let disk = &config.disk;
     create(&**disk, &config.directory)?;
     for name in ["logs", "state"] {
@@ -261,10 +266,12 @@ fn prepare(config: &Config, run: u64) -> io::Result<(Box<dyn DiskLock>, Identity
     if config.strict && !ledger.logs().is_empty() {
         ledger.fence_all(Fence { why: "Config::fence_at_start is set".to_string(), blind: false });
     }
-    ledger.save()?;
-    let identity = Identity::start(&file, config.id, &**disk)?;
+    // Another program may have filled the disk.
     let space = Space::new(disk.clone(), &config.directory, config.reserve_bytes);
-    Ok((lock, identity, ledger, space))
+    space.spend(|| ledger.save())?;
+    let identity = space.spend(|| Identity::start(&file, config.id, &**disk))?;
+    let gate = space.spend(|| open_gate(config))?;
+    Ok(Prepared { lock, identity, ledger, space, gate })
 }
 
 /// A node that once had secrets keeps its key, because the other members may still ask for it.
