@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::Engine;
@@ -73,6 +73,9 @@ pub async fn serve(port: Arc<Port>, stream: TcpStream, from: SocketAddr, stoppin
         if frames::is_from_node(start) {
             return http::turn_node_away(socket).await;
         }
+        if frames::is_tls(start) {
+            return Err(unexpected_tls(from));
+        }
         let mut start = Some(start);
         if let Some(users) = &port.users {
             let mut stranger = Stranger { socket: &mut socket, start: start.take(), room: STRANGER_BYTES };
@@ -89,6 +92,19 @@ pub async fn serve(port: Arc<Port>, stream: TcpStream, from: SocketAddr, stoppin
     if let Err(Hangup(why)) = served.await {
         tracing::debug!(%from, why, "a connection ended");
     }
+}
+
+/// Such a caller tries again many times a second, so this warns once a minute.
+fn unexpected_tls(from: SocketAddr) -> Hangup {
+    const WHY: &str =
+        "a client speaks TLS, but --tls-cert is not set. Or a node has this port in its --peers";
+    static LAST: Mutex<Option<Instant>> = Mutex::new(None);
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    if last.is_none_or(|last| last.elapsed() >= Duration::from_secs(60)) {
+        *last = Some(Instant::now());
+        tracing::warn!(%from, "{WHY}");
+    }
+    Hangup(WHY.to_string())
 }
 
 /// Serves a connection above the limit.

@@ -31,6 +31,10 @@ pub async fn read_start(from: &mut (impl AsyncRead + Unpin)) -> Result<[u8; 4], 
     within(IDLE_CLIENT, "waiting for a request", from.read_u32()).await.map(u32::to_be_bytes)
 }
 
+pub fn is_tls(start: [u8; 4]) -> bool {
+    start[..2] == [0x16, 3]
+}
+
 /// Whether another node has begun its greeting. Its length is small, and has the lowest byte first.
 pub fn is_from_node(start: [u8; 4]) -> bool {
     start[2..] == [0, 0] && start[1] < 16 && u32::from_be_bytes(start) as usize > REQUEST_BYTES
@@ -40,9 +44,6 @@ pub fn is_from_node(start: [u8; 4]) -> bool {
 pub fn length(start: [u8; 4], limit: usize) -> Result<usize, Hangup> {
     match u32::from_be_bytes(start) as usize {
         length if length <= limit => Ok(length),
-        _ if start[..2] == [0x16, 3] => {
-            Err(Hangup("the client speaks TLS, but --tls-cert is not set".into()))
-        }
         length => Err(Hangup(format!("a request has {length} bytes, but the limit is {limit}"))),
     }
 }

@@ -33,13 +33,13 @@ fn renewed_certificates_serve_clients_and_peers_without_a_restart() {
     first.says("is ready");
     first.signal(Signal::HUP);
     first.says("loaded again");
-    assert_eq!((first.outcome(), first.lines_with("WARN")), (None, vec![]));
+    assert_eq!((first.outcome(), first.warnings()), (None, vec![]));
 
     std::fs::write(first.path("node.pem"), "half a file").unwrap();
     assert!(first.says("the old ones stay").contains("node.pem has no certificate"));
     until("the old certificate works", || is_trusted_by(&first, "first-authority").then_some(()));
     assert!(!is_trusted_by(&first, "second-authority"));
-    assert_eq!(first.lines_with("WARN").len(), 1);
+    assert_eq!(first.warnings().len(), 1);
 
     install(&first, "second", "second-authority");
     until("clients get the new certificate", || is_trusted_by(&first, "second-authority").then_some(()));
@@ -61,7 +61,7 @@ fn one_line_names_the_fault_of_a_certificate() {
     }
     let second = start(2, "first", "first-authority", &["--peers", &servers[0].peer]);
     second.says("waits for the other nodes");
-    let warnings = second.lines_with("WARN");
+    let warnings = second.warnings();
     let is_right = |line: &String| line.contains(&servers[0].peer) && line.contains("certificate expired");
     assert!(matches!(&warnings[..], [line] if is_right(line)), "{warnings:?}");
 }

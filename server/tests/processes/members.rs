@@ -34,6 +34,18 @@ fn once_nobody_is_joining_the_first_node_can_die() {
 }
 
 #[test]
+fn the_removal_of_the_founder_succeeds_through_itself_and_through_another_node() {
+    for through in [0, 1] {
+        let servers = Server::cluster(3, &["--partitions", "3"]);
+        first_record(&servers);
+        until_whole(&servers);
+        let output = servers[through].command(&["remove", "1"]);
+        assert!(output.status.success(), "{output:?}");
+        until_whole(&servers[1..]);
+    }
+}
+
+#[test]
 fn a_stopping_leader_sends_its_clients_away_before_it_hangs_up() {
     let mut servers = Server::cluster(3, &[]);
     // The client has only a moment to ask. On a busy machine, it may need another chance.
@@ -56,7 +68,7 @@ fn carry(mut from: TcpStream, mut to: TcpStream, is_armed: &AtomicBool) {
     let mut buffer = vec![0; 1 << 16];
     while let Ok(count @ 1..) = from.read(&mut buffer) {
         let run = buffer[..count].windows(16).position(|bytes| bytes == [b'A'; 16]);
-        if let Some(at) = run.filter(|_| is_armed.swap(false, Ordering::Relaxed)) {
+        if let Some(at) = run.filter(|_| is_armed.load(Ordering::Relaxed)) {
             buffer[at + 8] ^= 1;
         }
         if to.write_all(&buffer[..count]).is_err() {
@@ -91,12 +103,13 @@ async fn a_bit_that_flips_between_two_nodes_is_never_stored() {
     });
     servers[1].start();
     let stored = until("the second node has the record", || {
+        // The leader sends the entry again and again, so each copy must change until one is noticed.
+        is_armed.store(servers[1].lines_with("checksum mismatch").is_empty(), Ordering::Relaxed);
         let files = std::fs::read_dir(servers[1].path("data/logs/orders-0")).ok()?;
         let bytes: Vec<u8> =
             files.flatten().flat_map(|it| std::fs::read(it.path()).unwrap_or_default()).collect();
         bytes.split(|byte| *byte != b'A').map(<[u8]>::len).max().filter(|longest| *longest > 100)
     });
-    assert!(!is_armed.load(Ordering::Relaxed));
     assert!(stored >= 200, "the record has changed");
     servers[1].says("checksum mismatch");
 }

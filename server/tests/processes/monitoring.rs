@@ -40,10 +40,10 @@ fn a_node_with_a_client_port_in_its_peers_says_so_once_and_answers_health() {
     second.start();
     second.answers("/health", 503);
     second.says("waits for the other nodes");
-    let warnings = second.lines_with("WARN");
+    let warnings = second.warnings();
     let is_right = |line: &String| line.contains(&first.address) && line.contains("a port for clients");
     assert!(matches!(&warnings[..], [line] if is_right(line)), "{warnings:?}");
-    assert_eq!(first.lines_with("WARN"), [""; 0]);
+    assert_eq!(first.warnings(), [""; 0]);
     first.signal(Signal::HUP);
     first.terminate();
     second.terminate();
@@ -54,14 +54,16 @@ fn one_line_names_a_dead_node_and_a_healthy_cluster_has_no_warning() {
     let mut servers = Server::cluster(3, &["--partitions", "4"]);
     first_record(&servers);
     until_whole(&servers);
+    // The nodes did not start at the same moment.
+    let warnings: Vec<String> = servers.iter().flat_map(Server::warnings).collect();
+    assert!(warnings.iter().all(|line| line.contains("does not answer")), "{warnings:?}");
     servers[2].kill();
     let line = servers[0].says("node 3 does not answer");
     assert!(line.contains(&servers[2].peer), "{line}");
     servers[..2].iter().for_each(|server| server.answers("/health?strict", 200));
     let text = status_with(&servers[0], "Start node 3.");
     assert!(text.contains("node 3 down") && !text.contains("node 3 0"), "{text}");
-    // On a very busy machine, a live node can be silent too.
-    let warnings = servers[0].lines_with("WARN");
+    let warnings = servers[0].warnings();
     assert!(warnings.iter().all(|line| line.contains("does not answer")), "{warnings:?}");
     assert_eq!(servers[0].lines_with("leader changed"), [""; 0]);
     servers[2].start();

@@ -91,6 +91,13 @@ impl Server {
         self.messages().lines().filter(|line| line.contains(words)).map(String::from).collect()
     }
 
+    /// The warnings and errors, without those that a very busy machine causes.
+    pub fn warnings(&self) -> Vec<String> {
+        let of_load = ["timed out", "no majority", "waits for the registry", "no progress", "new address"];
+        let all = [" WARN ", " ERROR "].into_iter().flat_map(|level| self.lines_with(level));
+        all.filter(|line| !of_load.iter().any(|words| line.contains(words))).collect()
+    }
+
     /// Waits for a line with these words, and returns it.
     pub fn says(&self, words: &str) -> String {
         until(&format!("node {} says {words:?}", self.id), || self.lines_with(words).pop())

@@ -147,6 +147,20 @@ fn members_find_each_other_after_one_has_lost_its_keys_or_dropped_its_users() {
 }
 
 #[test]
+fn a_client_port_in_the_peers_of_a_node_with_users_costs_each_node_one_line() {
+    let first = alone_with_users(&[]);
+    let mut second = Server::new(2, &["--users", "users", "--peers", &first.address]);
+    std::fs::copy(first.path("users"), second.path("users")).unwrap();
+    second.start();
+    second.says("waits for the other nodes");
+    for (server, words) in [(&first, "this port in its --peers"), (&second, "a port for clients")] {
+        let warnings = server.warnings();
+        assert!(matches!(&warnings[..], [line] if line.contains(words)), "{warnings:?}");
+    }
+    assert_eq!(first.lines_with("not let in"), [""; 0]);
+}
+
+#[test]
 fn a_typo_in_the_users_keeps_the_last_good_ones_and_warns_once() {
     let server = alone_with_users(&[]);
     let good = std::fs::read_to_string(server.path("users")).unwrap();
@@ -157,7 +171,7 @@ fn a_typo_in_the_users_keeps_the_last_good_ones_and_warns_once() {
     let are_in = || ["sesame", "other"].map(|password| logs_in(&mut Raw::to(&server), password));
     replace(&format!("{good}typo\n"));
     assert_eq!([are_in(), are_in(), are_in()], [[true, false]; 3]);
-    let warnings = server.lines_with("WARN");
+    let warnings = server.warnings();
     assert!(matches!(&warnings[..], [line] if line.contains("line 3 of users")), "{warnings:?}");
     replace(&good);
     set_password(&server, "other");
