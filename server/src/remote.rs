@@ -91,10 +91,6 @@ impl Remote {
             (_, _, all) => Err(format!("{silent} of {all} nodes did not answer")),
         }
     }
-
-    pub async fn remove(&self, id: u64) -> Result<(), String> {
-        self.target.remove(id).await
-    }
 }
 
 impl Target {

@@ -48,7 +48,9 @@ pub async fn run(settings: Settings) -> Result<(), String> {
     tokio::spawn(reload(port.clone(), hangups));
     let starting = async {
         let (node, registry) = start(&settings, &address, &port).await.map_err(|error| explain(&error))?;
-        Ok::<_, String>(Arc::new(Broker::new(settings, node, registry, address, metrics, partitions)))
+        let broker = Arc::new(Broker::new(settings, node, registry, address, metrics, partitions));
+        crate::recovery::before_serving(&broker).await;
+        Ok::<_, String>(broker)
     };
     let broker = tokio::select! {
         started = listener.during(starting) => started?,

@@ -108,7 +108,9 @@ impl Renewal {
             }
         }
         if self.rounds.is_multiple_of(CHECK_ROUNDS) && !self.is_unfit && self.seen == self.tried {
-            let fault = self.certificates.files.fault();
+            // A renewal may have begun during the check.
+            let files = &self.certificates.files;
+            let fault = files.fault().filter(|_| files.texts() == self.tried);
             self.is_unfit = fault.is_some();
             fault.inspect(|why| {
                 tracing::warn!(why, "this node's certificate is expired or unfit. Replace it")

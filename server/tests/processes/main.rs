@@ -10,5 +10,6 @@ mod ports;
 mod raw;
 mod records;
 mod releases;
+mod repair;
 mod server;
 mod strangers;
