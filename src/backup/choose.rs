@@ -112,6 +112,16 @@ struct Plan {
     sources: Vec<Numbered>,
     /// The backup with the front, the named values, the consumers and the snapshots.
     moment: Numbered,
+    joined: Joined,
+}
+
+impl Plan {
+    /// Returns `None` if the stores do not fit into one log.
+    fn new(sources: &[Numbered], moment: &Numbered, end: u64) -> Option<Plan> {
+        let catalogs: Vec<&Catalog> = sources.iter().map(|(_, catalog)| catalog.as_ref()).collect();
+        let joined = join(&catalogs, &moment.1, end)?;
+        Some(Plan { sources: sources.to_vec(), moment: moment.clone(), joined })
+    }
 }
 
 /// Returns the error for a restore that cannot do what the caller asked for.
@@ -156,7 +166,8 @@ impl Walk<'_> {
         Ok(None)
     }
 
-    /// Finds the newest backup that has the record before `end`, and newer ones that start at `end`.
+    /// Finds the newest backup that has the record before `end`, and newer ones that start at
+    /// `end`.
     fn with_offset(&mut self, newest: Numbered, end: u64) -> Result<Target> {
         let (offsets, mut next) = (newest.1.offsets(), Some(newest));
         let (mut tops, mut above, mut around) = (Vec::new(), None, None);
@@ -226,8 +237,9 @@ impl Walk<'_> {
         Err(self.refuse(backup.0, front.saturating_sub(1), &why)?)
     }
 
-    /// Takes the moment of the newest backup that ends, and was made, at or before the point. Without
-    /// one, takes that of the oldest later backup. Returns `None` if none gives the state at `end`.
+    /// Takes the moment of the newest backup that ends, and was made, at or before the point.
+    /// Without one, takes that of the oldest later backup. Returns `None` if none gives the state
+    /// at `end`.
     fn plan(&mut self, top: &Numbered, end: u64, millis: u64) -> Result<Option<Plan>> {
         let mut chain = Chain::of(&Outline::of(top.0, &top.1));
         let (mut sources, mut found, mut next) = (vec![top.clone()], None, Some(top.clone()));
@@ -241,8 +253,8 @@ impl Walk<'_> {
             if chain.front < front {
                 sources.push(backup.clone());
             }
-            if ends.contains(&end) {
-                found = Some(Plan { sources: sources.clone(), moment: backup.clone() });
+            if let Some(plan) = ends.contains(&end).then(|| Plan::new(&sources, &backup, end)).flatten() {
+                found = Some(plan);
                 if !is_newer(&backup.1, end, millis) || mutant::on(Mutant::RestoreValuesNewer) {
                     break;
                 }
@@ -314,17 +326,14 @@ pub(super) fn choose(vault: &dyn Vault, newest: Newest, point: RestorePoint) -> 
     };
     let millis = if let Some(End::Nanos(nanos)) = point.end { nanos / NANOS_EACH_MILLI } else { u64::MAX };
     let (top, end) = (target.tops.first().unwrap_or(&start), target.end);
-    let joined = |plan: Plan| {
-        let sources: Vec<&Catalog> = plan.sources.iter().map(|(_, catalog)| catalog.as_ref()).collect();
-        let why = || format!("the stores of the backups {} and {} do not fit together", plan.moment.0, top.0);
-        join(&sources, &plan.moment.1, end).ok_or_else(why).map(|joined| (joined, plan))
+    let alone = || {
+        let why = || format!("the catalog of backup {} describes no valid log", top.0);
+        Plan::new(std::slice::from_ref(top), top, end).ok_or_else(why)
     };
-    let alone = || Plan { sources: vec![top.clone()], moment: top.clone() };
-    let plan = if point.end.is_none() { Ok(alone()) } else { walk.plan_for(&target, millis)? };
-    let planned =
-        plan.and_then(joined).or_else(|why| if point.is_records_only { joined(alone()) } else { Err(why) });
-    let (joined, Plan { sources, moment }) = match planned {
-        Ok(planned) => planned,
+    let plan = if point.end.is_none() { alone() } else { walk.plan_for(&target, millis)? };
+    let plan = plan.or_else(|why| if point.is_records_only { alone() } else { Err(why) });
+    let Plan { sources, moment, joined } = match plan {
+        Ok(plan) => plan,
         Err(why) => {
             let last = match (&target.gap, point.end) {
                 (_, Some(End::Offset(_))) => number,
@@ -361,14 +370,14 @@ fn numbered(vault: &dyn Vault, number: u64) -> Result<Catalog> {
     }
 }
 
-/// Whether `end`, a result of [`end_at`], is in the backup and was the log's end. If the first stored
-/// record is too new, earlier ones may have been too.
+/// Whether `end`, a result of [`end_at`], is in the backup and was the log's end. If the first
+/// stored record is too new, earlier ones may have been too.
 fn is_known(catalog: &Catalog, end: u64) -> bool {
     end >= catalog.state.front && parts(&catalog.state).next().is_some_and(|first| first.base < end)
 }
 
-/// Returns the offset of the first stored record that was written after the time `nanos`. It can lie
-/// below the backup's front.
+/// Returns the offset of the first stored record that was written after the time `nanos`. It can
+/// lie below the backup's front.
 fn end_at(vault: &dyn Vault, catalog: &Catalog, nanos: u64) -> Result<u64> {
     let is_older = |part: &Part| {
         let seal = catalog.state.segments.get(&part.id).and_then(|segment| segment.seal);

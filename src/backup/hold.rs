@@ -1,7 +1,7 @@
 //! Makes the log keep the records that no backup has yet.
 //!
-//! The hold is an outside consumer with a limit. Invariant: the log's writer enforces that limit, so
-//! the hold of a process that has died cannot fill the disk.
+//! The hold is an outside consumer with a limit. Invariant: the log's writer enforces that limit,
+//! so the hold of a process that has died cannot fill the disk.
 
 use crate::disk;
 use crate::error::{Error, Result};

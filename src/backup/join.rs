@@ -1,7 +1,7 @@
 //! Builds the state of a restored log from one backup's moment and the records of later backups.
 //!
-//! All functions are pure. Invariant: where two backups have a store, the newer copy counts, because
-//! a crash may have replaced the older one's last records.
+//! All functions are pure. Invariant: where two backups have a store, the newer copy counts,
+//! because a crash may have replaced the older one's last records.
 
 use super::part::{Part, parts, within};
 use super::points::stored_snapshots;
@@ -29,8 +29,8 @@ pub(super) struct Joined {
     pub(super) outside: Vec<ConsumerInfo>,
 }
 
-/// `sources` have the records, newest first, and each begins before the one before it. `moment` gives
-/// all the rest. Returns `None` if their segments do not fit into one log.
+/// `sources` have the records, newest first, and each begins before the one before it. `moment`
+/// gives all the rest. Returns `None` if their segments do not fit into one log.
 pub(super) fn join(sources: &[&Catalog], moment: &Catalog, end: u64) -> Option<Joined> {
     let top = sources.first()?;
     let mut capture = Capture::of_backup(top.state.clone());
@@ -38,7 +38,8 @@ pub(super) fn join(sources: &[&Catalog], moment: &Catalog, end: u64) -> Option<J
     let (mut state, mut stores) = (capture.state, Vec::<Wanted>::new());
     state.segments.clear();
     let front = if mutant::on(Mutant::RestoreFrontApart) { state.front } else { moment.state.front };
-    // The stores that are chosen so far begin here. A store also has records below its backup's front.
+    // The stores that are chosen so far begin here. A store also has records below its backup's
+    // front.
     let mut start = end;
     for source in sources {
         let limit = start;

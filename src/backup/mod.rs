@@ -2,8 +2,9 @@
 //!
 //! A [`vault`] keeps the backups: a [`directory`], or object storage. The other modules work with
 //! both. A run is [`save`], which calls [`admit`] and [`gather`]. A restore is [`choose`], which
-//! calls [`points`] and [`join`], and then [`restore`]. Invariants: every record of a finished backup
-//! can be restored until a prune removes that backup. All of a copy but its end is from one moment.
+//! calls [`points`] and [`join`], and then [`restore`]. Invariants: every record of a finished
+//! backup can be restored until a prune removes that backup. All of a copy but its end is from one
+//! moment.
 
 mod admit;
 pub(crate) mod bytes;
@@ -136,12 +137,13 @@ impl Backups {
         Backups { links, ..self }
     }
 
-    /// Makes the log keep the records that these backups lack, up to `most_bytes` of them. The newest
-    /// segment counts as within the limit. Without a hold, the log can delete records between two saves.
+    /// Makes the log keep the records that these backups lack, up to `most_bytes` of them. The
+    /// newest segment counts as within the limit. Without a hold, the log can delete records
+    /// between two saves.
     ///
-    /// The hold is an [outside consumer](Log::outside_consumer) whose name begins with `backup-`. So a
-    /// save needs write access to the log's directory, and `truncate_front` ignores the hold. The hold
-    /// stays between saves, until you remove that consumer.
+    /// The hold is an [outside consumer](Log::outside_consumer) whose name begins with `backup-`.
+    /// So a save needs write access to the log's directory, and `truncate_front` ignores the hold.
+    /// The hold stays between saves, until you remove that consumer.
     #[must_use]
     pub fn hold(self, most_bytes: u64) -> Backups {
         Backups { held_bytes: Some(most_bytes), ..self }
@@ -154,8 +156,8 @@ impl Backups {
     }
 
     /// Adds a backup of the log's records, named values, consumers and snapshots. Other threads and
-    /// processes can append and truncate meanwhile. The call copies only new bytes, and checks every
-    /// record in them. If it is interrupted, all earlier backups stay usable.
+    /// processes can append and truncate meanwhile. The call copies only new bytes, and checks
+    /// every record in them. If it is interrupted, all earlier backups stay usable.
     ///
     /// # Errors
     /// [`Error::BackupRefused`] if the place contains anything but backups of this log, if the log
@@ -272,18 +274,19 @@ impl Backups {
     /// Copies a backup into a new directory, and checks every record. After an error, call the
     /// method again to continue.
     ///
-    /// The first offset, the named values, the consumers and the snapshots all come from one backup:
-    /// the newest one at or before `point`. Later backups add the records up to `point`. If that is
-    /// impossible, a later backup gives all four. See [`Backup::values_from`] and
+    /// The first offset, the named values, the consumers and the snapshots all come from one
+    /// backup: the newest one at or before `point`. Later backups add the records up to `point`. If
+    /// that is impossible, a later backup gives all four. See [`Backup::values_from`] and
     /// [`Backup::has_newer_values`]. A consumer that is past the restored end moves back to it.
     ///
     /// A whole backup is never refused, so check [`Backup::lacks_snapshot`].
     ///
     /// # Errors
-    /// [`Error::NoLog`] if there is no backup. [`Error::OutOfRange`] if the offset is below or above
-    /// all backups. [`Error::BackupRefused`] if the directory is not empty, if the number matches no
-    /// backup, or if the backups lack the program's state at `point`. That error names the nearest
-    /// points that work. Other errors are [`Error::Damaged`], [`Error::NoSpace`] and [`Error::Io`].
+    /// [`Error::NoLog`] if there is no backup. [`Error::OutOfRange`] if the offset is below or
+    /// above all backups. [`Error::BackupRefused`] if the directory is not empty, if the number
+    /// matches no backup, or if the backups lack the program's state at `point`. That error names
+    /// the nearest points that work. Other errors are [`Error::Damaged`], [`Error::NoSpace`] and
+    /// [`Error::Io`].
     pub fn restore(&self, directory: impl AsRef<Path>, point: RestorePoint) -> Result<Backup> {
         self.restore_with(directory.as_ref(), point, &mut |done, total| (self.on_progress)(done, total))
     }
@@ -306,8 +309,9 @@ impl Backups {
         Ok(backup)
     }
 
-    /// Reads every record and snapshot of every backup, and checks that a program can load its state.
-    /// If `source` is set, heals damaged files from that log, as far as it still has their bytes.
+    /// Reads every record and snapshot of every backup, and checks that a program can load its
+    /// state. If `source` is set, heals damaged files from that log, as far as it still has their
+    /// bytes.
     ///
     /// # Errors
     /// [`Error::NoLog`] if there is no backup, [`Error::Locked`] and [`Error::Io`]. Damage is not

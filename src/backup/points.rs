@@ -1,8 +1,9 @@
 //! Decides which backups can give the program's state at an offset.
 //!
 //! The front, the named values, the consumers and the snapshots describe the records that are gone.
-//! So a restore takes all four from one backup, and only adds records from later ones. All functions
-//! are pure. Invariant: two backups are joined only if no record between them is missing or replaced.
+//! So a restore takes all four from one backup, and only adds records from later ones. All
+//! functions are pure. Invariant: two backups are joined only if no record between them is missing
+//! or replaced.
 
 use std::ops::Range;
 
@@ -107,8 +108,8 @@ impl Chain {
             if older.offsets.end < self.front {
                 return Link::Broken;
             }
-            // A crash may have replaced records that were not durable. And only a record from before
-            // a new epoch proves that `reset_to` did not begin that epoch.
+            // A crash may have replaced records that were not durable. And only a record from
+            // before a new epoch proves that `reset_to` did not begin that epoch.
             if older.durable_end < self.front || valid_end <= self.front {
                 return Link::Apart;
             }

@@ -30,7 +30,8 @@ pub(super) struct Run<'a> {
     /// Set while shipping.
     pub(super) trail: Option<Trail>,
     pub(super) hold: Option<Hold>,
-    /// The newest backup probably has the stores with lower ids, so the run does not open them ahead.
+    /// The newest backup probably has the stores with lower ids, so the run does not open them
+    /// ahead.
     pub(super) first_new: u64,
 }
 

@@ -1,8 +1,8 @@
 //! The log that a run copies, as one capture.
 //!
-//! The log changes while a run reads it. So the run opens the files ahead of the copy, and can still
-//! read them after the log has deleted them. Invariant: a missing or unreadable record counts as
-//! damage only if a newer capture still lists it.
+//! The log changes while a run reads it. So the run opens the files ahead of the copy, and can
+//! still read them after the log has deleted them. Invariant: a missing or unreadable record counts
+//! as damage only if a newer capture still lists it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -88,8 +88,8 @@ impl<'a> Origin<'a> {
         Ok(new)
     }
 
-    /// Opens the snapshots, and the stores from the id `first` on. If the log has already deleted one
-    /// of them, takes a new capture.
+    /// Opens the snapshots, and the stores from the id `first` on. If the log has already deleted
+    /// one of them, takes a new capture.
     pub(super) fn opened(mut self, first: u64) -> Result<Origin<'a>> {
         for _ in 0..MOST_ATTEMPTS {
             let listed = snapshots::listed(&self.capture.state);
@@ -103,7 +103,8 @@ impl<'a> Origin<'a> {
         Ok(self)
     }
 
-    /// Closes the stores below the id `first`, and opens later ones. Returns the id of a missing one.
+    /// Closes the stores below the id `first`, and opens later ones. Returns the id of a missing
+    /// one.
     pub(super) fn open_from(&self, first: u64) -> Option<u64> {
         let mut ahead = self.ahead.borrow_mut();
         ahead.files = ahead.files.split_off(&first);

@@ -121,7 +121,8 @@ pub(crate) struct Needed {
     pub(crate) pieces: BTreeSet<(u64, Piece)>,
     /// The highest number of a damaged catalog that stays. It may name any piece up to that number.
     pub(crate) unknown_to: Option<u64>,
-    /// Set if the prune has no claim. A run that is under way may need the pieces above this number.
+    /// Set if the prune has no claim. A run that is under way may need the pieces above this
+    /// number.
     #[cfg_attr(not(feature = "object-store"), allow(dead_code, reason = "a directory has a lock"))]
     pub(crate) unclaimed_above: Option<u64>,
 }

@@ -117,8 +117,8 @@ pub(crate) fn read_from(disk: &dyn Disk, directory: &Path, name: &str) -> Result
 /// `uuid`, `generation` and `length` must come from that `Reading`. The check reads only two small
 /// parts of the file.
 ///
-/// A restore can put another MANIFEST with the same generation in place. Only the returned bytes tell
-/// the two apart.
+/// A restore can put another MANIFEST with the same generation in place. Only the returned bytes
+/// tell the two apart.
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.

@@ -1,5 +1,5 @@
-//! A backup and a restored log take all but their end from one moment of the log. tests/objects runs
-//! the same tests against object storage.
+//! A backup and a restored log take all but their end from one moment of the log. tests/objects
+//! runs the same tests against object storage.
 //!
 //! A fold at N stores the balance N and removes the records below N. The total is the balance plus
 //! the number of records.

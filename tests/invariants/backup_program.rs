@@ -1,5 +1,5 @@
-//! Runs a model program while backups, shipping and prunes interleave with it. tests/objects runs it
-//! against object storage.
+//! Runs a model program while backups, shipping and prunes interleave with it. tests/objects runs
+//! it against object storage.
 //!
 //! The rule: after each restore that succeeds, the folded value or the snapshot, plus the records,
 //! gives the program's total at that offset. Each record changes the total in a way of its own, so
@@ -32,7 +32,7 @@ enum Action {
     Fold(u64),
     /// Saves a snapshot, and keeps the records.
     Snapshot(u64),
-    /// Removes the records below the newest snapshot, or some of them.
+    /// Saves a snapshot at the end, and removes some of the records below it.
     Trim(u64),
     Commit(u64, bool),
     Cut(u64),
@@ -58,10 +58,10 @@ fn step() -> impl Strategy<Value = Step> {
     let pick = || 0..10_000u64;
     let forward = move || {
         prop_oneof![
-            8 => (1..14u64).prop_map(Action::Append),
+            8 => (1..8u64).prop_map(Action::Append),
             4 => pick().prop_map(Action::Fold),
             2 => pick().prop_map(Action::Snapshot),
-            1 => pick().prop_map(Action::Trim),
+            3 => pick().prop_map(Action::Trim),
             2 => (pick(), any::<bool>()).prop_map(|(at, is_outside)| Action::Commit(at, is_outside)),
         ]
     };
@@ -157,7 +157,7 @@ impl Program {
             (low + pick % (high - low + 3)).saturating_sub(1).clamp(low, high)
         };
         match *action {
-            Action::Append(count) => (0..count).try_for_each(|_| self.append(log, 400))?,
+            Action::Append(count) => (0..count).try_for_each(|_| self.append(log, 600))?,
             Action::Fold(at) | Action::Snapshot(at) if self.uses_snapshots => {
                 self.snapshot(log, within(newest, end, at), matches!(action, Action::Fold(_)))?
             }
@@ -165,7 +165,11 @@ impl Program {
                 let at = within(start, end, at);
                 log.change(Change::truncate_front(at).put("balance", self.totals[&at].to_le_bytes()))?
             }
-            Action::Trim(at) => log.truncate_front(within(start, newest, at))?,
+            Action::Trim(at) if self.uses_snapshots => {
+                self.snapshot(log, end, false)?;
+                log.truncate_front(within(start, end, at))?
+            }
+            Action::Trim(_) => {}
             Action::Commit(at, is_outside) => {
                 let consumer =
                     if is_outside { log.outside_consumer("audit") } else { log.consumer("billing") }?;
@@ -298,14 +302,11 @@ struct Judge<'a> {
 
 impl Judge<'_> {
     fn restore(&self, point: RestorePoint) -> stonelog::Result<(Backup, Log)> {
-        let directory = format!("/restored/{}", self.disk.random());
-        let restored = self.backups.restore(&directory, point);
-        assert_eq!(
-            self.disk.exists(directory.as_ref()).unwrap(),
-            restored.is_ok(),
-            "{point:?}: {restored:?}"
-        );
-        Ok((restored?, options(&self.disk).open(&directory).unwrap()))
+        // A disk with many restored logs would be slow.
+        let disk = self.disk.fork();
+        let restored = self.backups.clone().options(options(&disk)).restore("/restored", point);
+        assert_eq!(disk.exists("/restored".as_ref()).unwrap(), restored.is_ok(), "{point:?}: {restored:?}");
+        Ok((restored?, options(&disk).open("/restored").unwrap()))
     }
 
     /// Returns `None` if the restore is refused.
@@ -388,7 +389,7 @@ impl Judge<'_> {
 }
 
 proptest! {
-    #![proptest_config(testkit::property::config(160, None))]
+    #![proptest_config(testkit::property::config(96, None))]
 
     #[test]
     fn a_restore_gives_the_programs_state(

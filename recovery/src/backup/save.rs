@@ -48,8 +48,8 @@ pub(crate) struct Arguments {
     /// After Ctrl-C or SIGTERM, sends the last records and stops.
     #[arg(long)]
     follow: bool,
-    /// Makes the log keep up to SIZE of records that TO lacks, such as 1GiB. This needs write access
-    /// to DIR. The hold stays until you remove it with `log-repair forget`.
+    /// Makes the log keep up to SIZE of records that TO lacks, such as 1GiB. This needs write
+    /// access to DIR. The hold stays until you remove it with `log-repair forget`.
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     hold: Option<u64>,
     /// How long an earlier backup stays after it was replaced, such as 30d or forever. The default

@@ -42,6 +42,7 @@ fn a_point_without_the_programs_state_is_refused() {
     says(&run(&["history", &backup]), 0, "20..30 25 to 30");
     let told: Value = serde_json::from_str(&run(&["history", &backup, "--json"]).stdout).unwrap();
     assert_eq!(told["backups"][1]["restorable"], json!([{"first": 25, "last": 30}]));
+    says(&run(&["restore", &backup, &new, "--offset", "31"]), 8, "log-repair history");
     for offset in ["15", "22"] {
         let ran = run(&["restore", &backup, &new, "--offset", offset]);
         says(&ran, 8, "--backup 1 --offset 10, and --backup 2 --offset 25");
