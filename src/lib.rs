@@ -121,7 +121,7 @@ pub use change::Change;
 pub use compat::*;
 pub use error::{Damage, Error, Result};
 pub use log::{
-    Consumer, Follower, Log, Reader, Record, RecordRef, Records, Scrub, SegmentInfo, Snapshot,
+    Consumer, Follower, Log, Reader, Record, RecordRef, Records, Scrub, SegmentInfo, Snapshot, SnapshotInfo,
     SnapshotWriter, Stats, Submit, Ticket,
 };
 pub use manifest::ConsumerInfo;

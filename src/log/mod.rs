@@ -20,7 +20,7 @@ pub use consumer::Consumer;
 pub use follower::Follower;
 pub use reader::{Reader, Record, RecordRef, Records};
 pub use scrub::Scrub;
-pub use snapshot::{Snapshot, SnapshotWriter};
+pub use snapshot::{Snapshot, SnapshotInfo, SnapshotWriter};
 pub use stats::{SegmentInfo, Stats};
 pub use submit::Submit;
 pub use ticket::Ticket;

@@ -148,7 +148,7 @@ mutants! {
     RetainPastOlderSnapshot "retain-past-older-snapshot" "retention deletes the records that the older snapshot needs",
     RepairRefusalIgnored "repair-refusal-ignored" "a repair or a salvage takes a refused read for damage",
     RepairSnapshotUnchecked "repair-snapshot-unchecked" "a repair takes a copy of a snapshot without reading it",
-    ImportUnmarked "import-unmarked" "an import writes stores without the marker that makes a repair refuse them",
+    ImportUnmarked "repair-import-unmarked" "an import writes stores without the marker that makes a repair refuse them",
 }
 
 /// Whether this mutant is on.

@@ -8,6 +8,7 @@ mod explain;
 mod follow;
 mod golden;
 mod hostile;
+mod imports;
 mod kill;
 mod long_plans;
 mod manners;
