@@ -152,20 +152,14 @@ impl Operation {
                 bytes.put_u8(LOST);
                 bytes.put_u32(*records);
             }
-            Operation::Restate { state } => {
-                bytes.put_u8(RESTATE);
-                bytes.put_bytes(state);
-            }
+            Operation::Restate { state } => put_tagged(bytes, RESTATE, state),
             Operation::Commit { consumer, expected, position } => {
                 bytes.put_u8(COMMIT);
                 bytes.put_bytes(consumer.as_bytes());
                 bytes.put_option(*expected);
                 bytes.put_u64(*position);
             }
-            Operation::Forget { consumer } => {
-                bytes.put_u8(FORGET);
-                bytes.put_bytes(consumer.as_bytes());
-            }
+            Operation::Forget { consumer } => put_tagged(bytes, FORGET, consumer.as_bytes()),
             Operation::TruncateFront { offset } => {
                 bytes.put_u8(TRUNCATE_FRONT);
                 bytes.put_u64(*offset);
@@ -186,14 +180,8 @@ impl Operation {
                 bytes.put_u8(LEAVE);
                 bytes.put_u64(*raft);
             }
-            Operation::Create { log } => {
-                bytes.put_u8(CREATE);
-                bytes.put_bytes(log.as_bytes());
-            }
-            Operation::Delete { log } => {
-                bytes.put_u8(DELETE);
-                bytes.put_bytes(log.as_bytes());
-            }
+            Operation::Create { log } => put_tagged(bytes, CREATE, log.as_bytes()),
+            Operation::Delete { log } => put_tagged(bytes, DELETE, log.as_bytes()),
             Operation::Retain { retention } => {
                 bytes.put_u8(RETAIN);
                 put_retention(bytes, *retention);
@@ -256,6 +244,11 @@ impl Operation {
             _ => return Err(Malformed("operation: a newer version of Stonelog wrote it. Upgrade this node")),
         })
     }
+}
+
+fn put_tagged(bytes: &mut Vec<u8>, tag: u8, field: &[u8]) {
+    bytes.put_u8(tag);
+    bytes.put_bytes(field);
 }
 
 fn put_send(bytes: &mut Vec<u8>, sequence: Option<Sequence>, records: u32, latest: Option<i64>) {

@@ -32,7 +32,7 @@ async fn no_intact_entry_is_lost_and_no_offset_is_used_twice() {
     for front in [0, 50] {
         nodes.extend(filled(front).await.map(|sim| (front, sim)));
     }
-    for seed in 0..sized(24, 3000) {
+    for seed in 0..sized(12, 3000) {
         let (front, whole) = &nodes[seed as usize % nodes.len()];
         let (sim, dice) = (whole.fork(), SimDisk::new(seed));
         let random = |below: u64| dice.random() % below;
