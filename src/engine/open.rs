@@ -150,7 +150,7 @@ fn begin(options: &Options, directory: &Path) -> Result<(Parts, Recovery)> {
         ManifestFile::create(disk.clone(), directory, state, 1).map_err(|failure| failure.into_error())?;
     let place = place(options, directory, uuid, true);
     let history = manifest.state().history.clone();
-    let tail = Tail::new(place.clone(), Sizes::of(&options), first, history.current().id, Gate::Open);
+    let tail = Tail::new(place.clone(), Sizes::of(options), first, history.current().id, Gate::Open);
     let view = View::empty(first, &history);
     let parts = Parts {
         place,
@@ -210,7 +210,7 @@ fn recover(
     let mut view = sealed_view(&place, state);
     let next_offset = plan.recovery.next_offset;
     let epoch = state.history.current().id;
-    let mut tail = Tail::new(place.clone(), Sizes::of(&options), next_offset, epoch, Gate::Open);
+    let mut tail = Tail::new(place.clone(), Sizes::of(options), next_offset, epoch, Gate::Open);
 
     if let Some((id, length)) = plan.active {
         let base =
@@ -374,7 +374,7 @@ fn read_only(
     };
     tracing::debug!(directory = %directory.display(), end, in_flight, "opened read-only");
     let epoch = state.history.current().id;
-    let tail = Tail::new(place.clone(), Sizes::of(&options), end, epoch, Gate::ReadOnly(why));
+    let tail = Tail::new(place.clone(), Sizes::of(options), end, epoch, Gate::ReadOnly(why));
     let (options, values) = (options.clone(), state.meta.clone());
     let parts =
         Parts { place, options, manifest: None, tail, view, values, unlinked: Vec::new(), is_live: false };
