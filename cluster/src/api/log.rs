@@ -456,9 +456,19 @@ impl ReplicatedLog {
         let version = self.up_to_date().await?.0.applied.state().retention_version;
         let retention = limits.await?;
         retention.as_ref().map_or(Ok(()), Retention::check)?;
-        let operation = Some(Operation::RetainIf { version, retention })
-            .filter(|checked| checked.level() <= self.host().shared.peers.level());
-        match self.operate(operation.unwrap_or(Operation::Retain { retention }), self.deadline()).await? {
+        let (checked, deadline) = (Operation::RetainIf { version, retention }, self.deadline());
+        // An older leader cannot even refuse the operation. A newer one may know of an older member.
+        let outcome = match checked.level() <= self.host().shared.peers.level() {
+            true => Some(self.operate(checked, deadline).await),
+            false => None,
+        };
+        let outcome = match outcome {
+            None | Some(Ok(Outcome::Refused(_))) => {
+                self.operate(Operation::Retain { retention }, deadline).await
+            }
+            Some(outcome) => outcome,
+        };
+        match outcome? {
             Outcome::Done => Ok(true),
             Outcome::Moved(_) => Ok(false),
             outcome => Err(unexpected(&outcome).into()),
