@@ -1,6 +1,6 @@
 //! Another program fills the disk of a single node. The node's reserve must let it free space.
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::broken_rules::needs;
 use super::many_logs::{has_files, node};
@@ -43,6 +43,18 @@ fn a_truncation_frees_a_disk_that_has_no_room_for_a_snapshot() {
         scene.logs[0].truncate_front(9).await.unwrap();
         let is_purged = |world: &World| world.group(1).is_some_and(|group| group.store.indexes().start > 0);
         scene.until("the entries are gone", is_purged).await;
+        assert_eq!(scene.logs[0].read(9).await.unwrap().bytes, record(9));
+        scene.world.crash(1, false);
+    });
+}
+
+#[test]
+fn a_node_starts_on_a_disk_that_has_no_room_for_its_ledger() {
+    needs(Rule::ReserveReleased, 1, async || {
+        let mut scene = filled_disk(LOG).await;
+        scene.world.shut_down(1).await;
+        scene.limit_disk(1, 0);
+        timeout(5 * SECOND, scene.boot(1)).await.unwrap();
         assert_eq!(scene.logs[0].read(9).await.unwrap().bytes, record(9));
         scene.world.crash(1, false);
     });
