@@ -16,8 +16,8 @@ use tracing_subscriber::prelude::*;
 
 use crate::broker::Broker;
 use crate::limits::Handles;
-use crate::net::door::Port;
 use crate::net::port::Listener;
+use crate::net::shared::Port;
 use crate::registry::{self, Registry};
 use crate::security::renewal::Renewal;
 use crate::settings::{Settings, in_flags};

@@ -3,58 +3,28 @@
 //! Invariant: a stranger gets `STRANGER_BYTES` and `STRANGER_TIME`, and only `ApiVersions` and SASL.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::Engine;
 use bytes::Bytes;
-use metrics_exporter_prometheus::PrometheusHandle;
-use stonelog_cluster::Node;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::frames::{self, Socket};
+use super::shared::Port;
 use super::{connection, http};
 use crate::api::{self, Hangup, Reply};
-use crate::broker::Broker;
 use crate::limits::{SLOW_CLIENT, STRANGER_BYTES, STRANGER_TIME};
 use crate::protocol::codec::Writer;
 use crate::protocol::codes;
 use crate::protocol::requests::{Header, Request, decode};
-use crate::security::renewal::Certificates;
 use crate::security::sasl::{Exchange, MECHANISMS, Step};
 use crate::security::users::{UsersFile, random};
 
 /// A connection above the limit has this long to ask for `/health`.
 const SPARE_TIME: Duration = Duration::from_secs(2);
-
-/// What exists of the node at the moment.
-#[derive(Clone, Default)]
-pub struct Stage {
-    pub node: Option<Arc<Node>>,
-    /// It exists while the node serves Kafka clients.
-    pub broker: Option<Arc<Broker>>,
-    pub is_stopping: bool,
-}
-
-/// What all connections share, also before the node is ready.
-pub struct Port {
-    pub tls: Option<Arc<Certificates>>,
-    pub users: Option<Arc<UsersFile>>,
-    pub data: PathBuf,
-    pub metrics: PrometheusHandle,
-    pub stage: watch::Sender<Stage>,
-}
-
-impl Port {
-    /// Waits while the node starts. `None` if it has stopped.
-    pub async fn broker(&self) -> Option<Arc<Broker>> {
-        let mut stage = self.stage.subscribe();
-        stage.wait_for(|it| it.broker.is_some() || it.is_stopping).await.ok()?.broker.clone()
-    }
-}
 
 /// Serves a connection until it ends, or until `stopping` changes.
 pub async fn serve(port: Arc<Port>, stream: TcpStream, from: SocketAddr, stopping: watch::Receiver<()>) {

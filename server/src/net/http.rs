@@ -12,8 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::door::{Port, Stage};
 use super::frames::{self, Socket};
+use super::shared::{Port, Stage};
 use crate::api::Hangup;
 use crate::broker::Broker;
 use crate::limits::{STRANGER_BYTES, STRANGER_TIME};

@@ -1,10 +1,12 @@
 //! The connections of clients. `port` accepts them. `door` handles TLS and SASL, `connection` the
 //! Kafka requests after that, and `http` the pages. `frames` reads and writes within time limits.
+//! `shared` has what all of them use.
 //!
 //! Invariant: nothing reaches the module `api` before the client has authenticated.
 
 mod connection;
-pub mod door;
+mod door;
 pub mod frames;
 mod http;
 pub mod port;
+pub mod shared;

@@ -11,7 +11,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::door::{self, Port, Stage};
+use super::door;
+use super::shared::{Port, Stage};
 use crate::limits::SPARE_CONNECTIONS;
 use crate::settings::Settings;
 

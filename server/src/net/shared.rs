@@ -1,0 +1,40 @@
+//! What all connections of the port for clients share.
+//!
+//! Invariant: it exists before the node does, and after the node has stopped.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use metrics_exporter_prometheus::PrometheusHandle;
+use stonelog_cluster::Node;
+use tokio::sync::watch;
+
+use crate::broker::Broker;
+use crate::security::renewal::Certificates;
+use crate::security::users::UsersFile;
+
+/// What exists of the node at the moment.
+#[derive(Clone, Default)]
+pub struct Stage {
+    pub node: Option<Arc<Node>>,
+    /// It exists while the node serves Kafka clients.
+    pub broker: Option<Arc<Broker>>,
+    pub is_stopping: bool,
+}
+
+/// What all connections share, also before the node is ready.
+pub struct Port {
+    pub tls: Option<Arc<Certificates>>,
+    pub users: Option<Arc<UsersFile>>,
+    pub data: PathBuf,
+    pub metrics: PrometheusHandle,
+    pub stage: watch::Sender<Stage>,
+}
+
+impl Port {
+    /// Waits while the node starts. `None` if it has stopped.
+    pub async fn broker(&self) -> Option<Arc<Broker>> {
+        let mut stage = self.stage.subscribe();
+        stage.wait_for(|it| it.broker.is_some() || it.is_stopping).await.ok()?.broker.clone()
+    }
+}
