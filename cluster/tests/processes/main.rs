@@ -31,6 +31,7 @@ mod network;
 mod node;
 mod partitions;
 mod ports;
+mod tool;
 
 use std::io::Write;
 use std::time::Duration;

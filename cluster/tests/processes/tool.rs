@@ -1,0 +1,47 @@
+//! `stonelog-cluster repair`, as an operator runs it.
+
+use std::path::Path;
+use std::process::Command;
+
+use stonelog_cluster::{Config, Error, Node};
+
+fn repair(directory: &Path, flags: &[&str]) -> (i32, String) {
+    let mut tool = Command::new(env!("CARGO_BIN_EXE_stonelog-cluster"));
+    let output = tool.arg("repair").arg(directory).args(flags).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+}
+
+#[tokio::test]
+async fn the_tool_gives_up_only_the_damaged_record_and_can_undo_that() {
+    let home = tempfile::tempdir().unwrap();
+    let (directory, record) = (home.path(), |offset: u64| format!("the record at offset {offset}"));
+    let node = Node::start(Config::new(directory)).await.unwrap();
+    let log = node.log("orders").await.unwrap();
+    for offset in 0..5 {
+        log.append(record(offset)).await.unwrap();
+    }
+    node.shutdown().await.unwrap();
+    assert_eq!(repair(directory, &[]).0, 0);
+
+    let store = directory.join("logs/orders/0000000000000001.store");
+    let mut bytes = std::fs::read(&store).unwrap();
+    let at = bytes.windows(record(2).len()).position(|it| it == record(2).as_bytes()).unwrap();
+    bytes[at..at + 6].fill(0xff);
+    std::fs::write(&store, &bytes).unwrap();
+    let (code, plan) = repair(directory, &[]);
+    assert!(code == 4 && plan.contains("2..3"), "{code}: {plan}");
+    for wrong in [&["--search"][..], &["--next-offset", "orders"], &["--force"], &["second"]] {
+        assert_eq!(repair(directory, wrong).0, 16, "{wrong:?}");
+    }
+    assert_eq!(repair(directory, &["--apply"]).0, 4);
+    assert_eq!(repair(directory, &["--apply", "--accept-loss"]).0, 1);
+    assert_eq!(repair(directory, &["--undo", "--apply"]).0, 1);
+    assert_eq!(std::fs::read(&store).unwrap(), bytes);
+    assert_eq!(repair(directory, &["--accept-loss", "--apply"]).0, 1);
+
+    let node = Node::start(Config::new(directory)).await.unwrap();
+    let log = node.existing_log("orders").await.unwrap();
+    assert!(matches!(log.read_latest(2).await, Err(Error::Lost { .. })));
+    assert_eq!(log.read(3).await.unwrap().bytes, record(3));
+    assert_eq!(log.append("next").await.unwrap(), 5);
+}
