@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use stonelog::disk::{Disk, OpenMode, retry_interrupted};
+use stonelog::disk::{Disk, OpenMode, retry_interrupted, sync_dir, sync_file};
 
 use crate::support::io::Io;
 use crate::support::rules::{Rule, broken};
@@ -122,7 +122,11 @@ impl Space {
             }
             file => file?,
         };
-        retry_interrupted(|| file.reserve(self.bytes)).inspect_err(|_| {
+        // Without the syncs, a power cut would give the space to other programs.
+        let reserved = retry_interrupted(|| file.reserve(self.bytes))
+            .and_then(|()| sync_file(&*self.disk, &*file))
+            .and_then(|()| sync_dir(&*self.disk, &self.directory));
+        reserved.inspect_err(|_| {
             // Remove the incomplete file, because it would only waste space.
             let _ = self.disk.remove(&path);
         })

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use crate::support::{Bench, payload, run};
 use log_repair::Streams;
 use serde_json::Value;
+use testkit::property::size;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
 
@@ -193,7 +194,9 @@ fn every_kind_of_place_is_explained() {
             let ends = [length.saturating_sub(1), length, length + 1, u64::MAX];
             places.extend(steps.chain(ends).map(|position| format!("{name}:{position}")));
         }
-        for place in places {
+        // A small run takes the offsets of each log, and a sample of its positions.
+        let is_taken = |number: usize| number < 8 || (number + before.len()).is_multiple_of(size(7, 1));
+        for (_, place) in places.into_iter().enumerate().filter(|(number, _)| is_taken(*number)) {
             let (code, told) = explain(&log, &place);
             assert!(
                 matches!(code, 0 | 4 | 8),

@@ -35,7 +35,7 @@ struct Move {
 
 /// One repair of a node's directory.
 #[derive(Debug)]
-pub(in crate::offline) struct Journal {
+pub(crate) struct Journal {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     number: u64,
@@ -63,7 +63,7 @@ fn each_chunk(file: &dyn DiskFile, mut take: impl FnMut(&[u8], u64) -> io::Resul
 
 impl Journal {
     /// Begins a repair. Removes what earlier ones have left before they wrote their journal.
-    pub(in crate::offline) fn begin(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Journal> {
+    pub(crate) fn begin(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Journal> {
         let mut journal = Journal::at(disk, directory, 0);
         let mut last = 0;
         let _ = disk.remove(&directory.join(SCRATCH));
@@ -82,10 +82,7 @@ impl Journal {
     }
 
     /// Returns the newest repair that has a journal.
-    pub(in crate::offline) fn newest(
-        disk: &Arc<dyn Disk>,
-        directory: &Path,
-    ) -> io::Result<Option<(Journal, Phase)>> {
+    pub(crate) fn newest(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Option<(Journal, Phase)>> {
         for number in repairs(&**disk, directory)?.into_iter().rev() {
             let Some(phase) = phase(&**disk, directory, number)? else { continue };
             let mut journal = Journal::at(disk, directory, number);
@@ -100,7 +97,7 @@ impl Journal {
     }
 
     /// Where the replaced files are.
-    pub(in crate::offline) fn old(&self) -> PathBuf {
+    pub(crate) fn old(&self) -> PathBuf {
         self.place().join("old")
     }
 
@@ -137,11 +134,7 @@ impl Journal {
     }
 
     /// Notes that the file `path` gets this content, or goes. Writes the content to `new/`.
-    pub(in crate::offline) fn replace(
-        &mut self,
-        path: &Path,
-        content: Option<&dyn DiskFile>,
-    ) -> io::Result<()> {
+    pub(crate) fn replace(&mut self, path: &Path, content: Option<&dyn DiskFile>) -> io::Result<()> {
         let has_old = self.exists(path)?;
         let relative = path.strip_prefix(&self.directory).map_err(io::Error::other)?;
         let write = |content: &dyn DiskFile| {
@@ -163,7 +156,7 @@ impl Journal {
     }
 
     /// Removes the files of a repair that has no journal. Returns `false` if it holds old files.
-    pub(in crate::offline) fn discard(&self) -> io::Result<bool> {
+    pub(crate) fn discard(&self) -> io::Result<bool> {
         if !files_in(&*self.disk, &self.old())?.is_empty() {
             return Ok(false);
         }
@@ -174,7 +167,7 @@ impl Journal {
 
     /// Saves the journal, and moves the files. After an error, all files are in their old places,
     /// unless the journal is still there.
-    pub(in crate::offline) fn commit(&self) -> io::Result<()> {
+    pub(crate) fn commit(&self) -> io::Result<()> {
         let saved = self.prepare().and_then(|()| self.file(Phase::Applying).save(&encode(&self.moves)));
         saved.and_then(|()| self.finish()).inspect_err(|_| {
             let _ = match phase(&*self.disk, &self.directory, self.number) {
@@ -196,7 +189,7 @@ impl Journal {
     }
 
     /// Does the moves that are left.
-    pub(in crate::offline) fn finish(&self) -> io::Result<()> {
+    pub(crate) fn finish(&self) -> io::Result<()> {
         self.prepare()?;
         self.shift(&self.directory, &self.old(), |step| step.has_old)?;
         self.shift(&self.staged(), &self.directory, |step| step.new.is_some())?;
@@ -204,7 +197,7 @@ impl Journal {
     }
 
     /// Fails if the node has used the repaired files. An undo would then lose new records.
-    pub(in crate::offline) fn check_unused(&self) -> io::Result<()> {
+    pub(crate) fn check_unused(&self) -> io::Result<()> {
         for step in &self.moves {
             let path = self.directory.join(&step.path);
             let now = match retry_interrupted(|| self.disk.open(&path, OpenMode::Read)) {
@@ -227,7 +220,7 @@ impl Journal {
     }
 
     /// Takes all moves back. `phase` is how far the repair has come.
-    pub(in crate::offline) fn undo(&self, phase: Phase) -> io::Result<()> {
+    pub(crate) fn undo(&self, phase: Phase) -> io::Result<()> {
         if phase != Phase::Undoing {
             self.enter(phase, Phase::Undoing)?;
         }

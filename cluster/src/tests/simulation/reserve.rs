@@ -52,7 +52,7 @@ fn a_truncation_frees_a_disk_that_has_no_room_for_a_snapshot() {
 fn a_node_starts_on_a_disk_that_has_no_room_for_its_ledger() {
     needs(Rule::ReserveReleased, 1, async || {
         let mut scene = filled_disk(LOG).await;
-        scene.world.shut_down(1).await;
+        scene.world.crash(1, true);
         scene.limit_disk(1, 0);
         timeout(5 * SECOND, scene.boot(1)).await.unwrap();
         assert_eq!(scene.logs[0].read(9).await.unwrap().bytes, record(9));
