@@ -341,7 +341,7 @@ pub fn search(bound: Bound, body: impl Fn() + Send + Sync + 'static) {
 }
 
 /// Runs `body` with `count` different seeds. The environment variable `STONELOG_SCHEDULES`
-/// multiplies `count`. Returns the number of runs.
+/// multiplies `count`, and `STONELOG_SEEDS_AT_MOST` limits it. Returns the number of runs.
 pub fn sample(count: u64, body: impl Fn() + Send + Sync + 'static) -> u64 {
     let name = test_name();
     if std::env::var_os("STONELOG_SCHEDULE").is_some() {
@@ -351,7 +351,8 @@ pub fn sample(count: u64, body: impl Fn() + Send + Sync + 'static) -> u64 {
         Some(seed) => (seed, 1),
         None => (
             variable("STONELOG_FIRST_SEED").unwrap_or(1),
-            count * variable("STONELOG_SCHEDULES").unwrap_or(1),
+            (count * variable("STONELOG_SCHEDULES").unwrap_or(1))
+                .min(variable("STONELOG_SEEDS_AT_MOST").unwrap_or(u64::MAX)),
         ),
     };
     let strategy =

@@ -219,6 +219,13 @@ class Chaos(Case):
                 lambda: (it := each.get("/status")) and "to heal" not in it and "no leader" not in it,
             )
 
+    def wait_for_group(self, ends):
+        try:
+            until("the group has read everything", lambda: self.history.reached == ends)
+        except AssertionError as error:
+            nodes = [node.get("/status") + node.messages()[-3000:] for node in self.cluster.nodes]
+            self.fail("\n".join([f"{error}: {self.history.reached} of {ends}", *nodes]))
+
     def test_chaos(self):
         seed = int(os.environ.get("CHAOS_SEED") or random.randrange(10**6))
         dice, self.cut, self.history = random.Random(seed), set(), History()
@@ -250,7 +257,7 @@ class Chaos(Case):
             self.assertTrue(all(it.is_alive() for it in consumers))
             [it.join() for it in producers]
             logs = [self.cluster.values(TOPIC, partition) for partition in range(PARTITIONS)]
-            until("the group has read everything", lambda: self.history.reached == list(map(len, logs)))
+            self.wait_for_group(list(map(len, logs)))
         finally:
             self.stop_producing.set(), self.stop_consuming.set()
             print(
