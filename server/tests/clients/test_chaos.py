@@ -120,7 +120,7 @@ class Chaos(Case):
             self.history.wrong.append("a producer could not finish")
 
     def consume(self):
-        history, expected = self.history, {}
+        history, expected, next_commit = self.history, {}, 0
 
         def assigned(_, partitions):
             expected.update(
@@ -146,8 +146,10 @@ class Chaos(Case):
                 expected[partition], done[partition] = range(offset + 1, offset + 2), offset + 1
                 history.consumed.append((partition, offset, it.value()))
                 history.rise(history.reached, partition, offset + 1)
-            if done and random.random() < 0.05:
+            # By time, not by count. Otherwise, slow commits on a busy machine would leave a backlog.
+            if done and time.monotonic() >= next_commit:
                 self.commit(consumer, done)
+                next_commit = time.monotonic() + random.uniform(0, 0.3)
         consumer.close()
 
     def commit(self, consumer, offsets):
