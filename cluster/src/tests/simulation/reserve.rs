@@ -55,7 +55,7 @@ fn a_node_starts_on_a_disk_that_has_no_room_for_its_ledger() {
         scene.world.crash(1, true);
         scene.limit_disk(1, 0);
         timeout(5 * SECOND, scene.boot(1)).await.unwrap();
-        assert_eq!(scene.logs[0].read(9).await.unwrap().bytes, record(9));
+        assert_eq!(scene.logs[0].read_latest(9).await.unwrap().bytes, record(9));
         scene.world.crash(1, false);
     });
 }
