@@ -68,7 +68,8 @@ impl Bench {
             let all = before.keys().filter(|path| path.is_file()).all(copied);
             if all && picture(&bench.directory) == before {
                 let findings = inspect(&OsDisk, &copy, Depth::Opening).unwrap();
-                if findings.unnamed.is_empty() {
+                let is_sealing = before.keys().any(|path| path.to_string_lossy().ends_with(".index.next"));
+                if findings.unnamed.is_empty() && !is_sealing {
                     break;
                 }
             }
