@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use stonelog::disk::Disk;
+use stonelog::disk::{Disk, OpenMode, read_up_to};
 use stonelog::repair::{Action, Basis, Places, Plan, Session, Survey, plan};
 
 use crate::support::io::shell;
@@ -35,6 +35,7 @@ pub(super) fn cure(
     if !disk.exists(directory)? {
         disk.create_dir(directory)?;
     }
+    free_lock(&**disk, directory)?;
     let files: Vec<_> = disk.list(directory)?.into_iter().filter(|file| !file.is_directory).collect();
     let has_store = files.iter().any(|file| file.name.ends_with(".store") && file.length > 0);
     let surveyed = Session::lock_with(disk.clone(), directory, places).and_then(|session| {
@@ -61,6 +62,24 @@ pub(super) fn cure(
     }
     let recovered = plan.recovered.iter().map(|recovered| recovered.offsets.clone()).collect();
     Ok(Cure { damage, recovered, is_open: plan.loss.open_from.is_some() })
+}
+
+/// Renames a `LOCK` that has no process id in it. It may be a misnamed store, so the search must see it.
+fn free_lock(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    let entries = disk.list(directory)?;
+    if !entries.iter().any(|entry| entry.name == "LOCK" && !entry.is_directory) {
+        return Ok(());
+    }
+    let mut start = [0; 64];
+    let length = read_up_to(&*disk.open(&directory.join("LOCK"), OpenMode::Read)?, &mut start, 0)?;
+    if length < start.len() && start.is_ascii() {
+        return Ok(());
+    }
+    let mut free = "LOCK.found".to_string();
+    while entries.iter().any(|entry| entry.name == free) {
+        free.push('_');
+    }
+    disk.rename(&directory.join("LOCK"), &directory.join(free))
 }
 
 /// Makes a plan that keeps every intact entry which may have been acknowledged.

@@ -76,3 +76,29 @@ async fn no_intact_entry_is_lost_and_no_offset_is_used_twice() {
         node.shutdown().await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn garbage_in_a_lock_file_stops_no_repair() {
+    let lock = "/node/logs/orders/LOCK";
+    for whole in filled(0).await {
+        for (length, has_manifest) in [(20, true), (2000, true), (20, false)] {
+            let sim = whole.fork();
+            let file =
+                stonelog::disk::Disk::open(&sim, lock.as_ref(), stonelog::disk::OpenMode::ReadWrite).unwrap();
+            stonelog::disk::write_all_at(&*file, &vec![0xff; length], 0).unwrap();
+            drop(file);
+            if !has_manifest {
+                sim.remove_file("/node/logs/orders/MANIFEST").unwrap();
+            }
+            let report = repair(&sim, &accept());
+            assert_eq!(report.is_changed, !has_manifest, "{report}");
+            assert!(!report.is_damaged && !repair(&sim, &plan()).is_damaged, "{report}");
+            let node = Node::start(config(&sim)).await.unwrap();
+            let log = orders(&node).await;
+            for offset in 0..RECORDS {
+                assert_eq!(log.read(offset).await.unwrap().bytes, record(offset));
+            }
+            node.shutdown().await.unwrap();
+        }
+    }
+}
