@@ -150,6 +150,12 @@ impl Node {
         crate::api::status::status(&self.host)
     }
 
+    /// The highest format level that all members can read, as far as this node knows. It rises when
+    /// the last member is upgraded. This call is cheap.
+    pub fn level(&self) -> u32 {
+        self.host.shared.peers.level()
+    }
+
     /// Permanently removes a member from the cluster and from all logs. The removed member cannot
     /// rejoin with its old data directory.
     ///

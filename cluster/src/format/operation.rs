@@ -16,7 +16,7 @@ use crate::support::retention::{Limits, Retention};
 /// The highest encoding level (format version) that this build can read. Raise the level when you
 /// add a kind of operation or change the entry format. The catalogue stores each member's level, so
 /// that leaders write only what all members can read.
-pub(crate) const LEVEL: u32 = 4;
+pub(crate) const LEVEL: u32 = 5;
 
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
