@@ -11,7 +11,7 @@
 //! | `broker`, `settings` | what all connections share |
 //! | `groups`, `topics` | consumer groups, and the logs of topics |
 //! | `registry` | the log that stores groups, topics and addresses |
-//! | `protocol`, `security`, `limits` | encodings, passwords and certificates |
+//! | `protocol`, `security`, `limits`, `listeners` | encodings, passwords, certificates and addresses |
 
 #![warn(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
@@ -20,6 +20,7 @@ mod api;
 mod broker;
 mod groups;
 mod limits;
+mod listeners;
 mod net;
 mod offline;
 mod protocol;

@@ -3,16 +3,21 @@
 //!
 //! Invariant: a node says that something does not exist only after [`Registry::catch_up`].
 
-use std::time::Duration;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use ring::rand::{SecureRandom, SystemRandom};
 use stonelog_cluster::{Change, Node, ReplicatedLog};
 
+use crate::listeners::Listeners;
 use crate::protocol::codec::Malformed;
 use crate::protocol::codes::{Answer, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
 
 pub const NAME: &str = "stonelogd";
 const BROKER: &str = "broker/";
+/// Older releases never read these values, so they need no format level.
+const LISTENERS: &str = "listeners/";
 
 /// A client is better off with another node than with a long wait for this one.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -45,11 +50,21 @@ pub struct Address {
     pub port: u16,
 }
 
+impl std::fmt::Display for Address {
+    fn fmt(&self, out: &mut std::fmt::Formatter) -> std::fmt::Result {
+        match self.host.contains(':') {
+            true => write!(out, "[{}]:{}", self.host, self.port),
+            false => write!(out, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
 #[derive(Debug, Clone)]
 pub struct Registry {
     pub log: ReplicatedLog,
     /// The id of this node.
     pub own: u64,
+    pub listeners: Arc<Listeners>,
 }
 
 impl Registry {
@@ -63,36 +78,74 @@ impl Registry {
         log.leader().filter(|(leader, _)| *leader == self.own).map(|(_, term)| term)
     }
 
+    /// All nodes, each with the address of its first listener.
     pub fn brokers(&self) -> Answer<Vec<Address>> {
+        self.addresses(|_, first| Some(first.to_string()))
+    }
+
+    /// The nodes for a client that came through `listener`. As in Kafka, a node that lacks this
+    /// listener is left out: its other addresses may mean another machine to that client.
+    pub fn brokers_on(&self, listener: &str) -> Answer<Vec<Address>> {
+        let lists: HashMap<String, Vec<u8>> = self.log.values(LISTENERS)?.into_iter().collect();
+        self.addresses(|id, first| {
+            let list = lists.get(&format!("{LISTENERS}{id}")).and_then(|it| std::str::from_utf8(it).ok());
+            let address = self.listeners.address_of(listener, first, list.unwrap_or_default());
+            if address.is_none() {
+                warn_of_missing(id, listener);
+            }
+            address.map(String::from)
+        })
+    }
+
+    /// `choose` gets the id and the first address of each node.
+    fn addresses(&self, choose: impl Fn(i32, &str) -> Option<String>) -> Answer<Vec<Address>> {
         let address = |(name, value): (String, Vec<u8>)| {
-            let (host, port) = std::str::from_utf8(&value).ok()?.rsplit_once(':')?;
-            let host = host.trim_matches(['[', ']']).to_string();
-            Some(Address { id: name.strip_prefix(BROKER)?.parse().ok()?, host, port: port.parse().ok()? })
+            let id = name.strip_prefix(BROKER)?.parse().ok()?;
+            let chosen = choose(id, std::str::from_utf8(&value).ok()?)?;
+            let (host, port) = chosen.rsplit_once(':')?;
+            Some(Address { id, host: host.trim_matches(['[', ']']).to_string(), port: port.parse().ok()? })
         };
         Ok(self.log.values(BROKER)?.into_iter().filter_map(address).collect())
     }
 
-    /// Makes the registry list this node's address for clients.
+    /// Makes the registry list this node's first `address` for clients, and its listeners.
     pub async fn announce(&self, node: &Node, address: &str) -> Answer<()> {
-        let (name, new) = (format!("{BROKER}{}", self.own), Some(address.as_bytes().to_vec()));
-        let old = self.log.value(&name)?;
-        if old != new && node.status().members.iter().any(|(id, _)| *id == self.own) {
-            self.log.change(Change::default().only_if(&name, old).set(&name, new)).await?;
+        let list = self.listeners.are_named.then(|| self.listeners.advertised().into_bytes());
+        let (mut change, mut differs) = (Change::default(), false);
+        for (prefix, new) in [(BROKER, Some(address.as_bytes().to_vec())), (LISTENERS, list)] {
+            let name = format!("{prefix}{}", self.own);
+            let old = self.log.value(&name)?;
+            if old != new {
+                (change, differs) = (change.only_if(&name, old).set(&name, new), true);
+            }
+        }
+        if differs && node.status().members.iter().any(|(id, _)| *id == self.own) {
+            self.log.change(change).await?;
         }
         Ok(())
     }
 
     /// Removes the addresses of the nodes that have left the cluster.
     pub async fn forget_former(&self, node: &Node) -> Answer<()> {
-        let listed = self.log.values(BROKER)?;
+        let listed = [self.log.values(BROKER)?, self.log.values(LISTENERS)?];
         // This makes the members at least as new as `listed`.
         node.logs().await?;
         let members = node.status().members;
-        for (name, value) in listed {
-            if !members.is_empty() && members.iter().all(|(id, _)| name != format!("{BROKER}{id}")) {
+        for (name, value) in listed.into_iter().flatten() {
+            if !members.is_empty() && members.iter().all(|(id, _)| !name.ends_with(&format!("/{id}"))) {
                 self.log.change(Change::default().only_if(&name, Some(value)).set(&name, None)).await?;
             }
         }
         Ok(())
+    }
+}
+
+/// Clients ask many times a second while they miss a leader, so this warns once a minute.
+fn warn_of_missing(node: i32, listener: &str) {
+    static LAST: Mutex<Option<Instant>> = Mutex::new(None);
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    if last.is_none_or(|last| last.elapsed() >= Duration::from_secs(60)) {
+        *last = Some(Instant::now());
+        tracing::warn!(node, listener, "clients cannot reach a node that lacks their listener. Add it there");
     }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusBuilder;
 use stonelog_cluster::{Error, Node};
-use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 use tracing::Level;
 use tracing_subscriber::filter::{Targets, filter_fn};
@@ -16,7 +15,8 @@ use tracing_subscriber::prelude::*;
 
 use crate::broker::Broker;
 use crate::limits::Handles;
-use crate::net::port::Listener;
+use crate::listeners::Listener;
+use crate::net::port::{Acceptor, bind};
 use crate::net::shared::Port;
 use crate::registry::{self, Registry};
 use crate::security::renewal::Renewal;
@@ -30,21 +30,16 @@ const RELOAD: Duration = Duration::from_secs(1);
 /// One dead node causes these events for each partition. Another event names that node, once.
 const FOR_EACH_LOG: [&str; 2] = ["stonelog.cluster.leader", "stonelog.cluster.no_redundancy"];
 
-pub async fn run(settings: Settings) -> Result<(), String> {
+pub async fn run(mut settings: Settings) -> Result<(), String> {
     print_events(settings.log_level);
     let metrics = PrometheusBuilder::new().install_recorder().map_err(|error| error.to_string())?;
     let Handles { connections: most, partitions } = share_handles(settings.max_connections);
     let signals = stop_signal().and_then(|stop| Ok((Box::pin(stop), Hangups::new()?)));
     let (mut stop, hangups) = signals.map_err(|error| format!("cannot wait for signals: {error}"))?;
-    let socket = TcpListener::bind(settings.listen).await;
-    let socket =
-        socket.map_err(|error| format!("cannot listen on {}: {error}. Change --listen", settings.listen))?;
-    let address = match &settings.advertise {
-        (host, 0) => format!("{host}:{}", socket.local_addr().map_err(|error| error.to_string())?.port()),
-        (host, port) => format!("{host}:{port}"),
-    };
-    let mut listener = Listener::new(socket, most, &settings, metrics.clone());
-    let port = listener.port.clone();
+    let sockets = bind(&mut settings.listeners).await?;
+    let address = settings.listeners.first.address();
+    let mut acceptor = Acceptor::new(sockets, most, &settings, metrics.clone());
+    let port = acceptor.port.clone();
     tokio::spawn(reload(port.clone(), hangups));
     let starting = async {
         let (node, registry) = start(&settings, &address, &port).await.map_err(|error| explain(&error))?;
@@ -53,31 +48,31 @@ pub async fn run(settings: Settings) -> Result<(), String> {
         Ok::<_, String>(broker)
     };
     let broker = tokio::select! {
-        started = listener.during(starting) => started?,
+        started = acceptor.during(starting) => started?,
         () = &mut stop => return Ok(()),
     };
     let node = broker.node.clone();
     port.stage.send_modify(|stage| stage.broker = Some(broker.clone()));
     tracing::info!(
         id = broker.settings.id,
-        clients = broker.address,
+        clients = broker.settings.listeners.iter().map(Listener::address).collect::<Vec<_>>().join(","),
         peers = node.address(),
         "stonelogd is ready"
     );
     tokio::select! {
-        () = listener.during(broker.keep_house()) => {}
+        () = acceptor.during(broker.keep_house()) => {}
         () = stop => tracing::info!("stonelogd hands its partitions over, and stops"),
     }
     port.stage.send_modify(|stage| stage.is_stopping = true);
     let status = node.status();
     if status.has_majority && !status.peers.is_empty() {
-        let grace = if listener.has_connections() { GRACE } else { Duration::ZERO };
-        listener.during(node.hand_over()).await;
-        listener.during(sleep(grace)).await;
+        let grace = if acceptor.has_connections() { GRACE } else { Duration::ZERO };
+        acceptor.during(node.hand_over()).await;
+        acceptor.during(sleep(grace)).await;
     }
-    listener.drain().await;
+    acceptor.drain().await;
     drop(broker);
-    listener.during(shut_down(node)).await
+    acceptor.during(shut_down(node)).await
 }
 
 fn print_events(level: Level) {
@@ -134,7 +129,7 @@ async fn start(settings: &Settings, address: &str, port: &Port) -> Result<(Arc<N
         }
         sleep(Duration::from_secs(1)).await;
     };
-    let registry = Registry { log, own: settings.id };
+    let registry = Registry { log, own: settings.id, listeners: Arc::new(settings.listeners.clone()) };
     // Without a majority, the node starts anyway, and does this later.
     let _ = timeout(Duration::from_secs(1), registry.announce(&node, address)).await;
     Ok((node, registry))

@@ -3,7 +3,7 @@
 //! Invariant: a node listens beyond loopback only with TLS and authentication, or with `--insecure`.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use std::time::Duration;
 use stonelog_cluster::Config;
 
 use crate::limits::PARTITIONS;
+use crate::listeners::{Listeners, advertised, resolve, security_protocol, split};
 use crate::security::renewal::{Certificates, Files};
 use crate::security::tls::{self, read};
 use crate::security::users::UsersFile;
@@ -42,6 +43,10 @@ macro_rules! flags {
 
 type Addresses = Vec<String>;
 
+fn with_commas(text: &str) -> Result<Addresses, String> {
+    Ok(text.split(',').map(|it| it.trim().to_string()).collect())
+}
+
 flags! {
     /// The data directory [default: ./data]
     data: PathBuf = "STONELOGD_DATA", "DIR";
@@ -49,14 +54,20 @@ flags! {
     listen: String = "STONELOGD_LISTEN", "HOST:PORT";
     /// The address that clients are told to use [default: that of --listen]
     advertise: String = "STONELOGD_ADVERTISE", "HOST:PORT";
+    /// Several addresses for clients, in place of --listen: NAME://HOST:PORT, with commas
+    #[arg(value_parser = with_commas)]
+    listeners: Addresses = "STONELOGD_LISTENERS", "LIST";
+    /// What the clients of each listener are told to use, in the same form [default: --listeners]
+    #[arg(value_parser = with_commas)]
+    advertised_listeners: Addresses = "STONELOGD_ADVERTISED_LISTENERS", "LIST";
     /// This node's number in its cluster [default: 1]
     id: u32 = "STONELOGD_ID", "NUMBER";
     /// The addresses for peers of the other nodes, with commas. The list may include this node
-    #[arg(value_parser = |text: &str| Ok::<_, String>(text.split(',').map(|it| it.trim().to_string()).collect::<Addresses>()))]
+    #[arg(value_parser = with_commas)]
     peers: Addresses = "STONELOGD_PEERS", "LIST";
-    /// The address for peers [default: the port of --listen plus 1000]
+    /// The address for peers [default: the first port for clients plus 1000]
     peer_listen: String = "STONELOGD_PEER_LISTEN", "HOST:PORT";
-    /// The address that peers are told to use [default: the host of --advertise]
+    /// The address that peers are told to use [default: the first advertised host]
     peer_advertise: String = "STONELOGD_PEER_ADVERTISE", "HOST:PORT";
     /// This node's certificate chain. It turns TLS on
     tls_cert: PathBuf = "STONELOGD_TLS_CERT", "FILE";
@@ -96,9 +107,7 @@ pub struct Settings {
     pub node: Config,
     pub data: PathBuf,
     pub id: u64,
-    pub listen: SocketAddr,
-    /// Its port is 0 if the system chooses the port.
-    pub advertise: (String, u16),
+    pub listeners: Listeners,
     pub tls: Option<Arc<Certificates>>,
     pub users: Option<Arc<UsersFile>>,
     pub auto_create: bool,
@@ -118,38 +127,6 @@ pub fn in_flags(message: &str) -> String {
         ("Config::insecure", "--insecure"),
     ];
     names.iter().fold(message.to_string(), |message, (old, new)| message.replace(old, new))
-}
-
-fn split(flag: &str, address: &str) -> Result<(String, u16), String> {
-    let parts = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains(['/', ' ']));
-    let parts = parts.and_then(|(host, port)| Some((host.to_string(), port.parse().ok()?)));
-    parts.ok_or(format!("--{flag} {address:?}: write HOST:PORT, for example 127.0.0.1:9092"))
-}
-
-/// Splits an address that others are told to connect to.
-fn advertised(flag: &str, address: &str) -> Result<(String, u16), String> {
-    let (host, port) = split(flag, address)?;
-    let name = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(&host);
-    // An IPv6 address may have a zone.
-    let is_ip = name.split('%').next().is_some_and(|ip| ip.parse::<IpAddr>().is_ok());
-    match is_ip || name.chars().all(|it| it.is_alphanumeric() || ".-_".contains(it)) {
-        true => Ok((host, port)),
-        false => Err(format!("--{flag} {address:?}: write one HOST:PORT, for example one.example:9092")),
-    }
-}
-
-/// Whether the host stands for many machines, or for none.
-fn is_no_machine(host: &str) -> bool {
-    match host.trim_matches(['[', ']']).parse::<IpAddr>().map(|ip| ip.to_canonical()) {
-        Ok(ip) => ip.is_unspecified() || ip.is_multicast() || ip == std::net::Ipv4Addr::BROADCAST,
-        Err(_) => host.chars().all(|it| "0.[]".contains(it)),
-    }
-}
-
-fn resolve(flag: &str, address: &str) -> Result<SocketAddr, String> {
-    split(flag, address)?;
-    let all = address.to_socket_addrs().map_err(|error| format!("--{flag} {address:?}: {error}"))?;
-    all.min_by_key(SocketAddr::is_ipv6).ok_or(format!("--{flag} {address:?}: the host has no address"))
 }
 
 fn within<T: PartialOrd + std::fmt::Display>(flag: &str, value: T, low: T, high: T) -> Result<T, String> {
@@ -202,30 +179,24 @@ impl Flags {
 
     pub fn check(self) -> Result<Settings, String> {
         let flags = self.with_file()?;
-        let listen_text = flags.listen.as_deref().unwrap_or("127.0.0.1:9092");
-        let listen = resolve("listen", listen_text)?;
-        let advertise = advertised("advertise", flags.advertise.as_deref().unwrap_or(listen_text))?;
-        let tls = flags.tls(&advertise.0)?;
+        let listeners = flags.listeners()?;
+        let tls = flags.tls(&listeners)?;
         let is_guarded = tls.is_some() && (flags.users.is_some() || flags.client_ca.is_some());
-        if !listen.ip().is_loopback() && !is_guarded && flags.insecure != Some(true) {
+        let open = listeners.iter().map(|it| it.bound).find(|it| !it.ip().is_loopback());
+        if let Some(open) = open.filter(|_| !is_guarded && flags.insecure != Some(true)) {
             return Err(format!(
-                "anybody who reaches {listen} could read and delete everything.\n\
+                "anybody who reaches {open} could read and delete everything.\n\
                  Set --tls-cert and --tls-key, and --users or --client-ca. Or accept the risk with --insecure"
             ));
         }
-        if is_no_machine(&advertise.0) || (listen.ip().is_unspecified() && flags.advertise.is_none()) {
-            return Err(format!(
-                "clients cannot connect to {}:{}. Set --advertise to this machine's name and port",
-                advertise.0, advertise.1
-            ));
-        }
+        listeners.check_advertised()?;
         let users = flags.users.as_deref().map(UsersFile::open).transpose()?.map(Arc::new);
         let limit = |flag, value: Option<i64>| within(flag, value.unwrap_or(-1), -1, i64::MAX);
         let id = within("id", flags.id.unwrap_or(1), 0, i32::MAX.cast_unsigned())?.into();
         let days =
             within("offsets-retention-days", flags.offsets_retention_days.unwrap_or(30), 1, 1_000_000)?;
         let level = flags.log_level.as_deref().unwrap_or("info");
-        let mut node = flags.node(listen, &advertise.0)?.id(id);
+        let mut node = flags.node(listeners.first.bound, &listeners.first.host)?.id(id);
         if let Some(users) = users.clone() {
             node = node.peer_secrets(move || users.current().secrets());
         }
@@ -233,8 +204,7 @@ impl Flags {
             node,
             data: flags.data().to_path_buf(),
             id,
-            listen,
-            advertise,
+            listeners,
             tls,
             auto_create: flags.auto_create.unwrap_or(true),
             partitions: within("partitions", flags.partitions.unwrap_or(1), 1, PARTITIONS)?.cast_signed(),
@@ -258,8 +228,20 @@ impl Flags {
         self.data.as_deref().unwrap_or(Path::new("data"))
     }
 
-    /// `host` is the name under which clients know this machine.
-    fn tls(&self, host: &str) -> Result<Option<Arc<Certificates>>, String> {
+    fn listeners(&self) -> Result<Listeners, String> {
+        let protocol = security_protocol(self.tls_cert.is_some(), self.users.is_some());
+        let (listen, advertise) = (self.listen.as_deref(), self.advertise.as_deref());
+        match (&self.listeners, self.advertised_listeners.as_deref()) {
+            (None, None) => Listeners::one(listen.unwrap_or("127.0.0.1:9092"), advertise, protocol),
+            (None, Some(_)) => Err("--advertised-listeners needs --listeners".to_string()),
+            (Some(_), _) if listen.or(advertise).is_some() => {
+                Err("--listeners takes the place of --listen and --advertise. Remove those two".to_string())
+            }
+            (Some(all), advertised) => Listeners::named(all, advertised.unwrap_or_default(), protocol),
+        }
+    }
+
+    fn tls(&self, listeners: &Listeners) -> Result<Option<Arc<Certificates>>, String> {
         tls::check_authorities(self.client_ca.as_deref(), self.peer_ca.as_deref())?;
         let (chain, key) = match (self.tls_cert.clone(), self.tls_key.clone()) {
             (Some(chain), Some(key)) => (chain, key),
@@ -272,8 +254,8 @@ impl Flags {
             key,
             client_ca: self.client_ca.clone(),
             peer_ca: self.peer_ca.clone(),
-            client_host: host.to_string(),
-            peer_host: for_peers.map_or(host, |(host, _)| host).to_string(),
+            client_hosts: listeners.iter().map(|it| it.host.clone()).collect(),
+            peer_host: for_peers.map_or(&*listeners.first.host, |(host, _)| host).to_string(),
         };
         Ok(Some(Arc::new(Certificates::load(files)?)))
     }
@@ -291,7 +273,7 @@ impl Flags {
                 let port = listen.port().checked_add(if listen.port() == 0 { 0 } else { PEER_PORT_ABOVE });
                 let is_public = listen.ip().is_loopback() || may_be_open || !peers.is_empty();
                 let ip = if is_public { listen.ip() } else { [127, 0, 0, 1].into() };
-                SocketAddr::new(ip, port.ok_or("the port of --listen is too high. Set --peer-listen")?)
+                SocketAddr::new(ip, port.ok_or("the port for clients is too high. Set --peer-listen")?)
             }
         };
         if !own.ip().is_loopback() && !may_be_open {

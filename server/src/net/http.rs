@@ -17,6 +17,7 @@ use super::shared::{Port, Stage};
 use crate::api::Hangup;
 use crate::broker::Broker;
 use crate::limits::{STRANGER_BYTES, STRANGER_TIME};
+use crate::registry::Address;
 use crate::security::users::Users;
 use crate::status;
 
@@ -115,7 +116,7 @@ async fn answer(port: &Port, asked: Asked) -> (&'static str, String) {
             return ("401 Unauthorized", "wrong user or password\n".into());
         }
         ("GET" | "HEAD", "/metrics") => Ok(metrics(port)),
-        ("GET" | "HEAD", "/members") => ready(port).await.and_then(|broker| status::members(&broker)),
+        ("GET" | "HEAD", "/members") => ready(port).await.and_then(|broker| members(&broker, &port.listener)),
         ("GET" | "HEAD", "/status") => describe(port).await,
         (method, path) => match path.strip_prefix("/members/").map(str::parse).filter(|_| method == "DELETE")
         {
@@ -178,6 +179,22 @@ async fn describe(port: &Port) -> Result<String, String> {
         Err(_) => "  is not ready for clients\n".to_string(),
     };
     Ok(status::of_node(&status, &port.data) + &groups)
+}
+
+/// One line for each member: its id, its address for clients or `-`, and its address for peers. A
+/// member that lacks the `listener` has its first address here, because it is no less a member.
+fn members(broker: &Broker, listener: &str) -> Result<String, String> {
+    let (registry, members) = (&broker.registry, broker.node.status().members);
+    let brokers = [registry.brokers_on(listener), registry.brokers()].map(Result::unwrap_or_default).concat();
+    let line = |(id, peer): &(u64, String)| {
+        let own = (*id == registry.own).then(|| registry.listeners.get(listener).address());
+        let listed = brokers.iter().find(|it| u64::try_from(it.id) == Ok(*id)).map(Address::to_string);
+        format!("{id} {} {peer}\n", own.or(listed).as_deref().unwrap_or("-"))
+    };
+    match members.is_empty() {
+        true => Err("this node does not know the members at the moment. Ask another node".to_string()),
+        false => Ok(members.iter().map(line).collect()),
+    }
 }
 
 /// A node that is leaving counts too, so that a removal can be repeated.

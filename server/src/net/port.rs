@@ -1,12 +1,14 @@
-//! Accepts connections on the port for clients, from the start of the process to its end.
+//! Accepts connections on all listeners, from the start of the process to its end.
 //!
 //! Invariant: `/health` gets an answer in every stage, and also when all connections are taken.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusHandle;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -14,14 +16,46 @@ use tokio::time::{sleep, timeout};
 use super::door;
 use super::shared::{Port, Stage};
 use crate::limits::SPARE_CONNECTIONS;
+use crate::listeners::Listeners;
 use crate::settings::Settings;
 
 /// How long a stopping node waits for its connections.
 const DRAIN: Duration = Duration::from_secs(1);
 
-pub struct Listener {
+/// Opens all listeners, and fills in the ports that the system has chosen.
+pub async fn bind(listeners: &mut Listeners) -> Result<Vec<TcpListener>, String> {
+    let (mut sockets, are_named) = (Vec::new(), listeners.are_named);
+    for listener in listeners.iter_mut() {
+        let setting = if are_named { format!("{} in --listeners", listener.name) } else { "--listen".into() };
+        let failed = |error| format!("cannot listen on {}: {error}. Change {setting}", listener.bound);
+        let socket = TcpListener::bind(listener.bound).await.map_err(failed)?;
+        listener.bound = socket.local_addr().map_err(failed)?;
+        if listener.port == 0 {
+            listener.port = listener.bound.port();
+        }
+        sockets.push(socket);
+    }
+    Ok(sockets)
+}
+
+/// Waits for a connection on any listener. They take turns, so a busy one does not starve the others.
+async fn next(
+    sockets: &mut [(TcpListener, Arc<Port>)],
+) -> std::io::Result<(Arc<Port>, TcpStream, SocketAddr)> {
+    sockets.rotate_left(1);
+    std::future::poll_fn(|context| {
+        let mut polled = sockets.iter().map(|(socket, port)| {
+            socket.poll_accept(context).map_ok(|(stream, from)| (port.clone(), stream, from))
+        });
+        polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    })
+    .await
+}
+
+pub struct Acceptor {
+    /// That of the first listener.
     pub port: Arc<Port>,
-    socket: TcpListener,
+    sockets: Vec<(TcpListener, Arc<Port>)>,
     most: usize,
     connections: JoinSet<()>,
     /// The connections above the limit. They may only ask for `/health`.
@@ -30,17 +64,26 @@ pub struct Listener {
     stopping: watch::Sender<()>,
 }
 
-impl Listener {
-    pub fn new(socket: TcpListener, most: usize, settings: &Settings, metrics: PrometheusHandle) -> Listener {
+impl Acceptor {
+    /// `sockets` come from [`bind`].
+    pub fn new(
+        sockets: Vec<TcpListener>,
+        most: usize,
+        settings: &Settings,
+        metrics: PrometheusHandle,
+    ) -> Acceptor {
         let port = Port {
+            listener: settings.listeners.first.name.clone(),
             tls: settings.tls.clone(),
             users: settings.users.clone(),
             data: std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone()),
             metrics,
             stage: watch::Sender::default(),
         };
+        let ports = settings.listeners.iter().map(|it| Port { listener: it.name.clone(), ..port.clone() });
+        let sockets = sockets.into_iter().zip(ports.map(Arc::new)).collect();
         let (connections, spare, stopping) = Default::default();
-        Listener { port: Arc::new(port), socket, most, connections, spare, is_full: false, stopping }
+        Acceptor { port: Arc::new(port), sockets, most, connections, spare, is_full: false, stopping }
     }
 
     /// Accepts connections until `work` is done.
@@ -61,27 +104,22 @@ impl Listener {
             biased;
             Some(_) = self.connections.join_next() => return,
             Some(_) = self.spare.join_next() => return,
-            accepted = self.socket.accept() => accepted,
+            accepted = next(&mut self.sockets) => accepted,
         };
         let was_full = std::mem::replace(&mut self.is_full, self.connections.len() >= self.most);
         match accepted {
-            Ok((stream, _)) if self.is_full => {
+            Ok((port, stream, _)) if self.is_full => {
                 metrics::counter!("stonelogd_refused_connections_total").increment(1);
                 if !was_full {
                     let most = self.most;
                     tracing::warn!(most, "connections are refused. Raise --max-connections and `ulimit -n`");
                 }
                 if self.spare.len() < SPARE_CONNECTIONS {
-                    self.spare.spawn(door::serve_health(self.port.clone(), stream));
+                    self.spare.spawn(door::serve_health(port, stream));
                 }
             }
-            Ok((stream, from)) => {
-                self.connections.spawn(door::serve(
-                    self.port.clone(),
-                    stream,
-                    from,
-                    self.stopping.subscribe(),
-                ));
+            Ok((port, stream, from)) => {
+                self.connections.spawn(door::serve(port, stream, from, self.stopping.subscribe()));
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection was not accepted");

@@ -1,4 +1,4 @@
-//! What all connections of the port for clients share.
+//! What all connections of a listener share.
 //!
 //! Invariant: it exists before the node does, and after the node has stopped.
 
@@ -22,8 +22,11 @@ pub struct Stage {
     pub is_stopping: bool,
 }
 
-/// What all connections share, also before the node is ready.
+/// What the connections of one listener share, also before the node is ready.
+#[derive(Clone)]
 pub struct Port {
+    /// The name of the listener. All other fields are the same for all listeners.
+    pub listener: String,
     pub tls: Option<Arc<Certificates>>,
     pub users: Option<Arc<UsersFile>>,
     pub data: PathBuf,

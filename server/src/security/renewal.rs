@@ -20,7 +20,7 @@ pub struct Files {
     pub client_ca: Option<PathBuf>,
     pub peer_ca: Option<PathBuf>,
     /// The hosts that clients and peers are told to use.
-    pub client_host: String,
+    pub client_hosts: Vec<String>,
     pub peer_host: String,
 }
 
@@ -41,7 +41,7 @@ impl Files {
     /// Why clients or peers will refuse the certificate.
     fn fault(&self) -> Option<String> {
         let for_peers = |authority| tls::check_for_peers(&self.chain, authority, &self.peer_host).err();
-        let fault = tls::check_for_clients(&self.chain, &self.client_host).err();
+        let fault = self.client_hosts.iter().find_map(|host| tls::check_for_clients(&self.chain, host).err());
         fault.or_else(|| self.peer_ca.as_deref().and_then(for_peers))
     }
 }

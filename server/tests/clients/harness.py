@@ -60,10 +60,12 @@ class Node:
     def __init__(self, home, number, flags):
         self.id, self.address, self.peer, self.flags = number, address(), address(), list(flags)
         self.data, self.output, self.process = f"{home}/n{number}", f"{home}/n{number}.log", None
+        # If a test sets this list of flags, it takes the place of --listen.
+        self.listeners = None
 
     def start(self, *command):
         own = ["--id", str(self.id), "--data", self.data]
-        own += ["--listen", self.address, "--peer-listen", self.peer]
+        own += [*(self.listeners or ["--listen", self.address]), "--peer-listen", self.peer]
         with open(self.output, "a") as output:
             self.process = subprocess.Popen(
                 [STONELOGD, *command, *own, *self.flags], stdout=output, stderr=output
