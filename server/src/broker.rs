@@ -17,6 +17,15 @@ use crate::registry::Registry;
 use crate::settings::Settings;
 use crate::topics::Topics;
 
+pub const NO_EPOCH: i32 = -1;
+/// The cluster's level from which all members know leader epochs.
+const EPOCHS_LEVEL: u32 = 5;
+
+/// Like [`Broker::epoch`], for a client that has named an epoch.
+pub fn epoch_of(term: u64) -> i32 {
+    term.saturating_sub(1).try_into().unwrap_or(i32::MAX)
+}
+
 /// Memory that all connections share.
 pub struct Budget(Arc<Semaphore>);
 
@@ -81,6 +90,15 @@ impl Broker {
             requests,
             inflated,
             fetched,
+        }
+    }
+
+    /// The leader epoch that clients see for a term. A new topic begins with 0, as in Kafka. While a
+    /// member is too old to answer questions about epochs, clients see none.
+    pub fn epoch(&self, term: u64) -> i32 {
+        match self.node.level() {
+            ..EPOCHS_LEVEL => NO_EPOCH,
+            _ => epoch_of(term),
         }
     }
 
