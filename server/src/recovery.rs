@@ -92,7 +92,8 @@ async fn reconcile(broker: &Broker, doubtful: &Doubtful) -> Answer<()> {
 }
 
 /// Moves an offset that its partition lacks to the nearest one. With an offset beyond the end, the
-/// group would skip the next records. With one before the start, it may skip all.
+/// group would skip the next records. With one before the start, it may skip all. The leader epoch goes,
+/// because the recovered log may never reach it, and clients would ignore its leader.
 async fn move_into_partition(broker: &Broker, key: &str, committed: &Committed) -> Answer<()> {
     let Some((group, name, partition)) = parse_offset_key(key) else { return Ok(()) };
     let is_current =
@@ -101,10 +102,12 @@ async fn move_into_partition(broker: &Broker, key: &str, committed: &Committed) 
     let open = async { broker.node.log(&format!("{}{partition}", log_prefix(name))).await?.latest().await };
     let offsets = registry::soon(open).await?;
     let new = old.clamp(offsets.start, offsets.end);
-    if new != old {
-        let moved = Committed { offset: new.cast_signed(), ..committed.clone() };
+    let moved = Committed { offset: new.cast_signed(), epoch: -1, ..committed.clone() };
+    if moved != *committed {
         let change = Change::default().only_if(key, Some(committed.encode())).set(key, Some(moved.encode()));
         broker.registry.log.change(change).await?;
+    }
+    if new != old {
         tracing::warn!(
             group,
             topic = name,

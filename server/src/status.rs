@@ -180,9 +180,9 @@ pub fn of_node(status: &Status, data: &Path) -> String {
 /// The lag of each group, if this node is the coordinator.
 pub async fn of_groups(broker: &Broker, status: &Status) -> String {
     let mut text = String::new();
-    for (group, _) in broker.groups.list().await.unwrap_or_default() {
+    for group in broker.groups.each(|name, _| name.to_string()).await.unwrap_or_default() {
         let members = broker.groups.with(&group, |group, _| group.members.len()).await.unwrap_or(0);
-        let lag = |(topic, partition, committed): (String, i32, crate::groups::Committed)| {
+        let lag = |crate::groups::Offset { topic, partition, committed }| {
             let name = format!("{}{partition}", crate::topics::topic::log_prefix(&topic));
             let end = status.logs.iter().find(|log| log.name == name).map_or(0, |log| log.next_offset);
             end.saturating_sub(committed.offset.max(0).cast_unsigned())

@@ -12,16 +12,16 @@ use futures_util::future::select_all;
 use stonelog_cluster::{Error, Health, Record, ReplicatedLog};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::Caller;
 use crate::broker::{Broker, Share};
 use crate::limits::{FETCH_BYTES, SLOW_CLIENT};
 use crate::protocol::batches;
-use crate::protocol::codec::{Writer, size};
+use crate::protocol::codec::Writer;
 use crate::protocol::codes::{self, Answer, Code, Refusal, code_of};
-use crate::protocol::requests::{Fetch, Topics, Wanted};
+use crate::protocol::messages::*;
+use crate::protocol::wire::Records;
 use crate::registry::soon;
 
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
 /// While a fetch has fewer than `min_bytes`, it reads at most this often.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -32,21 +32,28 @@ fn bytes(limit: i32) -> usize {
     usize::try_from(limit).unwrap_or(0).min(FETCH_BYTES)
 }
 
-pub async fn fetch(broker: &Broker, out: &mut Writer, version: i16, request: Fetch) -> Share {
-    // The session id 0 in the answer tells the client that there are no sessions.
-    let code = if request.session == 0 { codes::NONE } else { codes::FETCH_SESSION_ID_NOT_FOUND };
-    out.throttle(true).when(version >= 7, |out| out.i16(code).i32(0));
-    if code != codes::NONE {
-        out.i32(0);
-        return Share::default();
+/// Keeps the share until the records are sent.
+struct Held(bytes::Bytes, #[allow(dead_code)] Arc<Share>);
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
     }
-    let wait = Duration::from_millis(request.wait_millis.try_into().unwrap_or(0)).min(SLOW_CLIENT);
-    let (start, deadline) = (out.0.len(), Instant::now() + wait);
+}
+
+pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse {
+    // The session id 0 in the answer tells the client that there are no sessions.
+    if request.session_id != 0 {
+        return FetchResponse { error_code: codes::FETCH_SESSION_ID_NOT_FOUND, ..Default::default() };
+    }
+    let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0)).min(SLOW_CLIENT);
+    let (broker, deadline) = (caller.broker, Instant::now() + wait);
     loop {
         let mut sources = Vec::new();
-        for (name, partitions) in &request.topics {
-            for wanted in partitions {
-                sources.push(source(broker, name, *wanted).await);
+        for topic in &request.topics {
+            let name = broker.topics.name_of(&topic.topic, topic.topic_id).await;
+            for wanted in &topic.partitions {
+                sources.push(async { source(broker, &name.clone()?, wanted).await }.await);
             }
         }
         let has_records = sources.iter().flatten().any(|(_, offset, offsets)| *offset < offsets.end);
@@ -54,16 +61,20 @@ pub async fn fetch(broker: &Broker, out: &mut Writer, version: i16, request: Fet
             true => broker.fetched.take(FETCH_BYTES).await,
             false => Share::default(),
         });
-        let (taken, is_final) = write_topics(broker, out, version, &request, &sources, &share).await;
+        let (mut responses, taken, is_final) = read_topics(broker, &request, &sources, &share).await;
         let mut share = Arc::into_inner(share).unwrap_or_default();
         if is_final || sources.is_empty() || taken >= bytes(request.min_bytes) || Instant::now() >= deadline {
             metrics::counter!("stonelogd_fetched_bytes_total").increment(taken as u64);
             share.shrink_to(taken);
-            return share;
+            let share = Arc::new(share);
+            for chunk in
+                responses.iter_mut().flat_map(|it| &mut it.partitions).flat_map(|it| &mut it.records.0)
+            {
+                *chunk = bytes::Bytes::from_owner(Held(chunk.clone(), share.clone()));
+            }
+            return FetchResponse { responses, ..Default::default() };
         }
-        out.0.truncate(start);
-        out.0.shrink_to_fit();
-        drop(share);
+        drop((responses, share));
         if has_records {
             sleep_until(deadline.min(Instant::now() + PAUSE)).await;
         }
@@ -72,9 +83,9 @@ pub async fn fetch(broker: &Broker, out: &mut Writer, version: i16, request: Fet
     }
 }
 
-async fn source(broker: &Broker, name: &str, wanted: Wanted) -> Source {
+async fn source(broker: &Broker, name: &str, wanted: &FetchPartition) -> Source {
     let log = broker.topics.led(name, wanted.partition).await?;
-    let (mut offsets, offset) = (soon(log.offsets()).await?, wanted.offset.cast_unsigned());
+    let (mut offsets, offset) = (soon(log.offsets()).await?, wanted.fetch_offset.cast_unsigned());
     if offset > offsets.end {
         offsets = soon(log.latest()).await?;
     }
@@ -85,42 +96,47 @@ async fn source(broker: &Broker, name: &str, wanted: Wanted) -> Source {
 }
 
 /// Returns the bytes of the records, and whether waiting for more would be useless.
-async fn write_topics(
+async fn read_topics(
     broker: &Broker,
-    out: &mut Writer,
-    version: i16,
-    request: &Fetch,
+    request: &FetchRequest,
     sources: &[Source],
     share: &Arc<Share>,
-) -> (usize, bool) {
-    let (mut sources, mut taken, mut is_final) = (sources.iter(), 0, false);
-    out.i32(size(request.topics.len()));
-    for (name, partitions) in &request.topics {
-        out.string(name).i32(size(partitions.len()));
-        for (wanted, source) in partitions.iter().zip(&mut sources) {
-            let room = bytes(wanted.max_bytes).min(bytes(request.max_bytes).saturating_sub(taken));
+) -> (Vec<FetchableTopicResponse>, usize, bool) {
+    let (mut sources, mut taken, mut is_final, mut topics) = (sources.iter(), 0, false, Vec::new());
+    for topic in &request.topics {
+        let mut partitions = Vec::new();
+        for (wanted, source) in topic.partitions.iter().zip(&mut sources) {
+            let room = bytes(wanted.partition_max_bytes).min(bytes(request.max_bytes).saturating_sub(taken));
             let read = read(broker, source, room, taken == 0, share.clone()).await;
             let failed = Read { offsets: u64::MAX..u64::MAX, ..Read::default() };
             let Read { lost, records, offsets } = read.as_ref().unwrap_or(&failed);
             let after = records.last().map(|last| last.offset + 1);
-            let end = after.unwrap_or(lost.end).max(offsets.end).cast_signed();
-            out.i32(wanted.partition).i16(read_code(&read)).i64(end).i64(end);
-            out.when(version >= 5, |out| out.i64(offsets.start.cast_signed()))
-                .i32(0)
-                .when(version >= 11, |out| out.i32(-1));
-            let start = out.i32(0).0.len();
-            out.0.reserve(records.iter().map(|record| record.bytes.len() + 16).sum());
+            let (end, mut out) =
+                (after.unwrap_or(lost.end).max(offsets.end).cast_signed(), Writer::default());
             match records.is_empty() {
-                true => batches::encode_gap(out, lost.clone()),
-                false => batches::encode(out, records),
+                true => batches::encode_gap(&mut out, lost.clone()),
+                false => batches::encode(&mut out, records),
             }
-            let length = out.0.len() - start;
-            out.patch(start - 4, size(length));
-            taken += length;
+            taken += out.0.len();
             is_final |= read.is_err() || after.is_some_and(|after| after < offsets.end);
+            partitions.push(FetchablePartitionResponse {
+                partition_index: wanted.partition,
+                error_code: read_code(&read),
+                high_watermark: end,
+                last_stable_offset: end,
+                log_start_offset: offsets.start.cast_signed(),
+                aborted_transactions: Some(Vec::new()),
+                records: Records(vec![out.0.into()]),
+                ..Default::default()
+            });
         }
+        topics.push(FetchableTopicResponse {
+            topic: topic.topic.clone(),
+            topic_id: topic.topic_id,
+            partitions,
+        });
     }
-    (taken, is_final)
+    (topics, taken, is_final)
 }
 
 #[derive(Default)]
@@ -185,38 +201,8 @@ async fn read(
     Ok(Read { lost: offset..next, records, offsets })
 }
 
-pub async fn list_offsets(broker: &Broker, out: &mut Writer, version: i16, topics: Topics<(i32, i64)>) {
-    out.throttle(version >= 2).i32(size(topics.len()));
-    for (name, partitions) in topics {
-        out.string(&name).i32(size(partitions.len()));
-        for (partition, time) in partitions {
-            let found = offset_at(broker, &name, partition, time).await;
-            let (time, offset) = found.as_ref().ok().copied().flatten().unwrap_or((-1, u64::MAX));
-            out.i32(partition)
-                .i16(read_code(&found))
-                .i64(time)
-                .i64(offset.cast_signed())
-                .when(version >= 4, |out| out.i32(-1));
-        }
-    }
-}
-
-/// Returns a timestamp and an offset.
-async fn offset_at(broker: &Broker, name: &str, partition: i32, time: i64) -> Answer<Option<(i64, u64)>> {
-    let log = broker.topics.led(name, partition).await?;
-    match time {
-        EARLIEST => soon(log.latest()).await.map(|offsets| Some((-1, offsets.start))),
-        LATEST => soon(log.latest()).await.map(|offsets| Some((-1, offsets.end))),
-        ..0 => Err(Refusal::new(codes::UNSUPPORTED_VERSION, "")),
-        _ => match log.find_by_time(time).await {
-            Ok(record) => Ok(record.map(|record| (record.timestamp().unwrap_or(-1), record.offset))),
-            Err(error) => Err(error.into()),
-        },
-    }
-}
-
 /// The code for a read. Consumers expect no timeout there, but they all look for another leader.
-fn read_code<T>(answer: &Answer<T>) -> Code {
+pub fn read_code<T>(answer: &Answer<T>) -> Code {
     match code_of(answer) {
         codes::REQUEST_TIMED_OUT => codes::NOT_LEADER_OR_FOLLOWER,
         code => code,

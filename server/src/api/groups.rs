@@ -1,132 +1,252 @@
-//! Writes the answers of the coordinator. The module `groups` makes the decisions.
+//! Answers the requests about consumer groups. The module `groups` makes the decisions.
 
-use std::collections::BTreeMap;
+use super::{Caller, distinct};
+use crate::groups::group::{Claim, Group, Join, Phase, Profile};
+use crate::protocol::codes::{self, Answer, Code, Refusal, code_of, message_of};
+use crate::protocol::messages::*;
+use crate::registry::Address;
 
-use crate::broker::Broker;
-use crate::groups::group::{Group, Joined, Phase, Synced};
-use crate::protocol::codec::{Writer, size};
-use crate::protocol::codes::{self, Code};
-use crate::protocol::requests::{Claim, Topics};
+/// The types of keys that have a coordinator.
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+/// Groups of the protocol of KIP-848 would have the type `consumer`.
+const CLASSIC: &str = "classic";
+/// Read, delete, describe, describe configs and alter configs.
+const ALL_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
-fn code<T>(outcome: &Result<T, Code>) -> Code {
+pub(super) fn code<T>(outcome: &Result<T, Code>) -> Code {
     outcome.as_ref().err().copied().unwrap_or(codes::NONE)
 }
 
-pub fn joined(out: &mut Writer, version: i16, joined: Joined) {
-    out.throttle(version >= 2).i16(joined.code).i32(joined.generation);
-    out.string(&joined.protocol).string(&joined.leader).string(&joined.member);
-    out.array(joined.members, |out, (id, instance, metadata)| {
-        out.string(&id).when(version >= 5, |out| out.nullable_string(instance.as_deref())).bytes(&metadata)
-    });
+/// Only commits may use a group without a name.
+pub(super) fn named(group: &str) -> Result<(), Code> {
+    if group.is_empty() { Err(codes::INVALID_GROUP_ID) } else { Ok(()) }
 }
 
-pub fn synced(out: &mut Writer, version: i16, synced: Synced) {
-    out.throttle(version >= 1).i16(code(&synced)).bytes(&synced.unwrap_or_default());
+fn coordinator(caller: &Caller<'_>, key_type: i8) -> Answer<Address> {
+    let leader = caller.broker.registry.log.leader().and_then(|(id, _)| i32::try_from(id).ok());
+    let found = caller.brokers().unwrap_or_default().into_iter().find(|it| Some(it.id) == leader);
+    match key_type {
+        GROUP => found
+            .ok_or(Refusal::new(codes::COORDINATOR_NOT_AVAILABLE, "the nodes are electing a coordinator")),
+        TRANSACTION => Err(Refusal::no_transactions()),
+        _ => Err(Refusal::new(codes::INVALID_REQUEST, "only consumer groups have a coordinator")),
+    }
 }
 
-pub async fn heartbeat(broker: &Broker, out: &mut Writer, version: i16, claim: &Claim) {
-    let heard = broker.groups.with(&claim.group, |group, now| group.heartbeat(claim, now)).await;
-    out.throttle(version >= 1).i16(code(&heard.and_then(|heard| heard)));
+pub async fn find_coordinator(
+    caller: &Caller<'_>,
+    request: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let found = coordinator(caller, request.key_type);
+    let (error_code, error_message) = (code_of(&found), message_of(&found));
+    let (node_id, host, port) = found.map_or((-1, String::new(), -1), |it| (it.id, it.host, it.port.into()));
+    let for_key = |key| FoundCoordinator {
+        key,
+        node_id,
+        host: host.clone(),
+        port,
+        error_code,
+        error_message: error_message.clone(),
+    };
+    let coordinators = request.coordinator_keys.into_iter().map(for_key).collect();
+    FindCoordinatorResponse {
+        error_code,
+        error_message,
+        node_id,
+        host,
+        port,
+        coordinators,
+        ..Default::default()
+    }
 }
 
-pub async fn leave(
-    broker: &Broker,
-    out: &mut Writer,
-    version: i16,
-    group: &str,
-    members: Vec<(String, Option<String>)>,
-) {
+pub async fn join(caller: &Caller<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
+    let version = caller.header.version;
+    let profile = Profile {
+        instance: request.group_instance_id,
+        client: caller.header.client.clone(),
+        host: caller.host.to_string(),
+        session_millis: request.session_timeout_ms,
+        rebalance_millis: if version >= 1 {
+            request.rebalance_timeout_ms
+        } else {
+            request.session_timeout_ms
+        },
+        protocols: request.protocols.into_iter().map(|it| (it.name, it.metadata)).collect(),
+    };
+    let join = Join {
+        group: request.group_id,
+        member: request.member_id,
+        kind: request.protocol_type,
+        takes_id_first: version >= 4,
+        can_skip_assignment: version >= 9,
+    };
+    let joined = caller.broker.groups.join(&join, profile).await;
+    let is_in = joined.code == codes::NONE;
+    let member = |(member_id, group_instance_id, metadata)| JoinGroupResponseMember {
+        member_id,
+        group_instance_id,
+        metadata,
+    };
+    JoinGroupResponse {
+        error_code: joined.code,
+        generation_id: joined.generation,
+        protocol_type: is_in.then_some(join.kind),
+        protocol_name: (is_in || version < 7).then_some(joined.protocol),
+        leader: joined.leader,
+        skip_assignment: joined.skips_assignment,
+        member_id: joined.member,
+        members: joined.members.into_iter().map(member).collect(),
+        ..Default::default()
+    }
+}
+
+pub async fn sync(caller: &Caller<'_>, request: SyncGroupRequest) -> SyncGroupResponse {
+    let SyncGroupRequest { protocol_type, protocol_name, .. } = request;
+    let claim = Claim {
+        group: request.group_id,
+        generation: request.generation_id,
+        member: request.member_id,
+        instance: request.group_instance_id,
+        protocol: protocol_type.clone().zip(protocol_name.clone()),
+    };
+    let synced = async {
+        if caller.header.version >= 5 && claim.protocol.is_none() {
+            return Err(codes::INCONSISTENT_GROUP_PROTOCOL);
+        }
+        named(&claim.group)?;
+        let assignments = request.assignments.into_iter().map(|it| (it.member_id, it.assignment));
+        caller.broker.groups.sync(&claim, assignments.collect()).await
+    };
+    match synced.await {
+        Ok(assignment) => {
+            SyncGroupResponse { protocol_type, protocol_name, assignment, ..Default::default() }
+        }
+        Err(error_code) => SyncGroupResponse { error_code, ..Default::default() },
+    }
+}
+
+pub async fn heartbeat(caller: &Caller<'_>, request: HeartbeatRequest) -> HeartbeatResponse {
+    let claim = Claim {
+        group: request.group_id,
+        generation: request.generation_id,
+        member: request.member_id,
+        instance: request.group_instance_id,
+        protocol: None,
+    };
+    let heard = async {
+        named(&claim.group)?;
+        caller.broker.groups.with(&claim.group, |group, now| group.heartbeat(&claim, now)).await?
+    };
+    HeartbeatResponse { error_code: code(&heard.await), ..Default::default() }
+}
+
+pub async fn leave(caller: &Caller<'_>, request: LeaveGroupRequest) -> LeaveGroupResponse {
+    let is_alone = caller.header.version < 3;
+    let leaving = match is_alone {
+        true => vec![MemberIdentity { member_id: request.member_id, ..Default::default() }],
+        false => request.members,
+    };
     let leave = |group: &mut Group, now| {
-        members
-            .iter()
-            .map(|(id, instance)| code(&group.leave(id, instance.as_deref(), now)))
-            .collect::<Vec<_>>()
+        let each = leaving.iter().map(|it| group.leave(&it.member_id, it.group_instance_id.as_deref(), now));
+        each.map(|left| code(&left)).collect()
     };
-    let left = broker.groups.with(group, leave).await;
+    let left = async {
+        named(&request.group_id)?;
+        match caller.broker.groups.with(&request.group_id, leave).await {
+            Err(codes::UNKNOWN_MEMBER_ID) => Ok(vec![codes::UNKNOWN_MEMBER_ID; leaving.len()]),
+            left => left,
+        }
+    };
+    let left = left.await;
     let (overall, each) = (code(&left), left.unwrap_or_default());
-    out.throttle(version >= 1);
-    match version {
-        3.. => out.i16(overall).array(members.iter().zip(each), |out, ((id, instance), code)| {
-            out.string(id).nullable_string(instance.as_deref()).i16(code)
-        }),
-        _ => out.i16(each.first().copied().unwrap_or(overall)),
+    let error_code = each.first().copied().filter(|_| is_alone).unwrap_or(overall);
+    let member = |(it, error_code): (MemberIdentity, Code)| MemberResponse {
+        member_id: it.member_id,
+        group_instance_id: it.group_instance_id,
+        error_code,
     };
+    let members = leaving.into_iter().zip(each).map(member).collect();
+    LeaveGroupResponse { error_code, members, ..Default::default() }
 }
 
-pub async fn offsets(
-    broker: &Broker,
-    out: &mut Writer,
-    version: i16,
-    group: &str,
-    wanted: Option<Topics<i32>>,
-) {
-    let offsets = broker.groups.offsets(group).await;
-    let (code, mut all) = (code(&offsets), BTreeMap::<_, BTreeMap<_, _>>::new());
-    for (name, partition, committed) in offsets.unwrap_or_default() {
-        all.entry(name).or_default().insert(partition, committed);
-    }
-    let everything = || all.iter().map(|(name, all)| (name.clone(), all.keys().copied().collect())).collect();
-    out.throttle(version >= 3).array(wanted.unwrap_or_else(everything), |out, (name, partitions)| {
-        out.string(&name).array(partitions, |out, partition| {
-            let committed = all.get(&name).and_then(|all| all.get(&partition));
-            out.i32(partition)
-                .i64(committed.map_or(-1, |it| it.offset))
-                .when(version >= 5, |out| out.i32(-1));
-            // Without the code here, a client could take -1 for "nothing is committed".
-            out.string(committed.map_or("", |it| &it.metadata)).i16(code)
-        })
-    });
-    out.when(version >= 2, |out| out.i16(code));
-}
-
-pub async fn describe(broker: &Broker, out: &mut Writer, version: i16, names: Vec<String>) {
-    out.throttle(version >= 1).i32(size(names.len()));
-    for name in names {
-        if let Err(code) =
-            broker.groups.with(&name, |group, _| describe_group(out, version, &name, group)).await
-        {
-            let (code, state) =
-                if code == codes::UNKNOWN_MEMBER_ID { (codes::NONE, "Dead") } else { (code, "") };
-            out.i16(code).string(&name).string(state).string("").string("").i32(0);
+pub async fn describe(caller: &Caller<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+    let mut groups = Vec::new();
+    for group_id in distinct(request.groups, String::clone) {
+        let dead = DescribedGroup { group_state: "Dead".to_string(), ..Default::default() };
+        let mut group = match caller.broker.groups.with(&group_id, |group, _| described(group)).await {
+            Ok(group) => group,
+            Err(codes::UNKNOWN_MEMBER_ID) if caller.header.version < 6 => dead,
+            Err(codes::UNKNOWN_MEMBER_ID) => DescribedGroup {
+                error_code: codes::GROUP_ID_NOT_FOUND,
+                error_message: Some(format!("Group {group_id} not found.")),
+                ..dead
+            },
+            Err(error_code) => DescribedGroup { error_code, ..Default::default() },
+        };
+        if request.include_authorized_operations && group.error_code == codes::NONE {
+            group.authorized_operations = ALL_OPERATIONS;
         }
-        out.when(version >= 3, |out| out.i32(i32::MIN));
+        groups.push(DescribedGroup { group_id, ..group });
+    }
+    DescribeGroupsResponse { groups, ..Default::default() }
+}
+
+/// During a rebalance, the protocol and the assignments are about to change, so they are left out.
+fn described(group: &Group) -> DescribedGroup {
+    let is_stable = group.phase == Phase::Stable;
+    let if_stable = |bytes: Option<&[u8]>| bytes.filter(|_| is_stable).unwrap_or_default().to_vec();
+    let members = group.members.iter().map(|(id, member)| DescribedGroupMember {
+        member_id: id.clone(),
+        group_instance_id: member.profile.instance.clone(),
+        client_id: member.profile.client.clone(),
+        client_host: format!("/{}", member.profile.host),
+        member_metadata: if_stable(member.profile.metadata(&group.protocol)),
+        member_assignment: if_stable(Some(&member.assignment)),
+    });
+    DescribedGroup {
+        group_state: group.phase.name().to_string(),
+        protocol_type: group.kind.clone(),
+        protocol_data: if is_stable { group.protocol.clone() } else { String::new() },
+        members: members.collect(),
+        ..Default::default()
     }
 }
 
-fn describe_group(out: &mut Writer, version: i16, name: &str, group: &Group) {
-    let state = match group.phase {
-        Phase::Empty => "Empty",
-        Phase::Preparing { .. } => "PreparingRebalance",
-        Phase::Completing { .. } => "CompletingRebalance",
-        Phase::Stable => "Stable",
-    };
-    out.i16(codes::NONE).string(name).string(state).string(&group.kind).string(&group.protocol);
-    out.array(&group.members, |out, (id, member)| {
-        let profile = &member.profile;
-        out.string(id).when(version >= 4, |out| out.nullable_string(profile.instance.as_deref()));
-        out.string(&profile.client)
-            .string(&profile.host)
-            .bytes(profile.metadata(&group.protocol).unwrap_or_default());
-        out.bytes(if group.phase == Phase::Stable { &member.assignment } else { &[] })
+pub async fn list(caller: &Caller<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
+    let registry = &caller.broker.registry;
+    let listed = caller.broker.groups.each(|name, group| ListedGroup {
+        group_id: name.to_string(),
+        protocol_type: group.kind.clone(),
+        group_state: group.phase.name().to_string(),
+        group_type: CLASSIC.to_string(),
     });
-}
-
-pub async fn list(broker: &Broker, out: &mut Writer, version: i16) {
-    // Clients ask every node, and join the lists.
-    let listed = match broker.groups.list().await {
-        Err(_) if broker.registry.log.leader().is_some_and(|(id, _)| id != broker.registry.own) => {
-            Ok(Vec::new())
-        }
+    let listed = match listed.await {
+        // Clients ask every node, and join the lists.
+        Err(_) if registry.log.leader().is_some_and(|(id, _)| id != registry.own) => Ok(Vec::new()),
         listed => listed.map_err(|_| codes::COORDINATOR_NOT_AVAILABLE),
     };
-    out.throttle(version >= 1).i16(code(&listed));
-    out.array(listed.unwrap_or_default(), |out, (name, kind)| out.string(&name).string(&kind));
+    let passes = |filter: &[String], name: &str| {
+        filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
+    };
+    let states = Phase::NAMES.into_iter().filter(|name| passes(&request.states_filter, name));
+    let states: Vec<_> = states.filter(|_| passes(&request.types_filter, CLASSIC)).collect();
+    let (error_code, mut groups) = (code(&listed), listed.unwrap_or_default());
+    groups.retain(|group| states.contains(&&group.group_state[..]));
+    ListGroupsResponse { error_code, groups, ..Default::default() }
 }
 
-pub async fn delete(broker: &Broker, out: &mut Writer, names: Vec<String>) {
-    out.throttle(true).i32(size(names.len()));
-    for name in names {
-        let deleted = broker.groups.delete(&name).await;
-        out.string(&name).i16(code(&deleted));
+pub async fn delete(caller: &Caller<'_>, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+    let names = distinct(request.groups_names, String::clone);
+    let deleted = caller.broker.groups.delete(&names).await;
+    let result = |(group_id, deleted)| DeletableGroupResult {
+        group_id,
+        error_code: code(&deleted),
+        error_message: None,
+    };
+    DeleteGroupsResponse {
+        results: names.into_iter().zip(deleted).map(result).collect(),
+        ..Default::default()
     }
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::{Caller, distinct};
 use crate::broker::Broker;
-use crate::protocol::codec::{Writer, size};
-use crate::protocol::codes::{self, Answer, Code, Refusal, code_of, message_of};
+use crate::protocol::codes::{self, Answer, Code, Refusal};
+use crate::protocol::messages::*;
 use crate::registry::Address;
 use crate::topics::topic::{Topic, check_name};
 
@@ -16,53 +17,61 @@ use crate::topics::topic::{Topic, check_name};
 const PATIENCE: Duration = Duration::from_secs(5);
 /// An election is usually over sooner than a client would ask again.
 const ELECTION: Duration = Duration::from_millis(500);
-/// Says that nobody has computed the authorized operations.
-const NO_OPERATIONS: i32 = i32::MIN;
 
-pub async fn metadata(
-    broker: &Broker,
-    out: &mut Writer,
-    version: i16,
-    names: Option<Vec<String>>,
-    may_create: bool,
-) -> Answer<()> {
+pub async fn metadata(caller: &Caller<'_>, request: MetadataRequest) -> Answer<MetadataResponse> {
+    let broker = caller.broker;
     broker.registry.catch_up().await?;
     broker.registry.announce(&broker.node, &broker.address).await.ok();
-    let (brokers, begun) = (broker.registry.brokers()?, Instant::now());
-    let names = match names {
-        Some(names) => names,
+    let (brokers, begun) = (caller.brokers()?, Instant::now());
+    let names = match request.topics.filter(|topics| caller.header.version > 0 || !topics.is_empty()) {
+        Some(topics) => {
+            distinct(topics.into_iter().map(|it| it.name.unwrap_or_default()).collect(), String::clone)
+        }
         None => broker.topics.all()?.into_iter().filter(|(_, it)| it.has(0)).map(|(name, _)| name).collect(),
     };
-    out.throttle(version >= 3).array(&brokers, |out, Address { id, host, port }| {
-        out.i32(*id).string(host).i32((*port).into()).when(version >= 1, |out| out.nullable_string(None))
-    });
-    out.when(version >= 2, |out| out.string(&broker.cluster_id));
-    out.when(version >= 1, |out| {
-        out.i32(listed(&brokers, broker.registry.log.leader()).map_or(-1, |it| it.id))
-    });
-    out.i32(size(names.len()));
+    let (all, mut topics): (Vec<i32>, _) = (brokers.iter().map(|it| it.id).collect(), Vec::new());
     for name in names {
-        let topic = timeout_at(begun + PATIENCE, find(broker, &name, may_create)).await;
-        let topic = topic.unwrap_or(Err(codes::LEADER_NOT_AVAILABLE));
-        let partitions = topic.map_or(0, |topic| topic.partitions.cast_signed());
-        out.i16(topic.err().unwrap_or(codes::NONE))
-            .string(&name)
-            .when(version >= 1, |out| out.i8(0))
-            .i32(partitions);
-        for partition in 0..partitions {
+        let topic =
+            timeout_at(begun + PATIENCE, find(broker, &name, request.allow_auto_topic_creation)).await;
+        let (topic, mut partitions) = (topic.unwrap_or(Err(codes::LEADER_NOT_AVAILABLE)), Vec::new());
+        for partition in 0..topic.map_or(0, |topic| topic.partitions.cast_signed()) {
             let leader =
                 timeout_at(begun + PATIENCE, leader(broker, &name, partition, begun + ELECTION)).await;
             let leader = listed(&brokers, leader.ok().flatten()).map(|leader| leader.id);
-            out.i16(leader.map_or(codes::LEADER_NOT_AVAILABLE, |_| codes::NONE)).i32(partition);
-            out.i32(leader.unwrap_or(-1)).when(version >= 7, |out| out.i32(-1));
-            // Every node has every partition. Only its leader knows who is in sync.
-            out.array(&brokers, |out, it| out.i32(it.id)).array(&brokers, |out, it| out.i32(it.id));
-            out.when(version >= 5, |out| out.i32(0));
+            partitions.push(MetadataResponsePartition {
+                error_code: leader.map_or(codes::LEADER_NOT_AVAILABLE, |_| codes::NONE),
+                partition_index: partition,
+                leader_id: leader.unwrap_or(-1),
+                replica_nodes: all.clone(),
+                isr_nodes: all.clone(),
+                ..Default::default()
+            });
         }
-        out.when(version >= 8, |out| out.i32(NO_OPERATIONS));
+        let (error_code, topic_id) =
+            (topic.err().unwrap_or(codes::NONE), topic.map(|it| it.uuid()).unwrap_or_default());
+        topics.push(MetadataResponseTopic {
+            error_code,
+            name: Some(name),
+            topic_id,
+            partitions,
+            ..Default::default()
+        });
     }
-    out.when(version >= 8, |out| out.i32(NO_OPERATIONS));
-    Ok(())
+    let controller_id = listed(&brokers, broker.registry.log.leader()).map_or(-1, |it| it.id);
+    let brokers = brokers.into_iter().map(|Address { id, host, port }| MetadataResponseBroker {
+        node_id: id,
+        host,
+        port: port.into(),
+        rack: None,
+    });
+    let cluster_id = Some(broker.cluster_id.clone());
+    Ok(MetadataResponse {
+        brokers: brokers.collect(),
+        cluster_id,
+        controller_id,
+        topics,
+        ..Default::default()
+    })
 }
 
 fn listed(brokers: &[Address], leader: Option<(u64, u64)>) -> Option<&Address> {
@@ -98,20 +107,4 @@ async fn find(broker: &Broker, name: &str, may_create: bool) -> Result<Topic, Co
         }
         _ => known()?.filter(|topic| topic.has(0)).ok_or(codes::LEADER_NOT_AVAILABLE),
     }
-}
-
-pub fn coordinator(broker: &Broker, out: &mut Writer, version: i16, is_transactional: bool) {
-    let brokers = broker.registry.brokers().unwrap_or_default();
-    let found = match listed(&brokers, broker.registry.log.leader()) {
-        _ if is_transactional => Err(Refusal::no_transactions()),
-        found => found
-            .ok_or(Refusal::new(codes::COORDINATOR_NOT_AVAILABLE, "the nodes are electing a coordinator")),
-    };
-    out.throttle(version >= 1)
-        .i16(code_of(&found))
-        .when(version >= 1, |out| out.nullable_string(message_of(&found)));
-    match found {
-        Ok(Address { id, host, port }) => out.i32(*id).string(host).i32((*port).into()),
-        Err(_) => out.i32(-1).string("").i32(-1),
-    };
 }

@@ -10,11 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures_util::future::BoxFuture;
 use stonelog_cluster::{Error, Messages, ReplicatedLog};
 
-use super::{Hangup, Reply};
-use crate::broker::{Broker, Share};
+use super::{Caller, Hangup};
+use crate::broker::Share;
 use crate::protocol::batches::{self, Room};
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
-use crate::protocol::requests::{Header, Produce, Topics};
+use crate::protocol::messages::*;
+use crate::registry::random_id;
 
 /// Decoding a larger batch would keep Raft's tasks from their thread.
 const QUICK_BYTES: usize = 2 << 20;
@@ -77,29 +78,33 @@ type Sent = BoxFuture<'static, Answer<(Range<u64>, u64)>>;
 
 /// Queues the batches. The returned future waits for them. It gives no reply for `acks=0`.
 pub async fn begin(
-    broker: &Broker,
+    caller: &Caller<'_>,
     setbacks: &Setbacks,
-    header: Header,
-    request: Produce,
-) -> impl Future<Output = Result<Option<Reply>, Hangup>> + Send + use<> {
+    request: ProduceRequest,
+) -> impl Future<Output = Result<Option<ProduceResponse>, Hangup>> + Send + use<> {
+    let broker = caller.broker;
     let refusal = match request.acks {
-        _ if header.version < 3 => Some(Refusal::new(codes::UNSUPPORTED_VERSION, "")),
-        _ if request.is_transactional => Some(Refusal::no_transactions()),
+        _ if caller.header.version < 3 => Some(Refusal::new(codes::UNSUPPORTED_VERSION, "")),
+        _ if request.transactional_id.is_some() => Some(Refusal::no_transactions()),
         -1..=1 => None,
         _ => Some(Refusal::new(codes::INVALID_REQUIRED_ACKS, "acks must be 0, 1 or all")),
     };
-    let is_compressed =
-        request.topics.iter().flat_map(|(_, all)| all).any(|(_, it)| batches::is_compressed(it));
+    let is_compressed = request
+        .topic_data
+        .iter()
+        .flat_map(|it| &it.partition_data)
+        .any(|it| batches::is_compressed(&it.records));
     let mut share = if is_compressed { broker.inflated.take(Room::MOST).await } else { Share::default() };
-    let (mut room, mut topics) = (Room::new(), Topics::new());
-    for (name, partitions) in request.topics {
-        let mut all = Vec::new();
-        for (partition, batch) in partitions {
+    let (mut room, mut topics) = (Room::new(), Vec::new());
+    for topic in request.topic_data {
+        let (found, mut all) = (broker.topics.name_of(&topic.name, topic.topic_id).await, Vec::new());
+        let name = found.clone().unwrap_or_default();
+        for PartitionProduceData { index: partition, records: batch } in topic.partition_data {
             let place = batches::numbers(&batch).ok().flatten();
             let place =
                 place.map(|(producer, epoch, first)| ((name.clone(), partition, producer, epoch), first));
             let resumes = place.as_ref().is_some_and(|place| setbacks.arrive(place));
-            let log = match &refusal {
+            let log = match refusal.as_ref().or(found.as_ref().err()) {
                 Some(refusal) => Err(refusal.clone()),
                 None => broker.topics.partition(&name, partition).await,
             };
@@ -109,11 +114,14 @@ pub async fn begin(
             });
             all.push((partition, sent));
         }
-        topics.push((name, all));
+        topics.push((
+            TopicProduceResponse { name: topic.name, topic_id: topic.topic_id, ..Default::default() },
+            all,
+        ));
     }
     share.shrink_to(room.used());
     async move {
-        let reply = finish(&header, topics, request.acks).await;
+        let reply = finish(topics, request.acks).await;
         drop(share);
         reply
     }
@@ -139,15 +147,12 @@ fn send(log: ReplicatedLog, messages: Messages, place: Option<(Stream, u32)>, se
     })
 }
 
-async fn finish(
-    header: &Header,
-    topics: Topics<(i32, Answer<Sent>)>,
-    acks: i16,
-) -> Result<Option<Reply>, Hangup> {
-    let (mut answers, mut failure) = (Topics::new(), None);
-    for (name, partitions) in topics {
-        let mut all = Vec::new();
-        for (partition, sent) in partitions {
+type Begun = (TopicProduceResponse, Vec<(i32, Answer<Sent>)>);
+
+async fn finish(topics: Vec<Begun>, acks: i16) -> Result<Option<ProduceResponse>, Hangup> {
+    let (mut responses, mut failure) = (Vec::new(), None);
+    for (mut topic, partitions) in topics {
+        for (index, sent) in partitions {
             let answer = async { sent?.await }.await;
             match &answer {
                 Ok((offsets, _)) => metrics::counter!("stonelogd_produced_records_total")
@@ -158,24 +163,34 @@ async fn finish(
                     failure = Some(refusal.message.clone());
                 }
             }
-            all.push((partition, answer));
+            let (base_offset, log_start_offset) =
+                answer.as_ref().map_or((-1, -1), |(it, first)| (it.start.cast_signed(), first.cast_signed()));
+            topic.partition_responses.push(PartitionProduceResponse {
+                index,
+                error_code: code_of(&answer),
+                base_offset,
+                log_start_offset,
+                error_message: message_of(&answer),
+                ..Default::default()
+            });
         }
-        answers.push((name, all));
+        responses.push(topic);
     }
     if acks == 0 {
         // Only the end of the connection can tell such a producer that something is wrong.
         return failure.map_or(Ok(None), |why| Err(Hangup(why)));
     }
-    let (mut reply, version) = (Reply::to(header), header.version);
-    reply.out.topics(answers, |out, (partition, answer)| {
-        let (offset, first) =
-            answer.as_ref().map_or((-1, -1), |(it, first)| (it.start.cast_signed(), first.cast_signed()));
-        out.i32(partition).i16(code_of(&answer)).i64(offset).when(version >= 2, |out| out.i64(-1));
-        out.when(version >= 5, |out| out.i64(first))
-            .when(version >= 8, |out| out.i32(0).nullable_string(message_of(&answer)))
-    });
-    reply.out.throttle(version >= 1);
-    Ok(Some(reply))
+    Ok(Some(ProduceResponse { responses, ..Default::default() }))
+}
+
+pub async fn init_producer_id(_: &Caller<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
+    // Among 2^63 ids, random ones need no coordination.
+    match request.transactional_id.map_or_else(random_id, |_| Err(Refusal::no_transactions())) {
+        Ok(producer_id) => InitProducerIdResponse { producer_id, ..Default::default() },
+        Err(refusal) => {
+            InitProducerIdResponse { error_code: refusal.code, producer_epoch: -1, ..Default::default() }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -4,15 +4,14 @@
 //! assignments are stored. Invariant: a member gets an assignment only after it is stored, so a new
 //! coordinator never hands out another one in the same generation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
+use super::consumers;
 use crate::limits::GROUP_MEMBERS;
-use crate::protocol::codec::Reader;
 use crate::protocol::codes::{self, Code};
-use crate::protocol::requests::{Claim, Join};
 
 /// The first rebalance of a group waits this long, because consumers tend to start together.
 const FIRST_DELAY: Duration = Duration::from_millis(300);
@@ -32,6 +31,43 @@ pub enum Phase {
     Stable,
 }
 
+impl Phase {
+    pub const NAMES: [&str; 4] = ["Empty", "PreparingRebalance", "CompletingRebalance", "Stable"];
+
+    pub fn name(self) -> &'static str {
+        let [empty, preparing, completing, stable] = Phase::NAMES;
+        match self {
+            Phase::Empty => empty,
+            Phase::Preparing { .. } => preparing,
+            Phase::Completing { .. } => completing,
+            Phase::Stable => stable,
+        }
+    }
+}
+
+/// Who a client says that it is in a group.
+#[derive(Debug, Clone, Default)]
+pub struct Claim {
+    pub group: String,
+    pub generation: i32,
+    pub member: String,
+    pub instance: Option<String>,
+    /// The kind of the group and its protocol, if the client names them.
+    pub protocol: Option<(String, String)>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Join {
+    pub group: String,
+    /// Empty for a new member.
+    pub member: String,
+    pub kind: String,
+    /// Whether the client understands `MEMBER_ID_REQUIRED`.
+    pub takes_id_first: bool,
+    /// Whether the client can lead without computing assignments (KIP-814).
+    pub can_skip_assignment: bool,
+}
+
 /// The answer to a join. Only the leader gets the members, each with its instance id and metadata.
 #[derive(Debug, Default)]
 pub struct Joined {
@@ -41,6 +77,7 @@ pub struct Joined {
     pub leader: String,
     pub member: String,
     pub members: Vec<(String, Option<String>, Vec<u8>)>,
+    pub skips_assignment: bool,
 }
 
 impl Joined {
@@ -67,11 +104,8 @@ impl Profile {
         self.protocols.iter().find(|(name, _)| name == protocol).map(|(_, metadata)| &metadata[..])
     }
 
-    /// The topics of a consumer. The rest of its metadata changes with each restart.
-    fn topics(&self, protocol: &str) -> Option<Vec<String>> {
-        let mut topics = Reader::new(self.metadata(protocol)?.get(2..)?).array(Reader::string).ok()?;
-        topics.sort();
-        Some(topics)
+    fn topics(&self, protocol: &str) -> Option<BTreeSet<String>> {
+        consumers::subscription(self.metadata(protocol)?)
     }
 
     pub fn bytes(&self) -> usize {
@@ -160,19 +194,19 @@ impl Group {
     ) {
         let old = match self.admit(join, &profile) {
             Ok(old) => old,
-            Err(code) => return drop(answer.send(Joined::refused(code, &join.claim.member))),
+            Err(code) => return drop(answer.send(Joined::refused(code, &join.member))),
         };
-        let is_new = join.claim.member.is_empty();
+        let is_new = join.member.is_empty();
         if is_new && join.takes_id_first && profile.instance.is_none() {
             // Otherwise, each retry of a slow first join would leave a dead member behind.
             self.promised.insert(fresh.clone(), now + millis(profile.session_millis));
             return drop(answer.send(Joined::refused(codes::MEMBER_ID_REQUIRED, &fresh)));
         }
-        let id = if is_new { fresh } else { join.claim.member.clone() };
+        let id = if is_new { fresh } else { join.member.clone() };
         self.promised.remove(&id);
         self.kind.clone_from(&join.kind);
         let mut member = Member::new(profile, Vec::new(), now);
-        let mut stays = false;
+        let (mut stays, mut skips_assignment) = (false, false);
         if let Some((old, mut before)) = old.and_then(|old| self.members.remove_entry(&old)) {
             stays = self.may_stay(&id, &member.profile, &old, &before.profile);
             before.dismiss(
@@ -181,12 +215,16 @@ impl Group {
             );
             member.assignment = before.assignment;
             self.is_unstored |= stays && old != id;
+            // An older client would compute assignments that nobody gets. So it is not told that it
+            // leads: `leader` keeps its old id until the next rebalance.
+            skips_assignment = stays && old != id && old == self.leader && join.can_skip_assignment;
+        }
+        if skips_assignment {
+            self.leader.clone_from(&id);
         }
         if stays {
-            // If a restarted leader kept the lead, it would compute assignments that nobody gets. So
-            // `leader` keeps its old id until the next rebalance.
             self.members.insert(id.clone(), member);
-            return drop(answer.send(self.joined(&id)));
+            return drop(answer.send(Joined { skips_assignment, ..self.joined(&id) }));
         }
         self.members.insert(id, Member { joining: Some(answer), ..member });
         self.rebalance(now);
@@ -194,7 +232,7 @@ impl Group {
 
     /// Checks a join. Returns the id under which the group already has this member.
     fn admit(&mut self, join: &Join, profile: &Profile) -> Result<Option<String>, Code> {
-        let (id, instance) = (&join.claim.member, profile.instance.as_deref());
+        let (id, instance) = (&join.member, profile.instance.as_deref());
         let is_promised = instance.is_none() && self.promised.contains_key(id);
         let old = match id.is_empty() || is_promised {
             true => self.holder(instance).cloned(),
@@ -252,6 +290,7 @@ impl Group {
             leader,
             member,
             members: listed.collect(),
+            skips_assignment: false,
         }
     }
 
@@ -329,8 +368,11 @@ impl Group {
         now: Instant,
     ) {
         let phase = self.phase;
+        let is_other =
+            claim.protocol.as_ref().is_some_and(|it| (&it.0, &it.1) != (&self.kind, &self.protocol));
         match (self.hear(claim, now), phase) {
             (Err(code), _) => return drop(answer.send(Err(code))),
+            _ if is_other => return drop(answer.send(Err(codes::INCONSISTENT_GROUP_PROTOCOL))),
             (Ok(member), Phase::Stable) => return drop(answer.send(Ok(member.assignment.clone()))),
             (Ok(member), Phase::Completing { .. }) => member.syncing = Some(answer),
             (Ok(_), _) => return drop(answer.send(Err(codes::REBALANCE_IN_PROGRESS))),
@@ -383,6 +425,38 @@ impl Group {
         self.members.remove(&id);
         self.rebalance(now);
         Ok(())
+    }
+
+    /// The topics that the members read. `None` if that is unknown.
+    pub fn subscribed(&self) -> Option<BTreeSet<String>> {
+        let mut all = BTreeSet::new();
+        for Member { profile, .. } in self.members.values() {
+            (self.kind == consumers::KIND).then_some(())?;
+            // A member that has just joined may not have the group's protocol.
+            let first = || profile.topics(&profile.protocols.first()?.0);
+            all.extend(profile.topics(&self.protocol).or_else(first)?);
+        }
+        Some(all)
+    }
+
+    /// Watches for new partitions in place of a restarted leader that does not know that it leads.
+    /// `partitions` gives their number for a topic.
+    pub fn watch_topics(&mut self, partitions: impl Fn(&str) -> u32, now: Instant) {
+        if self.phase != Phase::Stable || self.members.contains_key(&self.leader) {
+            return;
+        }
+        let assigned = self.members.values().map(|member| consumers::assignment(&member.assignment));
+        let (Some(topics), Some(assigned)) = (self.subscribed(), assigned.collect::<Option<Vec<_>>>()) else {
+            return;
+        };
+        let mut ends = BTreeMap::new();
+        for (topic, indexes) in assigned.into_iter().flatten() {
+            let end: &mut i64 = ends.entry(topic).or_default();
+            *end = indexes.into_iter().map(|index| i64::from(index) + 1).fold(*end, i64::max);
+        }
+        if topics.iter().any(|topic| i64::from(partitions(topic)) > ends.get(topic).copied().unwrap_or(0)) {
+            self.rebalance(now);
+        }
     }
 
     /// Tells all waiting members to look for another coordinator.

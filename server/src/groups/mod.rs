@@ -1,9 +1,11 @@
 //! The coordinator of all consumer groups. It runs on the leader of the registry.
 //!
-//! `group` has the rules of one group, `offsets` the commits, and `stored` the encodings. Invariant:
-//! a change is checked and queued under one lock, and only for the term in which the groups were
-//! loaded. So the registry gets the changes in the order of the checks, and never from an old leader.
+//! `group` has the rules of one group, `offsets` the commits, and `stored` and `consumers` the
+//! encodings. Invariant: a change is checked and queued under one lock, and only for the term in
+//! which the groups were loaded. So the registry gets the changes in the order of the checks, and
+//! never from an old leader.
 
+mod consumers;
 pub mod group;
 mod offsets;
 mod stored;
@@ -19,16 +21,18 @@ use tokio::sync::oneshot;
 
 use crate::limits::{GROUPS, GROUPS_BYTES, NAME_BYTES};
 use crate::protocol::codes::{self, Code};
-use crate::protocol::requests::{Claim, Join};
 use crate::registry::{Registry, random_id, unreadable};
 use crate::topics::Topics;
-use group::{Group, Joined, Profile, Synced};
+use group::{Claim, Group, Join, Joined, Profile, Synced};
+pub use offsets::Offset;
 pub use stored::{Committed, OFFSET, parse_offset_key};
 
 const SESSION_MILLIS: std::ops::RangeInclusive<i32> = 1000..=30 * 60 * 1000;
 const MOST_PROTOCOLS: usize = 32;
+/// The coordinator looks for new partitions once in this many ticks.
+const WATCH_TICKS: u64 = 20;
 
-fn now_millis() -> i64 {
+pub fn now_millis() -> i64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |time| time.as_millis().try_into().unwrap_or(i64::MAX))
@@ -41,6 +45,7 @@ struct Seat {
     groups: BTreeMap<String, Group>,
     /// The number of member ids that this process has made.
     ids: u64,
+    ticks: u64,
 }
 
 pub struct Coordinator {
@@ -72,7 +77,7 @@ impl Coordinator {
     }
 
     /// Checks that this node is the coordinator, and loads the groups if it has just become that.
-    async fn enter(&self) -> Result<(), Code> {
+    pub async fn enter(&self) -> Result<(), Code> {
         let term = Some(self.registry.term_in(&self.registry.log).ok_or(codes::NOT_COORDINATOR)?);
         if self.seat().term == term {
             return Ok(());
@@ -125,30 +130,27 @@ impl Coordinator {
         });
     }
 
-    pub async fn join(self: &Arc<Self>, mut join: Join, client: String, host: String) -> Joined {
-        let (session_millis, rebalance_millis) = (join.session_millis, join.rebalance_millis);
-        let (instance, protocols) = (join.claim.instance.clone(), std::mem::take(&mut join.protocols));
-        let profile = Profile { instance, client, host, session_millis, rebalance_millis, protocols };
+    pub async fn join(self: &Arc<Self>, join: &Join, profile: Profile) -> Joined {
         let (answer, joined) = oneshot::channel();
         let begun = async {
-            check_join(&join, &profile)?;
+            check_join(join, &profile)?;
             self.enter().await?;
-            let (mut seat, name) = (self.seat(), &join.claim.group);
-            let own = seat.groups.get(name).and_then(|group| group.members.get(&join.claim.member));
+            let (mut seat, name) = (self.seat(), &join.group);
+            let own = seat.groups.get(name).and_then(|group| group.members.get(&join.member));
             seat.check_room(profile.bytes().saturating_sub(own.map_or(0, |own| own.profile.bytes())))?;
-            if join.claim.member.is_empty() {
+            if join.member.is_empty() {
                 seat.ensure(name)?;
             }
             let fresh = seat.fresh_id(&profile)?;
             self.on_group(&mut seat, name, |group, _| {
-                group.join(&join, profile, fresh, answer, Instant::now())
+                group.join(join, profile, fresh, answer, Instant::now())
             })
         };
         let joined = match begun.await {
             Ok(()) => joined.await.map_err(|_| codes::NOT_COORDINATOR),
             Err(code) => Err(code),
         };
-        joined.unwrap_or_else(|code| Joined::refused(code, &join.claim.member))
+        joined.unwrap_or_else(|code| Joined::refused(code, &join.member))
     }
 
     pub async fn sync(self: &Arc<Self>, claim: &Claim, assignments: Vec<(String, Vec<u8>)>) -> Synced {
@@ -178,20 +180,28 @@ impl Coordinator {
         self.on_group(&mut self.seat(), name, |group, _| work(group, Instant::now()))
     }
 
-    /// The id and the kind of each group.
-    pub async fn list(&self) -> Result<Vec<(String, String)>, Code> {
+    /// Looks at each group.
+    pub async fn each<T>(&self, look: impl Fn(&str, &Group) -> T) -> Result<Vec<T>, Code> {
         self.enter().await?;
-        Ok(self.seat().groups.iter().map(|(name, group)| (name.clone(), group.kind.clone())).collect())
+        Ok(self.seat().groups.iter().map(|(name, group)| look(name, group)).collect())
     }
 
     /// Ends sessions and rebalances whose time is up. Call this several times a second.
     pub async fn tick(self: &Arc<Self>) {
         let entered = self.enter().await;
         let is_replaced = self.registry.log.leader().is_some_and(|(leader, _)| leader != self.registry.own);
+        let partitions = |name: &str| {
+            self.topics.known(name).ok().flatten().filter(|it| !it.is_going()).map_or(0, |it| it.partitions)
+        };
         let mut seat = self.seat();
+        seat.ticks += 1;
+        let watches = seat.ticks.is_multiple_of(WATCH_TICKS);
         match (entered, seat.term) {
             (Ok(()), Some(term)) => seat.groups.iter_mut().for_each(|(name, group)| {
                 group.tick(Instant::now());
+                if watches {
+                    group.watch_topics(partitions, Instant::now());
+                }
                 self.store_if_needed(name, group, term);
             }),
             // Within a term, the registry may still get changes that a second load would miss. So the
@@ -205,7 +215,9 @@ impl Coordinator {
 fn check_join(join: &Join, profile: &Profile) -> Result<(), Code> {
     let mut names =
         profile.protocols.iter().map(|(name, _)| name).chain(&profile.instance).chain([&join.kind]);
-    if !SESSION_MILLIS.contains(&join.session_millis) {
+    if join.group.is_empty() {
+        Err(codes::INVALID_GROUP_ID)
+    } else if !SESSION_MILLIS.contains(&profile.session_millis) {
         Err(codes::INVALID_SESSION_TIMEOUT)
     } else if profile.protocols.len() > MOST_PROTOCOLS || names.any(|name| name.len() > NAME_BYTES) {
         Err(codes::INVALID_REQUEST)
@@ -217,7 +229,7 @@ fn check_join(join: &Join, profile: &Profile) -> Result<(), Code> {
 impl Seat {
     /// Creates the group if it is missing.
     fn ensure(&mut self, name: &str) -> Result<(), Code> {
-        if !(1..=NAME_BYTES).contains(&name.len()) {
+        if name.len() > NAME_BYTES {
             return Err(codes::INVALID_GROUP_ID);
         }
         if !self.groups.contains_key(name) {

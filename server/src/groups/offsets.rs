@@ -3,72 +3,83 @@
 //! Invariant: a commit is acknowledged only after a majority has it, and a read sees every commit
 //! that was acknowledged. Only a group without members loses its offsets.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use stonelog_cluster::Change;
 
+use super::group::Claim;
 use super::stored::{Committed, group_key, offset_key, offsets_prefix, split_offset_key};
-use super::{Coordinator, now_millis, unstored};
-use crate::limits::COMMIT_METADATA_BYTES;
+use super::{Coordinator, consumers, now_millis, unstored};
 use crate::protocol::codes::{self, Answer, Code};
-use crate::protocol::requests::{Claim, Commit, Topics};
 use crate::registry::unreadable;
 
 /// An empty group without offsets stays this long. A commit may still be on its way.
 const GRACE: Duration = Duration::from_secs(60);
 
+/// This many groups are deleted at a time.
+const AT_A_TIME: usize = 64;
+
+/// What a group has committed for one partition.
+pub struct Offset {
+    pub topic: String,
+    pub partition: i32,
+    pub committed: Committed,
+}
+
 impl Coordinator {
-    /// Returns the code for each partition.
-    pub async fn commit(self: &Arc<Self>, claim: &Claim, topics: Topics<Commit>) -> Topics<(i32, Code)> {
-        let (mut change, mut answers) = (Change::default(), Topics::new());
-        let entered = self.enter().await;
-        for (name, commits) in topics {
-            let (topic, mut codes) = (self.topics.known(&name), Vec::new());
-            for Commit { partition, offset, metadata } in commits {
-                let code = match (entered, &topic) {
-                    (Err(code), _) => code,
-                    (_, Err(_)) => codes::NOT_COORDINATOR,
-                    _ if metadata.len() > COMMIT_METADATA_BYTES => codes::OFFSET_METADATA_TOO_LARGE,
-                    _ if claim.group.len() > crate::limits::NAME_BYTES => codes::INVALID_GROUP_ID,
-                    (_, Ok(Some(topic))) if topic.has(partition) => {
-                        let committed = Committed { topic: topic.id, offset, millis: now_millis(), metadata };
-                        change =
-                            change.set(offset_key(&claim.group, &name, partition), Some(committed.encode()));
-                        codes::NONE
-                    }
-                    _ => codes::UNKNOWN_TOPIC_OR_PARTITION,
-                };
-                codes.push((partition, code));
-            }
-            answers.push((name, codes));
+    /// Checks and queues a commit. The future waits for it. Call [`Coordinator::enter`] first.
+    pub fn commit(
+        self: &Arc<Self>,
+        claim: &Claim,
+        offsets: &[Offset],
+    ) -> Result<impl Future<Output = Result<(), Code>> + Send + use<>, Code> {
+        let mut seat = self.seat();
+        match seat.term {
+            None => return Err(codes::NOT_COORDINATOR),
+            Some(_) if claim.generation < 0 => seat.ensure(&claim.group)?,
+            Some(_) if !seat.groups.contains_key(&claim.group) => return Err(codes::GROUP_ID_NOT_FOUND),
+            Some(_) => {}
         }
-        let passed = answers.iter_mut().flat_map(|(_, codes)| codes).filter(|(_, code)| *code == codes::NONE);
-        let passed: Vec<_> = passed.collect();
-        if !passed.is_empty() {
-            let outcome = self.store_offsets(claim, change).await;
-            passed.into_iter().for_each(|(_, code)| *code = outcome.err().unwrap_or(codes::NONE));
-        }
-        answers
+        let change = offsets.iter().fold(Change::default(), |all, it| {
+            all.set(offset_key(&claim.group, &it.topic, it.partition), Some(it.committed.encode()))
+        });
+        let storing = self.on_group(&mut seat, &claim.group, |group, term| {
+            group.may_commit(claim, Instant::now())?;
+            group.used_millis = now_millis();
+            Ok::<_, Code>(self.registry.log.change(change.as_leader(term)))
+        })??;
+        Ok(async { storing.await.map(drop).map_err(unstored) })
     }
 
-    async fn store_offsets(self: &Arc<Self>, claim: &Claim, change: Change) -> Result<(), Code> {
-        let storing = {
-            let mut seat = self.seat();
-            if claim.generation < 0 {
-                seat.ensure(&claim.group)?;
-            }
-            self.on_group(&mut seat, &claim.group, |group, term| {
-                group.may_commit(claim, Instant::now())?;
-                group.used_millis = now_millis();
-                Ok::<_, Code>(self.registry.log.change(change.as_leader(term)))
-            })??
+    /// Deletes the offsets for these partitions, unless the group reads their topic. Returns the
+    /// topics that it reads. Call [`Coordinator::enter`] first.
+    pub async fn delete_offsets(
+        &self,
+        name: &str,
+        partitions: &[(String, i32)],
+    ) -> Result<BTreeSet<String>, Code> {
+        let (deleting, subscribed) = {
+            let seat = self.seat();
+            let term = seat.term.ok_or(codes::NOT_COORDINATOR)?;
+            let group = seat.groups.get(name).ok_or(codes::GROUP_ID_NOT_FOUND)?;
+            let subscribed = match group.subscribed() {
+                Some(subscribed) => subscribed,
+                None if group.kind != consumers::KIND => return Err(codes::NON_EMPTY_GROUP),
+                None => partitions.iter().map(|(topic, _)| topic.clone()).collect(),
+            };
+            let unread = partitions.iter().filter(|(topic, _)| !subscribed.contains(topic));
+            let keys = unread.map(|(topic, partition)| offset_key(name, topic, *partition));
+            let change = keys.fold(Change::default(), |all, key| all.set(key, None));
+            (self.registry.log.change(change.as_leader(term)), subscribed)
         };
-        storing.await.map(drop).map_err(unstored)
+        deleting.await.map(|_| subscribed).map_err(unstored)
     }
 
     /// The offsets of a group, as far as this node knows. They are sorted by topic.
-    pub fn known_offsets(&self, group: &str) -> Answer<Vec<(String, i32, Committed)>> {
+    pub fn known_offsets(&self, group: &str) -> Answer<Vec<Offset>> {
         let mut offsets = Vec::new();
         for (key, bytes) in self.registry.log.values(&offsets_prefix(group))? {
             let committed = Committed::decode(&bytes).map_err(|why| unreadable(&key, why))?;
@@ -78,24 +89,29 @@ impl Coordinator {
                     .known(name)?
                     .is_some_and(|topic| topic.id == committed.topic && !topic.is_going())
             {
-                offsets.push((name.to_string(), partition, committed));
+                offsets.push(Offset { topic: name.to_string(), partition, committed });
             }
         }
         Ok(offsets)
     }
 
-    /// Like [`Coordinator::known_offsets`], but never stale.
-    pub async fn offsets(&self, group: &str) -> Result<Vec<(String, i32, Committed)>, Code> {
+    /// Checks that this node is the coordinator, and waits until it has every acknowledged commit.
+    pub async fn catch_up(&self) -> Result<(), Code> {
         self.enter().await?;
-        let offsets = self.registry.catch_up().await.and_then(|()| self.known_offsets(group));
-        offsets.map_err(|_| codes::NOT_COORDINATOR)
+        self.registry.catch_up().await.map_err(|_| codes::NOT_COORDINATOR)
     }
 
-    /// Deletes a group without members, and its offsets.
-    pub async fn delete(self: &Arc<Self>, name: &str) -> Result<(), Code> {
-        self.enter().await?;
-        self.registry.catch_up().await.map_err(|_| codes::NOT_COORDINATOR)?;
-        self.remove(name, i64::MAX).await
+    /// Deletes each of these groups that has no members, and its offsets.
+    pub async fn delete(self: &Arc<Self>, names: &[String]) -> Vec<Result<(), Code>> {
+        let (current, mut outcomes) = (self.catch_up().await, Vec::new());
+        for some in names.chunks(AT_A_TIME) {
+            let remove = async |name: &String| {
+                current?;
+                self.remove(name, i64::MAX).await
+            };
+            outcomes.extend(join_all(some.iter().map(remove).collect::<Vec<_>>()).await);
+        }
+        outcomes
     }
 
     /// Removes the group, unless it was used after the time `unused_since`.
@@ -128,10 +144,10 @@ impl Coordinator {
     pub async fn expire(self: &Arc<Self>, retention: Duration) -> Result<(), Code> {
         let before =
             |age: Duration| now_millis().saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX));
-        for (name, _) in self.list().await? {
+        for name in self.each(|name, _| name.to_string()).await? {
             let offsets = self.known_offsets(&name).map_err(|_| codes::NOT_COORDINATOR)?;
             let unused_since = before(if offsets.is_empty() { GRACE } else { retention });
-            let is_old = offsets.iter().all(|(.., committed)| committed.millis <= unused_since);
+            let is_old = offsets.iter().all(|it| it.committed.millis <= unused_since);
             if !is_old || self.remove(&name, unused_since).await.is_err() {
                 self.drop_stale(&name).await?;
             }

@@ -49,12 +49,18 @@ pub struct Committed {
     /// The time of the commit, in milliseconds since the Unix epoch.
     pub millis: i64,
     pub metadata: String,
+    /// The leader epoch of the last consumed record, or -1.
+    pub epoch: i32,
 }
 
 impl Committed {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.i8(1).i64(self.topic).i64(self.offset).i64(self.millis).string(&self.metadata);
+        // Older releases ignore what follows the metadata.
+        if self.epoch >= 0 {
+            out.i32(self.epoch);
+        }
         out.0
     }
 
@@ -65,6 +71,7 @@ impl Committed {
             offset: input.i64()?,
             millis: input.i64()?,
             metadata: input.string()?,
+            epoch: if input.rest().is_empty() { -1 } else { input.i32()? },
         })
     }
 }

@@ -4,26 +4,26 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot::{self, Receiver};
 
-use super::group::{Group, Joined, Phase, Profile, Synced};
+use super::group::{Claim, Group, Join, Joined, Phase, Profile, Synced};
 use super::stored::{Committed, decode_group, encode_group, offset_key, offsets_prefix};
 use crate::protocol::codes;
-use crate::protocol::requests::{Claim, Join};
 
 struct Scene {
     group: Group,
     now: Instant,
+    can_skip_assignment: bool,
 }
 
 fn claim(member: &str, generation: i32) -> Claim {
     // The static member is called `s`, and its ids are `s1`, `s2` and so on.
     let instance = member.starts_with('s').then(|| "s".to_string());
-    Claim { group: "g".to_string(), generation, member: member.to_string(), instance }
+    Claim { group: "g".to_string(), generation, member: member.to_string(), instance, protocol: None }
 }
 
 impl Scene {
     /// A stable group in generation 1. The first member leads, and each has its id as its assignment.
     fn stable(members: &[&str]) -> Scene {
-        let mut scene = Scene { group: Group::default(), now: Instant::now() };
+        let mut scene = Scene { group: Group::default(), now: Instant::now(), can_skip_assignment: false };
         let _joins: Vec<_> = members.iter().map(|id| scene.join(id, true, "a")).collect();
         scene.pass(1);
         let _syncs: Vec<_> = members.iter().map(|id| scene.sync(id, 1)).collect();
@@ -50,7 +50,8 @@ impl Scene {
             ..Profile::default()
         };
         let (answer, joined) = oneshot::channel();
-        let join = Join { claim, kind: "consumer".to_string(), ..Join::default() };
+        let (kind, can_skip_assignment) = ("consumer".to_string(), self.can_skip_assignment);
+        let join = Join { member: claim.member, kind, can_skip_assignment, ..Join::default() };
         self.group.join(&join, profile, id.to_string(), answer, self.now);
         joined
     }
@@ -140,6 +141,31 @@ fn a_static_member_restarts_without_a_rebalance_and_locks_its_old_self_out() {
     assert_eq!((scene.group.leave("", Some("s"), scene.now), scene.members()), (Ok(()), vec!["t"]));
 }
 
+#[test]
+fn a_restarted_static_leader_leads_on_if_it_can_skip_the_assignment() {
+    let mut scene = Scene { can_skip_assignment: true, ..Scene::stable(&["s1", "t"]) };
+    let joined = scene.join("s2", true, "a").try_recv().unwrap();
+    assert_eq!((joined.generation, &joined.leader[..], joined.members.len()), (1, "s2", 2));
+    assert!(joined.skips_assignment);
+    let _sees_new_partitions = scene.join("s2", false, "a");
+    assert_eq!(scene.heartbeat("t", 1), codes::REBALANCE_IN_PROGRESS);
+}
+
+#[test]
+fn the_coordinator_watches_the_topics_for_a_restarted_static_leader_that_cannot() {
+    let mut scene = Scene::stable(&["s1"]);
+    let partition_0_of_a = b"\0\0\0\0\0\x01\0\x01a\0\0\0\x01\0\0\0\0";
+    scene.group.members.get_mut("s1").unwrap().assignment = partition_0_of_a.to_vec();
+    scene.group.watch_topics(|_| 2, scene.now);
+    assert_eq!(scene.heartbeat("s1", 1), codes::NONE);
+    let _restarted = scene.join("s2", true, "a");
+    let codes = [1, 2].map(|partitions| {
+        scene.group.watch_topics(|_| partitions, scene.now);
+        scene.heartbeat("s2", 1)
+    });
+    assert_eq!(codes, [codes::NONE, codes::REBALANCE_IN_PROGRESS]);
+}
+
 /// Stored bytes must stay readable. Never change them.
 #[test]
 fn a_new_coordinator_continues_a_stored_group() {
@@ -155,8 +181,10 @@ fn a_new_coordinator_continues_a_stored_group() {
     );
 
     let stored = b"\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\x01m";
-    let committed = Committed { topic: 1, offset: 2, millis: 3, metadata: "m".to_string() };
-    assert_eq!((committed.encode(), Committed::decode(stored)), (stored.to_vec(), Ok(committed)));
+    let committed = Committed { topic: 1, offset: 2, millis: 3, metadata: "m".to_string(), epoch: -1 };
+    assert_eq!((committed.encode(), Committed::decode(stored)), (stored.to_vec(), Ok(committed.clone())));
+    let (stored, committed) = ([&stored[..], &[0, 0, 0, 9]].concat(), Committed { epoch: 9, ..committed });
+    assert_eq!((committed.encode(), Committed::decode(&stored)), (stored, Ok(committed)));
     assert_eq!(offset_key("a/b", "t", 4), "offset/3/a/b/t/4");
     assert!(!offset_key("a/b", "t", 4).starts_with(&offsets_prefix("a")));
 }

@@ -1,10 +1,13 @@
 //! Reads the requests of one client, and answers them in their order.
 //!
 //! A `Produce` begins as soon as it is read, so that many share one sync. Any other request begins
-//! when all earlier ones are answered. Invariant: every `Produce` that was read is seen through, even
-//! if the client is gone. With `acks=0`, a client may leave at once.
+//! when all earlier ones are answered, except that commits in a row begin together. Invariant: every
+//! `Produce` that was read is seen through, even if the client is gone. With `acks=0`, a client may
+//! leave at once.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -14,21 +17,43 @@ use tokio::sync::{mpsc, watch};
 
 use super::frames::{self, Socket};
 use crate::api::produce::{self, Setbacks};
-use crate::api::{self, Hangup, Reply};
+use crate::api::{self, Caller, Hangup, Reply, offsets};
 use crate::broker::{Broker, Budget, Share};
 use crate::limits::REQUEST_BYTES;
-use crate::protocol::requests::{Request, decode};
+use crate::protocol::messages::OffsetCommitRequest;
+use crate::protocol::requests::Request;
 
 /// The unanswered requests of one connection may have this many bytes.
 const OPEN_BYTES: usize = 2 * REQUEST_BYTES;
+/// This many small commits of one connection can share a sync.
+const OPEN_COMMITS: usize = 1024;
 /// A smaller request never waits for the memory that all connections share. So producers cannot
 /// hold up heartbeats.
 const SMALL_BYTES: usize = 16 << 10;
 /// How long a closing connection waits for the client.
 const LINGER: Duration = Duration::from_millis(200);
 
+enum Work<'a> {
+    Reply(BoxFuture<'a, Result<Option<Reply>, Hangup>>),
+    /// It has not begun.
+    Commit(Box<(Caller<'a>, OffsetCommitRequest)>),
+}
+
+impl<'a> Work<'a> {
+    async fn begin(self) -> BoxFuture<'a, Result<Option<Reply>, Hangup>> {
+        match self {
+            Work::Reply(reply) => reply,
+            Work::Commit(commit) => {
+                let (caller, request) = *commit;
+                let answer = offsets::begin_commit(&caller, request).await;
+                async move { Ok(Some(caller.header.frame(&answer.await))) }.boxed()
+            }
+        }
+    }
+}
+
 struct Pending<'a> {
-    reply: BoxFuture<'a, Result<Option<Reply>, Hangup>>,
+    work: Work<'a>,
     /// Whether the request can take long, and loses nothing if it is dropped.
     is_waiting: bool,
     _shares: [Share; 2],
@@ -40,6 +65,7 @@ pub async fn serve(
     socket: Socket,
     start: Option<[u8; 4]>,
     from: SocketAddr,
+    listener: Arc<str>,
     mut stopping: watch::Receiver<()>,
 ) -> Result<(), Hangup> {
     let (reading, writing) = tokio::io::split(socket);
@@ -48,7 +74,7 @@ pub async fn serve(
     let mut reading = BufReader::with_capacity(SMALL_BYTES, reading);
     let read = async {
         let ended = tokio::select! {
-            ended = read_requests(broker, &mut reading, start, from, &queue) => ended,
+            ended = read_requests(broker, &mut reading, start, from, listener, &queue) => ended,
             () = queue.closed() => Ok(()),
             _ = stopping.changed() => Ok(()),
         };
@@ -66,46 +92,72 @@ async fn read_requests<'a>(
     socket: &mut BufReader<ReadHalf<Socket>>,
     mut start: Option<[u8; 4]>,
     from: SocketAddr,
+    listener: Arc<str>,
     queue: &mpsc::UnboundedSender<Pending<'a>>,
 ) -> Result<(), Hangup> {
     let (open, setbacks) = (Budget::new(OPEN_BYTES), Setbacks::default());
-    let refused = |Hangup(why)| {
-        tracing::warn!(%from, why, "a client sent a request that the server cannot take");
-        Hangup(why)
-    };
     loop {
         let start = match start.take() {
             Some(start) => start,
             None => frames::read_start(socket).await?,
         };
-        let length = frames::length(start, REQUEST_BYTES).map_err(refused)?;
+        let length =
+            frames::length(start, REQUEST_BYTES).map_err(|Hangup(why)| frames::refuse(None, from, &why))?;
         // This also limits the number of requests, because a decoded one is larger than its bytes.
-        let own = open.take(length.max(OPEN_BYTES / 64)).await;
+        let mut own = open.take(length.max(OPEN_BYTES / 64)).await;
         let shared = if length > SMALL_BYTES { broker.requests.take(length).await } else { Share::default() };
-        let decoded = decode(&frames::read_body(socket, length).await?);
-        let (header, request) = decoded.map_err(|why| refused(Hangup(why.0.to_string())))?;
-        metrics::counter!("stonelogd_requests_total", "api" => header.api).increment(1);
-        let is_waiting = matches!(request, Request::Fetch(_) | Request::Join(_) | Request::Sync(..));
-        let reply = match request {
-            Request::Produce(request) => produce::begin(broker, &setbacks, header, request).await.boxed(),
-            request => {
-                api::answer(broker, header, request, from.ip().to_string()).map(|it| it.map(Some)).boxed()
+        let (header, request) = frames::decode(&frames::read_body(socket, length).await?, from)?;
+        metrics::counter!("stonelogd_requests_total", "api" => header.name()).increment(1);
+        let caller = Caller { broker, header, host: from.ip(), listener: listener.clone() };
+        let is_waiting = matches!(request, Request::Fetch(_) | Request::JoinGroup(_) | Request::SyncGroup(_));
+        let work = match request {
+            Request::Produce(request) => {
+                let answer = produce::begin(&caller, &setbacks, request).await;
+                Work::Reply(
+                    async move { Ok(answer.await?.map(|answer| caller.header.frame(&answer))) }.boxed(),
+                )
             }
+            Request::OffsetCommit(request) => {
+                own.shrink_to((length * 32).max(OPEN_BYTES / OPEN_COMMITS));
+                Work::Commit(Box::new((caller, request)))
+            }
+            request => Work::Reply(async move { api::answer(&caller, request).await.map(Some) }.boxed()),
         };
-        let _ = queue.send(Pending { reply, is_waiting, _shares: [own, shared] });
+        let _ = queue.send(Pending { work, is_waiting, _shares: [own, shared] });
+    }
+}
+
+/// The requests of a connection, in their order.
+struct Line<'a> {
+    queue: mpsc::UnboundedReceiver<Pending<'a>>,
+    /// These are next. Their commits have begun.
+    taken: VecDeque<Pending<'a>>,
+}
+
+impl<'a> Line<'a> {
+    /// The next request. If it is a commit, it has begun, and so have the commits directly behind it.
+    async fn next(&mut self) -> Option<Pending<'a>> {
+        let mut next = if self.taken.is_empty() { self.queue.recv().await } else { None };
+        while let Some(Pending { work, is_waiting, _shares }) = next {
+            let is_commit = matches!(work, Work::Commit(_));
+            self.taken.push_back(Pending { work: Work::Reply(work.begin().await), is_waiting, _shares });
+            next = if is_commit { self.queue.try_recv().ok() } else { None };
+        }
+        self.taken.pop_front()
     }
 }
 
 async fn write_replies(
     mut socket: WriteHalf<Socket>,
-    mut queue: mpsc::UnboundedReceiver<Pending<'_>>,
+    queue: mpsc::UnboundedReceiver<Pending<'_>>,
     mut has_ended: watch::Receiver<()>,
 ) -> Result<(), Hangup> {
-    let mut outcome = Ok(());
-    while let Some(Pending { reply, is_waiting, _shares }) = queue.recv().await {
+    let (mut line, mut outcome) = (Line { queue, taken: VecDeque::new() }, Ok(()));
+    while let Some(Pending { work, is_waiting, _shares }) = line.next().await {
         if is_waiting && outcome.is_err() {
             continue;
         }
+        let reply = work.begin().await;
         let reply = tokio::select! {
             biased;
             reply = reply => reply,
@@ -114,11 +166,11 @@ async fn write_replies(
         drop(_shares);
         // After a missing answer, the client would take the next one for it.
         outcome = match (outcome, reply) {
-            (Ok(()), Ok(Some(mut reply))) => frames::write(&mut socket, reply.frame()).await,
+            (Ok(()), Ok(Some(reply))) => frames::write(&mut socket, &reply).await,
             (outcome, reply) => outcome.and(reply.map(drop)),
         };
         if outcome.is_err() {
-            queue.close();
+            line.queue.close();
         }
     }
     let _ = tokio::time::timeout(LINGER, socket.shutdown()).await;

@@ -15,11 +15,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::frames::{self, Socket};
 use super::shared::Port;
 use super::{connection, http};
-use crate::api::{self, Hangup, Reply};
+use crate::api::{Hangup, Reply, session};
 use crate::limits::{SLOW_CLIENT, STRANGER_BYTES, STRANGER_TIME};
 use crate::protocol::codec::Writer;
 use crate::protocol::codes;
-use crate::protocol::requests::{Header, Request, decode};
+use crate::protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
+use crate::protocol::requests::{Header, Request};
 use crate::security::sasl::{Exchange, MECHANISMS, Step};
 use crate::security::users::{UsersFile, random};
 
@@ -48,7 +49,8 @@ pub async fn serve(port: Arc<Port>, stream: TcpStream, from: SocketAddr, stoppin
         }
         let mut start = Some(start);
         if let Some(users) = &port.users {
-            let mut stranger = Stranger { socket: &mut socket, start: start.take(), room: STRANGER_BYTES };
+            let mut stranger =
+                Stranger { socket: &mut socket, from, start: start.take(), room: STRANGER_BYTES };
             let admitted = timeout_at(deadline, stranger.authenticate(users)).await.map_err(late)?;
             admitted.inspect_err(|Hangup(why)| {
                 metrics::counter!("stonelogd_failed_authentications_total").increment(1);
@@ -57,7 +59,7 @@ pub async fn serve(port: Arc<Port>, stream: TcpStream, from: SocketAddr, stoppin
         }
         let broker = timeout(SLOW_CLIENT, port.broker()).await.ok().flatten();
         let broker = broker.ok_or(Hangup("the node is starting or stopping".to_string()))?;
-        connection::serve(&broker, socket, start, from, stopping).await
+        connection::serve(&broker, socket, start, from, "".into(), stopping).await
     };
     if let Err(Hangup(why)) = served.await {
         tracing::debug!(%from, why, "a connection ended");
@@ -95,6 +97,7 @@ async fn secure(port: &Port, stream: TcpStream) -> Result<Socket, Hangup> {
 
 struct Stranger<'a> {
     socket: &'a mut Socket,
+    from: SocketAddr,
     start: Option<[u8; 4]>,
     /// How many more bytes the stranger may send.
     room: usize,
@@ -112,31 +115,26 @@ impl Stranger<'_> {
     }
 
     async fn request(&mut self) -> Result<(Header, Request), Hangup> {
-        decode(&self.frame().await?).map_err(|why| Hangup(format!("a request is malformed: {}", why.0)))
+        frames::decode(&self.frame().await?, self.from)
     }
 
     async fn authenticate(&mut self, users: &Arc<UsersFile>) -> Result<(), Hangup> {
         loop {
             let (header, request) = self.request().await?;
-            let mut reply = Reply::to(&header);
-            let exchange = match request {
-                Request::ApiVersions => {
-                    api::api_versions(&mut reply.out, header.version);
-                    None
+            let (reply, exchange) = match request {
+                Request::ApiVersions(request) => {
+                    (header.frame(&session::api_versions(&header, &request, None)), None)
                 }
-                Request::SaslHandshake(mechanism) => {
-                    let exchange = Exchange::new(&mechanism);
-                    reply.out.i16(if exchange.is_some() {
-                        codes::NONE
-                    } else {
-                        codes::UNSUPPORTED_SASL_MECHANISM
-                    });
-                    reply.out.array(MECHANISMS, |out, name| out.string(name));
-                    exchange
+                Request::SaslHandshake(request) => {
+                    let exchange = Exchange::new(&request.mechanism);
+                    let error_code =
+                        if exchange.is_some() { codes::NONE } else { codes::UNSUPPORTED_SASL_MECHANISM };
+                    let mechanisms = MECHANISMS.map(String::from).into();
+                    (header.frame(&SaslHandshakeResponse { error_code, mechanisms }), exchange)
                 }
-                _ => return Err(Hangup(format!("{} came before SASL", header.api))),
+                _ => return Err(frames::refuse(Some(&header), self.from, "it came before SASL")),
             };
-            frames::write(self.socket, reply.frame()).await?;
+            frames::write(self.socket, &reply).await?;
             if let Some(exchange) = exchange {
                 return self.exchange(exchange, users, header.version == 0).await;
             }
@@ -154,8 +152,10 @@ impl Stranger<'_> {
             let (header, message) = match is_bare {
                 true => (None, self.frame().await?.to_vec()),
                 false => match self.request().await? {
-                    (header, Request::SaslAuthenticate(message)) => (Some(header), message),
-                    (header, _) => return Err(Hangup(format!("{} came within SASL", header.api))),
+                    (header, Request::SaslAuthenticate(request)) => (Some(header), request.auth_bytes),
+                    (header, _) => {
+                        return Err(frames::refuse(Some(&header), self.from, "it came within SASL"));
+                    }
                 },
             };
             let step = users.with(move |users| {
@@ -178,17 +178,17 @@ impl Stranger<'_> {
 }
 
 /// The answer to a SASL message. Without a `message`, the client has failed.
-fn sasl_answer(header: Option<Header>, message: Option<&[u8]>) -> Vec<u8> {
-    let Some(header) = header else {
-        let mut out = Writer::default();
-        message.map(|message| out.bytes(message));
-        return out.0;
-    };
-    let mut reply = Reply::to(&header);
-    match message {
-        Some(message) => reply.out.i16(codes::NONE).nullable_string(None).bytes(message),
-        None => reply.out.i16(codes::SASL_AUTHENTICATION_FAILED).string("wrong user or password").bytes(&[]),
-    };
-    reply.out.when(header.version >= 1, |out| out.i64(0));
-    reply.frame().to_vec()
+fn sasl_answer(header: Option<Header>, message: Option<&[u8]>) -> Reply {
+    match (header, message) {
+        (None, None) => Reply::new(),
+        (None, Some(message)) => vec![std::mem::take(&mut Writer::default().bytes(message).0).into()],
+        (Some(header), Some(message)) => {
+            header.frame(&SaslAuthenticateResponse { auth_bytes: message.to_vec(), ..Default::default() })
+        }
+        (Some(header), None) => header.frame(&SaslAuthenticateResponse {
+            error_code: codes::SASL_AUTHENTICATION_FAILED,
+            error_message: Some("wrong user or password".to_string()),
+            ..Default::default()
+        }),
+    }
 }

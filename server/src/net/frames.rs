@@ -2,6 +2,8 @@
 //!
 //! Invariant: each call ends within a time limit, so a slow client holds shared memory only that long.
 
+use std::io::IoSlice;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -9,6 +11,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::api::Hangup;
 use crate::limits::{IDLE_CLIENT, REQUEST_BYTES, SLOW_CLIENT};
+use crate::protocol::codec::Malformed;
+use crate::protocol::requests::{self, Header, Request, Undecoded};
 
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
@@ -61,9 +65,29 @@ pub async fn read_body(from: &mut (impl AsyncRead + Unpin), length: usize) -> Re
     within(SLOW_CLIENT, "reading a request", read).await
 }
 
-pub async fn write(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> Result<(), Hangup> {
+/// Decodes a request, or logs why that fails.
+pub fn decode(frame: &Bytes, from: SocketAddr) -> Result<(Header, Request), Hangup> {
+    requests::decode(frame).map_err(|Undecoded(header, Malformed(why))| refuse(header.as_ref(), from, why))
+}
+
+/// Logs a request that ends its connection.
+pub fn refuse(header: Option<&Header>, from: SocketAddr, why: &str) -> Hangup {
+    let (api, client) = (header.map(Header::name), header.map(|it| &it.client[..]));
+    let (key, version) = header.map(|it| (it.key, it.version)).unzip();
+    tracing::warn!(%from, api, key, version, client, why, "a client sent a request that the server cannot take");
+    Hangup(why.to_string())
+}
+
+pub async fn write(to: &mut (impl AsyncWrite + Unpin), chunks: &[Bytes]) -> Result<(), Hangup> {
+    let mut slices: Vec<_> = chunks.iter().filter(|it| !it.is_empty()).map(|it| IoSlice::new(it)).collect();
     let write = async {
-        to.write_all(bytes).await?;
+        let mut rest = &mut slices[..];
+        while !rest.is_empty() {
+            match to.write_vectored(rest).await? {
+                0 => return Err(std::io::ErrorKind::WriteZero.into()),
+                written => IoSlice::advance_slices(&mut rest, written),
+            }
+        }
         to.flush().await
     };
     within(SLOW_CLIENT, "writing an answer", write).await

@@ -43,7 +43,7 @@ pub fn begins_with(start: [u8; 4]) -> bool {
 
 /// Answers the greeting of a node that has this port in its `--peers`. It recognises HTTP.
 pub async fn turn_node_away(mut socket: Socket) -> Result<(), Hangup> {
-    frames::write(&mut socket, b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n").await?;
+    frames::write(&mut socket, &["HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n".into()]).await?;
     // Closing a socket with unread bytes resets it, and the node could lose the answer.
     let _ = timeout(STRANGER_TIME, socket.take(STRANGER_BYTES as u64).read_to_end(&mut Vec::new())).await;
     Err(Hangup("this is a node. --peers takes the addresses for peers".to_string()))
@@ -65,7 +65,7 @@ pub async fn serve(port: &Port, mut socket: Socket, start: [u8; 4], is_spare: bo
          X-Content-Type-Options: nosniff\r\nConnection: close\r\n{challenge}\r\n",
         body.len()
     );
-    frames::write(&mut socket, (head + if start == *b"HEAD" { "" } else { &body }).as_bytes()).await?;
+    frames::write(&mut socket, &[(head + if start == *b"HEAD" { "" } else { &body }).into()]).await?;
     let _ = timeout(STRANGER_TIME, socket.shutdown()).await;
     Ok(())
 }

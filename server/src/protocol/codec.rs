@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    fn fixed<const N: usize>(&mut self) -> Decoded<[u8; N]> {
+    pub fn fixed<const N: usize>(&mut self) -> Decoded<[u8; N]> {
         self.take(N)?.first_chunk().copied().ok_or(SHORT)
     }
 
@@ -60,26 +60,23 @@ impl<'a> Reader<'a> {
         self.fixed().map(i64::from_be_bytes)
     }
 
-    pub fn flag(&mut self) -> Decoded<bool> {
-        Ok(self.i8()? != 0)
-    }
-
-    /// Skips a field that only some versions have.
-    pub fn skip_if(&mut self, is_there: bool, count: usize) -> Decoded<()> {
-        self.take(if is_there { count } else { 0 }).map(drop)
+    #[inline]
+    pub fn unsigned_varint(&mut self) -> Decoded<u64> {
+        let mut number = 0_u64;
+        for shift in (0..64).step_by(7) {
+            let [byte] = self.fixed()?;
+            number |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Ok(number);
+            }
+        }
+        Err(Malformed("a number is too long"))
     }
 
     #[inline]
     pub fn varint(&mut self) -> Decoded<i64> {
-        let mut zigzag = 0_u64;
-        for shift in (0..64).step_by(7) {
-            let [byte] = self.fixed()?;
-            zigzag |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
-            }
-        }
-        Err(Malformed("a number is too long"))
+        let zigzag = self.unsigned_varint()?;
+        Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
     }
 
     /// Takes `length` bytes. A negative length means null.
@@ -100,10 +97,12 @@ impl<'a> Reader<'a> {
         Ok(self.nullable(length.into())?.unwrap_or_default())
     }
 
+    pub fn text(&mut self, length: usize) -> Decoded<String> {
+        String::from_utf8(self.take(length)?.to_vec()).map_err(|_| Malformed("a text is not UTF-8"))
+    }
+
     pub fn nullable_string(&mut self) -> Decoded<Option<String>> {
-        let length = self.i16()?;
-        let text = self.nullable(length.into())?.map(|bytes| String::from_utf8(bytes.to_vec()));
-        text.transpose().map_err(|_| Malformed("a text is not UTF-8"))
+        usize::try_from(self.i16()?).ok().map(|length| self.text(length)).transpose()
     }
 
     /// Reads null as empty.
@@ -111,18 +110,17 @@ impl<'a> Reader<'a> {
         Ok(self.nullable_string()?.unwrap_or_default())
     }
 
-    pub fn nullable_array<T>(
-        &mut self,
-        mut item: impl FnMut(&mut Self) -> Decoded<T>,
-    ) -> Decoded<Option<Vec<T>>> {
-        let Ok(count) = usize::try_from(self.i32()?) else { return Ok(None) };
+    /// Call this before decoding the elements of an array.
+    pub fn count_items(&mut self, count: usize) -> Decoded<()> {
         self.items = self.items.checked_sub(count).ok_or(Malformed("its arrays have too many elements"))?;
-        (0..count).map(|_| item(self)).collect::<Decoded<_>>().map(Some)
+        Ok(())
     }
 
     /// Reads null as empty.
-    pub fn array<T>(&mut self, item: impl FnMut(&mut Self) -> Decoded<T>) -> Decoded<Vec<T>> {
-        Ok(self.nullable_array(item)?.unwrap_or_default())
+    pub fn array<T>(&mut self, mut item: impl FnMut(&mut Self) -> Decoded<T>) -> Decoded<Vec<T>> {
+        let count = usize::try_from(self.i32()?).unwrap_or(0);
+        self.count_items(count)?;
+        (0..count).map(|_| item(self)).collect()
     }
 }
 
@@ -158,25 +156,19 @@ impl Writer {
         self.raw(&value.to_be_bytes())
     }
 
-    /// Writes a field that only some versions have.
-    pub fn when(&mut self, is_there: bool, field: impl FnOnce(&mut Writer) -> &mut Writer) -> &mut Writer {
-        if is_there { field(self) } else { self }
-    }
-
-    /// Writes the throttle time. The server has no quotas, so it is 0.
-    pub fn throttle(&mut self, is_there: bool) -> &mut Writer {
-        self.when(is_there, |out| out.i32(0))
+    #[inline]
+    pub fn unsigned_varint(&mut self, mut value: u64) -> &mut Writer {
+        while value >= 0x80 {
+            self.0.push(value.to_le_bytes()[0] | 0x80);
+            value >>= 7;
+        }
+        self.0.push(value.to_le_bytes()[0]);
+        self
     }
 
     #[inline]
     pub fn varint(&mut self, value: i64) -> &mut Writer {
-        let mut zigzag = ((value << 1) ^ (value >> 63)).cast_unsigned();
-        while zigzag >= 0x80 {
-            self.0.push(zigzag.to_le_bytes()[0] | 0x80);
-            zigzag >>= 7;
-        }
-        self.0.push(zigzag.to_le_bytes()[0]);
-        self
+        self.unsigned_varint(((value << 1) ^ (value >> 63)).cast_unsigned())
     }
 
     #[inline]
@@ -211,15 +203,6 @@ impl Writer {
         self.i32(size(items.len()));
         items.for_each(|each| _ = item(self, each));
         self
-    }
-
-    /// Writes the usual nesting: topics, each with its name and its partitions.
-    pub fn topics<P>(
-        &mut self,
-        topics: Vec<(String, Vec<P>)>,
-        mut partition: impl FnMut(&mut Writer, P) -> &mut Writer,
-    ) -> &mut Writer {
-        self.array(topics, |out, (name, partitions)| out.string(&name).array(partitions, &mut partition))
     }
 
     /// Overwrites the four bytes at the position `at`.

@@ -3,10 +3,13 @@
 //! Invariant: an unknown outcome is always `REQUEST_TIMED_OUT`. Clients take several other codes as
 //! proof that nothing was written.
 
+#![allow(dead_code, reason = "TEMPORARY")]
+
 use stonelog_cluster::Error;
 
 pub type Code = i16;
 
+pub const UNKNOWN_SERVER_ERROR: Code = -1;
 pub const NONE: Code = 0;
 pub const OFFSET_OUT_OF_RANGE: Code = 1;
 pub const CORRUPT_MESSAGE: Code = 2;
@@ -14,11 +17,14 @@ pub const UNKNOWN_TOPIC_OR_PARTITION: Code = 3;
 pub const LEADER_NOT_AVAILABLE: Code = 5;
 pub const NOT_LEADER_OR_FOLLOWER: Code = 6;
 pub const REQUEST_TIMED_OUT: Code = 7;
+pub const BROKER_NOT_AVAILABLE: Code = 8;
+pub const REPLICA_NOT_AVAILABLE: Code = 9;
 pub const MESSAGE_TOO_LARGE: Code = 10;
 pub const OFFSET_METADATA_TOO_LARGE: Code = 12;
 pub const COORDINATOR_NOT_AVAILABLE: Code = 15;
 pub const NOT_COORDINATOR: Code = 16;
 pub const INVALID_TOPIC: Code = 17;
+pub const RECORD_LIST_TOO_LARGE: Code = 18;
 pub const NOT_ENOUGH_REPLICAS: Code = 19;
 pub const INVALID_REQUIRED_ACKS: Code = 21;
 pub const ILLEGAL_GENERATION: Code = 22;
@@ -28,6 +34,7 @@ pub const UNKNOWN_MEMBER_ID: Code = 25;
 pub const INVALID_SESSION_TIMEOUT: Code = 26;
 pub const REBALANCE_IN_PROGRESS: Code = 27;
 pub const INVALID_COMMIT_OFFSET_SIZE: Code = 28;
+pub const INVALID_TIMESTAMP: Code = 32;
 pub const UNSUPPORTED_SASL_MECHANISM: Code = 33;
 pub const ILLEGAL_SASL_STATE: Code = 34;
 pub const UNSUPPORTED_VERSION: Code = 35;
@@ -44,14 +51,24 @@ pub const INVALID_PRODUCER_EPOCH: Code = 47;
 pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: Code = 53;
 pub const STORAGE_ERROR: Code = 56;
 pub const SASL_AUTHENTICATION_FAILED: Code = 58;
+pub const UNKNOWN_PRODUCER_ID: Code = 59;
 pub const NON_EMPTY_GROUP: Code = 68;
 pub const GROUP_ID_NOT_FOUND: Code = 69;
 pub const FETCH_SESSION_ID_NOT_FOUND: Code = 70;
+pub const INVALID_FETCH_SESSION_EPOCH: Code = 71;
+pub const FENCED_LEADER_EPOCH: Code = 74;
+pub const UNKNOWN_LEADER_EPOCH: Code = 75;
 pub const UNSUPPORTED_COMPRESSION_TYPE: Code = 76;
+pub const OFFSET_NOT_AVAILABLE: Code = 78;
 pub const MEMBER_ID_REQUIRED: Code = 79;
 pub const GROUP_MAX_SIZE_REACHED: Code = 81;
 pub const FENCED_INSTANCE_ID: Code = 82;
+pub const GROUP_SUBSCRIBED_TO_TOPIC: Code = 86;
 pub const INVALID_RECORD: Code = 87;
+pub const UNKNOWN_TOPIC_ID: Code = 100;
+pub const MISMATCHED_ENDPOINT_TYPE: Code = 114;
+pub const UNSUPPORTED_ENDPOINT_TYPE: Code = 115;
+pub const REBOOTSTRAP_REQUIRED: Code = 129;
 
 /// An error for a client. Only some answers have room for the message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,8 +97,8 @@ pub fn code_of<T>(answer: &Answer<T>) -> Code {
     answer.as_ref().map_or_else(|refusal| refusal.code, |_| NONE)
 }
 
-pub fn message_of<T>(answer: &Answer<T>) -> Option<&str> {
-    answer.as_ref().err().map(|refusal| refusal.message.as_str())
+pub fn message_of<T>(answer: &Answer<T>) -> Option<String> {
+    answer.as_ref().err().map(|refusal| refusal.message.clone())
 }
 
 impl From<Error> for Refusal {

@@ -1,14 +1,18 @@
-//! The Kafka protocol, in the versions without flexible encoding.
+//! The Kafka protocol. Everything here is pure.
 //!
-//! Everything here is pure. `codec` reads and writes numbers, text and arrays. `requests` decodes
-//! requests, and `batches` their records. `inflate` decompresses, and `codes` lists the errors.
+//! `messages` declares the requests and answers, and `wire` turns declarations into code. `requests`
+//! has the table of APIs. `codec` reads and writes numbers, text and arrays. `batches` decodes records,
+//! `inflate` decompresses them, and `codes` lists the errors.
 //!
 //! Invariant: no input causes a panic, or an allocation beyond the limits in `limits`.
 
 pub mod batches;
 pub mod codec;
 pub mod codes;
+pub mod fetched;
 mod inflate;
+pub mod messages;
 pub mod requests;
 #[cfg(test)]
 mod tests;
+pub mod wire;

@@ -135,19 +135,19 @@ fn no_input_makes_a_decoder_panic() {
         seal(&mut batch);
         code(&batch.0);
     }
-    for api in &APIS {
-        for version in api.2..=api.3 {
+    for api in APIS {
+        for version in api.versions.clone() {
             let mut decoded = 0;
             for _ in 0..1000 {
                 // Mostly zeros, so that many lengths and counts are possible.
                 let mut out = Writer::default();
-                out.i16(api.0).i16(version).i32(0).string("");
+                out.i16(api.key).i16(version).i32(0).string("");
                 let bytes =
                     (0..random(200)).map(|_| [1, 2, 0x7f, 0xff].get(random(40)).copied().unwrap_or(0));
                 out.0.extend(bytes.collect::<Vec<u8>>());
                 decoded += usize::from(decode(&Bytes::from(out.0)).is_ok());
             }
-            assert!(decoded > 0, "no input reached the end of {} {version}", api.1);
+            assert!(decoded > 0, "no input reached the end of {} {version}", api.name);
         }
     }
 }

@@ -5,6 +5,7 @@
 //! a deleted one with the same name.
 
 mod changes;
+mod ids;
 pub mod recovered;
 pub mod topic;
 
@@ -39,11 +40,12 @@ pub struct Topics {
     /// The number of partitions that this node has file handles for.
     most_partitions: u32,
     opened: Mutex<HashMap<String, Opened>>,
+    names: ids::Names,
 }
 
 impl Topics {
     pub fn new(node: Arc<Node>, registry: Registry, default: Kept, most_partitions: u32) -> Topics {
-        Topics { node, registry, default, most_partitions, opened: Mutex::default() }
+        Topics { node, registry, default, most_partitions, opened: Mutex::default(), names: Mutex::default() }
     }
 
     fn opened(&self) -> MutexGuard<'_, HashMap<String, Opened>> {

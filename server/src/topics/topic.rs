@@ -8,7 +8,9 @@ use stonelog_cluster::Retention;
 
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
 use crate::protocol::codes::{Answer, INVALID_CONFIG, INVALID_TOPIC, Refusal};
-use crate::protocol::requests::Setting;
+
+/// A config and its new value. `None` asks for the default.
+pub type Setting = (String, Option<String>);
 
 /// A name that cannot be part of a log's name is replaced by this prefix and a hash.
 const HASHED: &str = "x.";

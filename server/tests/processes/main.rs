@@ -2,14 +2,19 @@
 #![cfg(unix)]
 
 mod certificates;
+mod consuming;
+mod groups;
 mod limits;
+mod listeners;
 mod members;
 mod monitoring;
 #[path = "../../../cluster/tests/processes/ports.rs"]
 mod ports;
+mod producing;
 mod raw;
 mod records;
 mod releases;
 mod repair;
 mod server;
 mod strangers;
+mod topics;

@@ -1,0 +1,186 @@
+//! Answers the requests that commit, read and delete the offsets of groups.
+//!
+//! Invariant: an offset that cannot be read has an error code of its own. Without it, a client could
+//! take -1 for "nothing is committed".
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::groups::{code, named};
+use super::{Caller, distinct};
+use crate::groups::group::Claim;
+use crate::groups::{Committed, Offset, now_millis};
+use crate::limits::COMMIT_METADATA_BYTES;
+use crate::protocol::codes::{self, Code};
+use crate::protocol::messages::*;
+use crate::protocol::wire::Uuid;
+use crate::topics::topic::Topic;
+
+/// The name of a topic, and the topic if it exists. The coordinator leads the registry, so it is current.
+async fn find(caller: &Caller<'_>, name: &str, id: Option<Uuid>) -> Result<(String, Option<Topic>), Code> {
+    let topics = &caller.broker.topics;
+    let found = topics.name_of(name, id).await.and_then(|name| topics.known(&name).map(|it| (name, it)));
+    found.map_err(|it| if it.code == codes::UNKNOWN_TOPIC_ID { it.code } else { codes::NOT_COORDINATOR })
+}
+
+/// The name and the id of the topic that has this partition.
+fn with_partition(
+    found: &Result<(String, Option<Topic>), Code>,
+    partition: i32,
+) -> Result<(String, i64), Code> {
+    match found {
+        Ok((name, Some(topic))) if topic.has(partition) => Ok((name.clone(), topic.id)),
+        Ok(_) => Err(codes::UNKNOWN_TOPIC_OR_PARTITION),
+        Err(code) => Err(*code),
+    }
+}
+
+/// Queues the commit, so that the next one can share its sync. The returned future waits for it.
+pub async fn begin_commit(
+    caller: &Caller<'_>,
+    request: OffsetCommitRequest,
+) -> impl Future<Output = OffsetCommitResponse> + Send + use<> {
+    let groups = &caller.broker.groups;
+    let (entered, mut offsets, mut topics) = (groups.enter().await, Vec::new(), Vec::new());
+    for OffsetCommitRequestTopic { name, topic_id, partitions } in request.topics {
+        let found = async {
+            entered?;
+            find(caller, &name, topic_id).await
+        }
+        .await;
+        let mut take = |wish: OffsetCommitRequestPartition| {
+            let (partition, metadata) = (wish.partition_index, wish.committed_metadata.unwrap_or_default());
+            let (name, topic) = with_partition(&found, partition)?;
+            let (offset, epoch) = (wish.committed_offset, wish.committed_leader_epoch.max(-1));
+            let fits = metadata.len() <= COMMIT_METADATA_BYTES;
+            let committed = Committed { topic, offset, millis: now_millis(), metadata, epoch };
+            offsets.extend(fits.then_some(Offset { topic: name, partition, committed }));
+            Ok(fits)
+        };
+        let taken: Vec<_> = partitions.into_iter().map(|wish| (wish.partition_index, take(wish))).collect();
+        topics.push((name, topic_id, taken));
+    }
+    let claim = Claim {
+        group: request.group_id,
+        generation: request.generation_id_or_member_epoch,
+        member: request.member_id,
+        instance: request.group_instance_id,
+        protocol: None,
+    };
+    let has_partitions = topics.iter().flat_map(|it| &it.2).any(|(_, taken)| taken.is_ok());
+    let storing = has_partitions.then(|| groups.commit(&claim, &offsets));
+    let knows_missing_groups = caller.header.version >= 9;
+    async move {
+        let stored = match async { storing.unwrap_or(Err(codes::NONE))?.await }.await {
+            Err(codes::GROUP_ID_NOT_FOUND) if !knows_missing_groups => Err(codes::ILLEGAL_GENERATION),
+            stored => stored,
+        };
+        let partition = |(partition_index, taken): (i32, Result<bool, Code>)| {
+            let done =
+                taken.and_then(|fits| stored.and(fits.then_some(()).ok_or(codes::OFFSET_METADATA_TOO_LARGE)));
+            OffsetCommitResponsePartition { partition_index, error_code: code(&done) }
+        };
+        let topics = topics.into_iter().map(|(name, topic_id, taken)| OffsetCommitResponseTopic {
+            name,
+            topic_id,
+            partitions: taken.into_iter().map(partition).collect(),
+        });
+        OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
+    }
+}
+
+pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let current = caller.broker.groups.catch_up().await;
+    if caller.header.version < 8 {
+        let only = fetch_group(caller, current, request.group_id, request.topics).await;
+        return OffsetFetchResponse {
+            topics: only.topics,
+            error_code: only.error_code,
+            ..Default::default()
+        };
+    }
+    let mut groups = Vec::new();
+    for group in distinct(request.groups, |group| group.group_id.clone()) {
+        groups.push(fetch_group(caller, current, group.group_id, group.topics).await);
+    }
+    OffsetFetchResponse { groups, ..Default::default() }
+}
+
+/// Without `wanted`, gives all offsets of the group.
+async fn fetch_group(
+    caller: &Caller<'_>,
+    current: Result<(), Code>,
+    group_id: String,
+    wanted: Option<Vec<OffsetFetchRequestTopic>>,
+) -> OffsetFetchResponseGroup {
+    let known = || caller.broker.groups.known_offsets(&group_id).map_err(|_| codes::NOT_COORDINATOR);
+    let offsets = current.and_then(|()| known());
+    let (error_code, mut all) = (code(&offsets), BTreeMap::<_, BTreeMap<_, _>>::new());
+    for Offset { topic, partition, committed } in offsets.unwrap_or_default() {
+        all.entry(topic).or_default().insert(partition, committed);
+    }
+    let everything = all.iter().map(|(name, partitions)| OffsetFetchRequestTopic {
+        name: name.clone(),
+        topic_id: partitions.values().next().map(|committed| Topic::uuid_of(committed.topic)),
+        partition_indexes: partitions.keys().copied().collect(),
+    });
+    let (mut topics, mut seen) = (Vec::new(), BTreeSet::new());
+    for OffsetFetchRequestTopic { name, topic_id, partition_indexes } in
+        wanted.unwrap_or_else(|| everything.collect())
+    {
+        let found = async {
+            current?;
+            find(caller, &name, topic_id).await
+        }
+        .await;
+        let committed = found.as_ref().ok().and_then(|(name, _)| all.get_key_value(name));
+        let partition = |partition_index| {
+            let (name, committed) =
+                committed.and_then(|(name, all)| Some((name, all.get(&partition_index)?))).unzip();
+            // A repeated partition gets no metadata, or a small request could ask for a huge answer.
+            let is_first = seen.insert((name, partition_index));
+            OffsetFetchResponsePartition {
+                partition_index,
+                committed_offset: committed.map_or(-1, |it| it.offset),
+                committed_leader_epoch: committed.map_or(-1, |it| it.epoch),
+                metadata: Some(
+                    committed.filter(|_| is_first).map(|it| it.metadata.clone()).unwrap_or_default(),
+                ),
+                error_code: found.as_ref().err().copied().unwrap_or(error_code),
+            }
+        };
+        let partitions = partition_indexes.into_iter().map(partition).collect();
+        topics.push(OffsetFetchResponseTopic { name, topic_id, partitions });
+    }
+    OffsetFetchResponseGroup { group_id, topics, error_code }
+}
+
+pub async fn delete(caller: &Caller<'_>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    match delete_offsets(caller, request).await {
+        Ok(topics) => OffsetDeleteResponse { topics, ..Default::default() },
+        Err(error_code) => OffsetDeleteResponse { error_code, ..Default::default() },
+    }
+}
+
+async fn delete_offsets(
+    caller: &Caller<'_>,
+    request: OffsetDeleteRequest,
+) -> Result<Vec<OffsetDeleteResponseTopic>, Code> {
+    named(&request.group_id)?;
+    caller.broker.groups.catch_up().await?;
+    let (mut topics, mut wanted) = (Vec::new(), Vec::new());
+    for OffsetDeleteRequestTopic { name, partitions } in request.topics {
+        let found = find(caller, &name, None).await;
+        let partitions = partitions.into_iter().map(|OffsetDeleteRequestPartition { partition_index }| {
+            let known =
+                with_partition(&found, partition_index).map(|(name, _)| wanted.push((name, partition_index)));
+            OffsetDeleteResponsePartition { partition_index, error_code: code(&known) }
+        });
+        topics.push(OffsetDeleteResponseTopic { partitions: partitions.collect(), name });
+    }
+    let subscribed = caller.broker.groups.delete_offsets(&request.group_id, &wanted).await?;
+    let kept = topics.iter_mut().filter(|topic| subscribed.contains(&topic.name));
+    for partition in kept.flat_map(|topic| &mut topic.partitions).filter(|it| it.error_code == codes::NONE) {
+        partition.error_code = codes::GROUP_SUBSCRIBED_TO_TOPIC;
+    }
+    Ok(topics)
+}

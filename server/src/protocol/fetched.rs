@@ -1,0 +1,1 @@
+//! Encodes ordinary records as batches for consumers.
