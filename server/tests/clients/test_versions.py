@@ -1,6 +1,6 @@
-"""Sends each request in each version that the server offers, as Apache Kafka's schemas define it.
+"""Sends each request in each version that release f9fe43e2 offered. They must all keep working.
 
-A client uses only its highest version. The Java client is generated from these schemas, which come
+Kafka 4 has dropped some of them, so the differential test cannot cover them. The schemas here come
 with kafka-python.
 """
 
@@ -18,6 +18,11 @@ from harness import PATIENCE, Case
 
 NUMBERS = {"bool": ">?", "int8": ">b", "int16": ">h", "int32": ">i", "int64": ">q"}
 LENGTHS = {"string": ">h", "bytes": ">i", "records": ">i"}
+# The key of each API, and its lowest and highest version.
+RELEASED = [(0, 0, 8), (1, 4, 11), (2, 1, 5), (3, 0, 8), (8, 2, 7), (9, 1, 5), (10, 0, 2), (11, 0, 5)]
+RELEASED += [(12, 0, 3), (13, 0, 3), (14, 0, 3), (15, 0, 4), (16, 0, 2), (17, 0, 1), (18, 0, 2), (19, 2, 4)]
+RELEASED += [(20, 1, 3), (21, 0, 1), (22, 0, 1), (32, 0, 2), (33, 0, 1), (36, 0, 1), (37, 0, 1), (42, 0, 1)]
+RELEASED += [(44, 0, 0)]
 
 
 def schemas():
@@ -94,7 +99,9 @@ class Versions(Case):
         self.addCleanup(self.socket.close)
         listed = self.call("ApiVersions", 0)
         apis = zip(listed["ApiKey"], listed["MinVersion"], listed["MaxVersion"])
-        self.offered = {(key, version) for key, low, high in apis for version in range(low, high + 1)}
+        every = lambda apis: {(key, version) for key, low, high in apis for version in range(low, high + 1)}
+        self.offered = every(RELEASED)
+        self.assertLessEqual(self.offered, every(apis))
         self.topics(), self.records(), self.groups()
         for name in ["ApiVersions", "InitProducerId"]:
             [self.call(name, version) for version in self.each(name)]

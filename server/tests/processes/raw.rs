@@ -34,7 +34,12 @@ impl Raw {
     }
 
     pub fn send(&mut self, key: i16, version: i16, body: &[u8]) {
-        let request = [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 6], body].concat();
+        self.send_as("", key, version, body);
+    }
+
+    pub fn send_as(&mut self, client: &str, key: i16, version: i16, body: &[u8]) {
+        let request =
+            [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 4], &string(client), body].concat();
         let _ = self.0.write_all(&sized(&request));
     }
 
@@ -89,10 +94,14 @@ impl Raw {
     }
 
     /// Commits for the group `g`, without being a member.
-    pub fn commit(&mut self, topic: &str, offset: i64) -> i16 {
+    pub fn send_commit(&mut self, topic: &str, offset: i64) {
         let commit = partition(topic, &[&offset.to_be_bytes()[..], &string("")].concat());
-        let answer = self.call(8, 2, &[&string("g")[..], &[0xff; 4], &string(""), &[0; 8], &commit].concat());
-        outcome(topic, &answer.unwrap()).0
+        self.send(8, 2, &[&string("g")[..], &[0xff; 4], &string(""), &[0; 8], &commit].concat());
+    }
+
+    pub fn commit(&mut self, topic: &str, offset: i64) -> i16 {
+        self.send_commit(topic, offset);
+        outcome(topic, &self.receive().unwrap()).0
     }
 
     pub fn committed(&mut self, topic: &str) -> Option<i64> {
