@@ -33,6 +33,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`offline`] | tools for the directory of a node |
+//! | `kafka` | appends the batches of Kafka producers, for `stonelogd` |
 //! | `api` | the node, its logs, and their readers |
 //! | `host` | runs the logs of one node, joins a cluster, and finds the leader of each log |
 //! | `heal` | notices lost and damaged data, and fetches it from the other nodes |
@@ -68,6 +69,8 @@ mod files;
 mod format;
 mod heal;
 mod host;
+#[doc(hidden)]
+pub mod kafka;
 mod net;
 pub mod offline;
 mod replica;

@@ -57,7 +57,8 @@ impl Messages {
     /// in order, and answers a repetition of one of its last five batches with the old offsets.
     ///
     /// Each `epoch` begins with the number 0, and locks out the lower epochs. After `i32::MAX`, the
-    /// numbers begin again. A log remembers the 4,096 producers that it has heard from last.
+    /// numbers begin again. A log remembers the 4,096 producers that it has heard from last. From
+    /// format level 5 on, it also remembers all that have written in the last hour, up to 100,000.
     pub fn numbered(mut self, producer: u64, epoch: u32, first: u32) -> Messages {
         self.sequence = Some(Sequence { sender: producer, epoch, first: first & LAST_NUMBER });
         self
@@ -86,14 +87,21 @@ impl ReplicatedLog {
     /// After [`Error::Interrupted`], the records may or may not be in the log. Send the same
     /// [numbered](Messages::numbered) batch again to find out. Every other error means that this call
     /// appended nothing: for example [`Error::NotLeader`], [`Error::Busy`], [`Error::NoSpace`],
-    /// [`Error::OutOfOrder`], [`Error::UnknownProducer`] and [`Error::OldEpoch`].
+    /// [`Error::OutOfOrder`], [`Error::UnknownProducer`], [`Error::OldEpoch`] and
+    /// [`Error::TooManyProducers`].
     pub fn send(&self, messages: Messages) -> impl Future<Output = Result<Range<u64>>> + Send + use<> {
-        let bytes = messages.bytes();
         let Messages { lengths, data, latest, sequence, resumes, compress } = messages;
         let records = Payloads { lengths: lengths.into(), data: data.into() };
-        let count = records.count();
-        let operation = Operation::Send { sequence, records: count, latest };
-        let proposed = Proposed { records, resumes, compress, ..Proposed::alone(operation) };
+        let operation = Operation::Send { sequence, records: records.count(), latest };
+        self.attempt(Proposed { records, resumes, compress, ..Proposed::alone(operation) })
+    }
+
+    /// Queues an operation that appends records.
+    pub(crate) fn attempt(
+        &self,
+        proposed: Proposed,
+    ) -> impl Future<Output = Result<Range<u64>>> + Send + use<> {
+        let (bytes, count) = (proposed.records.bytes(), proposed.operation.records());
         let attempt = match bytes {
             0 => Err(Error::Refused("the batch has no records".to_string())),
             1..=MAX_APPEND_BYTES => self.host().attempt_here(self.key(), proposed),

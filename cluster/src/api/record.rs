@@ -1,17 +1,20 @@
 //! Defines the public `Record` type, and extracts records from Raft entries.
 
 use std::fmt;
+use std::ops::Range;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
 
 use crate::format::codec::Malformed;
 use crate::format::entry::Entry;
+use crate::format::kafka::records::Fields;
+use crate::format::kafka::{self, Head};
 use crate::format::operation::Operation;
 use crate::format::payloads::Attributes;
 
 /// A record of a replicated log. Only a record from [`ReplicatedLog::send`](crate::ReplicatedLog::send)
-/// has a key, headers and a timestamp.
+/// or from a Kafka producer has a key, headers and a timestamp.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Record {
@@ -70,11 +73,55 @@ impl AsRef<[u8]> for Record {
     }
 }
 
-/// Passes the records of an entry to `take`, from the offset `from` on, until it returns `false`.
-pub(crate) fn each_record(
+/// A part of an entry, as it is stored.
+#[derive(Debug, Clone)]
+pub(crate) enum Part {
+    Record(Record),
+    Batch(StoredBatch),
+}
+
+/// A Kafka batch. See `format::kafka`.
+#[derive(Debug, Clone)]
+pub(crate) struct StoredBatch {
+    pub(crate) offsets: Range<u64>,
+    /// The highest timestamp of its records.
+    pub(crate) highest: Option<i64>,
+    pub(crate) bytes: Bytes,
+    unpacked: u32,
+}
+
+impl StoredBatch {
+    /// Decompresses the batch, and passes its records to `take`, from the offset `from` on. Returns
+    /// `false` as soon as `take` does.
+    pub(crate) fn each_record(
+        &self,
+        from: u64,
+        mut take: impl FnMut(Record) -> bool,
+    ) -> Result<bool, Malformed> {
+        let (head, records) = kafka::open(&self.bytes, self.unpacked)?;
+        let (mut rest, mut attributes) = (&records[..], Vec::new());
+        for offset in self.offsets.clone() {
+            let fields = Fields::take(&mut rest)?;
+            if offset < from {
+                continue;
+            }
+            attributes.clear();
+            fields.put_attributes(&mut attributes, head.timestamp(&fields));
+            let bytes = records.slice_ref(fields.value.unwrap_or_default());
+            if !take(Record { offset, bytes, attributes: Bytes::copy_from_slice(&attributes) }) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Passes the parts of an entry to `take`, until it returns `false`. Begins with the part that has the
+/// offset `from`. Decompresses no Kafka batch.
+pub(crate) fn each_part(
     entry: &Entry,
     from: u64,
-    mut take: impl FnMut(Record) -> bool,
+    mut take: impl FnMut(Part) -> bool,
 ) -> Result<(), Malformed> {
     let EntryPayload::Normal(operations) = &entry.payload else { return Ok(()) };
     if entry.is_lost() {
@@ -82,11 +129,21 @@ pub(crate) fn each_record(
     }
     let (operations, payloads) = operations.unpack()?;
     let (mut all, mut offsets) = (payloads.iter(), entry.first_offset..entry.first_offset);
+    let mut next = || all.next().ok_or(Malformed("entry: it has too few records"));
     for operation in operations {
         offsets = offsets.end..offsets.end.saturating_add(operation.records().into());
+        if let Operation::Kafka { unpacked, .. } = operation {
+            let bytes = payloads.data.slice_ref(next()?);
+            let highest = Head::split(&bytes)?.0.highest();
+            let batch = StoredBatch { offsets: offsets.clone(), highest, bytes, unpacked };
+            if offsets.end > from && !take(Part::Batch(batch)) {
+                return Ok(());
+            }
+            continue;
+        }
         let has_attributes = matches!(operation, Operation::Send { .. });
         for offset in offsets.clone() {
-            let payload = all.next().ok_or(Malformed("entry: it has too few records"))?;
+            let payload = next()?;
             if offset < from {
                 continue;
             }
@@ -95,12 +152,29 @@ pub(crate) fn each_record(
                 let (_, value) = Attributes::decode(payload).ok_or(Malformed("attributes of a record"))?;
                 attributes = bytes.split_to(payload.len() - value.len());
             }
-            if !take(Record { offset, bytes, attributes }) {
+            if !take(Part::Record(Record { offset, bytes, attributes })) {
                 return Ok(());
             }
         }
     }
     Ok(())
+}
+
+/// Passes the records of an entry to `take`, from the offset `from` on, until it returns `false`.
+pub(crate) fn each_record(
+    entry: &Entry,
+    from: u64,
+    mut take: impl FnMut(Record) -> bool,
+) -> Result<(), Malformed> {
+    let mut outcome = Ok(true);
+    each_part(entry, from, |part| {
+        outcome = match part {
+            Part::Record(record) => Ok(take(record)),
+            Part::Batch(batch) => batch.each_record(from, &mut take),
+        };
+        outcome == Ok(true)
+    })?;
+    outcome.map(drop)
 }
 
 /// The records of an entry, with their offsets.

@@ -51,6 +51,10 @@ impl Space {
         space
     }
 
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
     fn file(&self) -> PathBuf {
         self.directory.join("reserve")
     }

@@ -13,6 +13,8 @@
 //! operations: count u32 | operations | length u32 for each record | the records' bytes
 //! compressed: count u32 | operations | size u32 | the lengths and bytes as one LZ4 block
 //! ```
+//!
+//! A Kafka batch has one length, whatever the number of its records.
 
 use std::fmt;
 use std::ops::Range;
@@ -38,7 +40,7 @@ const MEMBERSHIP: u8 = 2;
 /// Only an entry with an operation of level 3 has this kind.
 const COMPRESSED: u8 = 3;
 
-/// No leader puts more bytes of records into one entry.
+/// No leader puts more bytes of records into one entry. A Kafka batch counts with its unpacked size.
 const MOST_UNPACKED: usize = 64 << 20;
 /// So no entry has more records. Each needs four bytes for its length.
 pub(crate) const MOST_RECORDS: u64 = MOST_UNPACKED as u64 / 4;
@@ -91,7 +93,10 @@ impl Entry {
     /// The highest timestamp of the log up to this entry. `None` if the entry does not say it.
     pub(crate) fn latest(&self) -> Result<Option<i64>, Malformed> {
         let EntryPayload::Normal(operations) = &self.payload else { return Ok(None) };
-        let latest = |operation| if let Operation::Send { latest, .. } = operation { latest } else { None };
+        let latest = |operation| match operation {
+            Operation::Send { latest, .. } | Operation::Kafka { latest, .. } => latest,
+            _ => None,
+        };
         Ok(operations.operations()?.into_iter().filter_map(latest).max())
     }
 
@@ -187,7 +192,8 @@ impl Operations {
             reader =
                 Reader::new(unpacked.ok_or(Malformed("entry: its records cannot be decompressed"))?.into());
         }
-        let lengths = reader.take((self.records as usize).saturating_mul(4))?;
+        let count = operations.iter().map(|operation| operation.payloads() as usize);
+        let lengths = reader.take(count.fold(0, usize::saturating_add).saturating_mul(4))?;
         Ok((operations, Payloads { lengths, data: reader.rest() }))
     }
 
@@ -222,7 +228,7 @@ pub(crate) struct Batch {
 impl Batch {
     /// Adds an operation, and returns its index.
     pub(crate) fn push(&mut self, operation: &Operation, records: Payloads) -> usize {
-        debug_assert_eq!(operation.records(), records.count());
+        debug_assert_eq!(operation.payloads(), records.count());
         self.count += 1;
         self.records += operation.records();
         operation.encode(&mut self.operations);

@@ -5,12 +5,13 @@
 //! machine. `wire` defines the messages between nodes. `types` declares the types for openraft, and
 //! `ids` encodes openraft's ids. `health` defines the messages that healing needs, and `pulse` those
 //! of parked logs. `names` defines the key of a log. `payloads` defines the bytes of records.
-//! `senders` and `values` are parts of the state.
+//! `kafka` defines the batches of Kafka producers. `senders` and `values` are parts of the state.
 
 pub(crate) mod codec;
 pub(crate) mod entry;
 pub(crate) mod health;
 pub(crate) mod ids;
+pub(crate) mod kafka;
 pub(crate) mod names;
 pub(crate) mod operation;
 pub(crate) mod payloads;

@@ -59,10 +59,17 @@ pub(crate) enum Operation {
     Lost { records: u32 },
     /// Replaces the state, except for the members and the next offset. A repair ends with this.
     Restate { state: Bytes },
+    /// Like `Send`, but the records are one Kafka batch. `unpacked` limits their size, after
+    /// decompression and also as the records of a `Send`.
+    Kafka { sequence: Option<Sequence>, records: u32, latest: Option<i64>, unpacked: u32 },
+    /// The leader's time, in milliseconds since the Unix epoch. It decides which senders are forgotten.
+    Clock { millis: u64 },
 }
 
 const LOST: u8 = 15;
 const RESTATE: u8 = 16;
+const KAFKA: u8 = 17;
+const CLOCK: u8 = 18;
 
 const WRITE: u8 = 1;
 const REGISTER: u8 = 2;
@@ -85,9 +92,15 @@ impl Operation {
         match self {
             Operation::Write { records, .. }
             | Operation::Send { records, .. }
+            | Operation::Kafka { records, .. }
             | Operation::Lost { records } => *records,
             _ => 0,
         }
+    }
+
+    /// The number of lengths that the operation has in its entry.
+    pub(crate) fn payloads(&self) -> u32 {
+        if matches!(self, Operation::Kafka { .. }) { 1 } else { self.records() }
     }
 
     /// The format version that a node must support to read this operation. See [`LEVEL`].
@@ -106,6 +119,7 @@ impl Operation {
             Operation::Delete { .. } | Operation::Retain { .. } => 2,
             Operation::Send { .. } | Operation::Put { .. } => 3,
             Operation::RetainIf { .. } => 4,
+            Operation::Kafka { .. } | Operation::Clock { .. } => 5,
         }
     }
 
@@ -160,10 +174,7 @@ impl Operation {
                 bytes.put_u64(*position);
             }
             Operation::Forget { consumer } => put_tagged(bytes, FORGET, consumer.as_bytes()),
-            Operation::TruncateFront { offset } => {
-                bytes.put_u8(TRUNCATE_FRONT);
-                bytes.put_u64(*offset);
-            }
+            Operation::TruncateFront { offset } => put_number(bytes, TRUNCATE_FRONT, *offset),
             Operation::Found { size } => {
                 bytes.put_u8(FOUND);
                 bytes.put_u32(*size);
@@ -176,10 +187,7 @@ impl Operation {
                 bytes.put_u32(*level);
                 bytes.put_option(*replaces);
             }
-            Operation::Leave { raft } => {
-                bytes.put_u8(LEAVE);
-                bytes.put_u64(*raft);
-            }
+            Operation::Leave { raft } => put_number(bytes, LEAVE, *raft),
             Operation::Create { log } => put_tagged(bytes, CREATE, log.as_bytes()),
             Operation::Delete { log } => put_tagged(bytes, DELETE, log.as_bytes()),
             Operation::Retain { retention } => {
@@ -191,7 +199,14 @@ impl Operation {
                 bytes.put_u64(*version);
                 put_retention(bytes, *retention);
             }
-            Operation::Send { sequence, records, latest } => put_send(bytes, *sequence, *records, *latest),
+            Operation::Send { sequence, records, latest } => {
+                put_send(bytes, SEND, *sequence, *records, *latest)
+            }
+            Operation::Kafka { sequence, records, latest, unpacked } => {
+                put_send(bytes, KAFKA, *sequence, *records, *latest);
+                bytes.put_u32(*unpacked);
+            }
+            Operation::Clock { millis } => put_number(bytes, CLOCK, *millis),
             Operation::Put { conditions, changes } => {
                 bytes.put_u8(PUT);
                 for all in [conditions, changes] {
@@ -235,11 +250,15 @@ impl Operation {
             SEND => Operation::Send {
                 records: reader.u32()?,
                 latest: reader.option()?.map(u64::cast_signed),
-                sequence: match reader.option()? {
-                    Some(sender) => Some(Sequence { sender, epoch: reader.u32()?, first: reader.u32()? }),
-                    None => None,
-                },
+                sequence: sequence(reader)?,
             },
+            KAFKA => Operation::Kafka {
+                records: reader.u32()?,
+                latest: reader.option()?.map(u64::cast_signed),
+                sequence: sequence(reader)?,
+                unpacked: reader.u32()?,
+            },
+            CLOCK => Operation::Clock { millis: reader.u64()? },
             PUT => Operation::Put { conditions: pairs(reader)?, changes: pairs(reader)? },
             _ => return Err(Malformed("operation: a newer version of Stonelog wrote it. Upgrade this node")),
         })
@@ -251,8 +270,18 @@ fn put_tagged(bytes: &mut Vec<u8>, tag: u8, field: &[u8]) {
     bytes.put_bytes(field);
 }
 
-fn put_send(bytes: &mut Vec<u8>, sequence: Option<Sequence>, records: u32, latest: Option<i64>) {
-    bytes.put_u8(SEND);
+fn put_number(bytes: &mut Vec<u8>, tag: u8, field: u64) {
+    bytes.put_u8(tag);
+    bytes.put_u64(field);
+}
+
+fn sequence(reader: &mut Reader) -> Result<Option<Sequence>, Malformed> {
+    let Some(sender) = reader.option()? else { return Ok(None) };
+    Ok(Some(Sequence { sender, epoch: reader.u32()?, first: reader.u32()? }))
+}
+
+fn put_send(bytes: &mut Vec<u8>, tag: u8, sequence: Option<Sequence>, records: u32, latest: Option<i64>) {
+    bytes.put_u8(tag);
     bytes.put_u32(records);
     bytes.put_option(latest.map(i64::cast_unsigned));
     bytes.put_option(sequence.map(|sequence| sequence.sender));

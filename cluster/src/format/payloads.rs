@@ -24,7 +24,7 @@ pub(crate) type Header<'a> = (&'a [u8], Option<&'a [u8]>);
 /// Records, as an entry stores them. Clones share the bytes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Payloads {
-    /// A u32 for each record.
+    /// A u32 for each record, or one for a whole Kafka batch.
     pub(crate) lengths: Bytes,
     pub(crate) data: Bytes,
 }
@@ -38,6 +38,11 @@ impl Payloads {
             data.extend_from_slice(record);
         }
         Payloads { lengths: lengths.into(), data: data.into() }
+    }
+
+    /// One payload, without a copy.
+    pub(crate) fn one(data: Bytes) -> Payloads {
+        Payloads { lengths: Bytes::copy_from_slice(&length(data.len()).to_le_bytes()), data }
     }
 
     pub(crate) fn count(&self) -> u32 {

@@ -1,14 +1,19 @@
 //! Remembers the last batches of each *sender*: a producer that numbers its own records.
 //!
 //! Invariant: within one epoch, the log takes a sender's records only in the order of their
-//! numbers, and each of them once.
+//! numbers, and each of them once. All times come from entries, so every replica forgets the same
+//! senders. Until an entry brings the first time, a log forgets exactly as one of level 3 does.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::format::codec::{Malformed, Put, Reader, length};
 
-/// Above this number, a log forgets the sender that has been silent for the longest time.
-const MOST_SENDERS: usize = 4096;
+/// Above this number, a log forgets the senders that have been silent for the longest time.
+const KEPT_SENDERS: usize = 4096;
+/// But it forgets no sender that has written within this time.
+const KEPT_MILLIS: u64 = 60 * 60 * 1000;
+/// With this many, a log takes no new sender. Each needs at most 104 bytes in a checkpoint.
+pub(crate) const MOST_SENDERS: usize = 100_000;
 /// A sender may repeat any of this many newest batches.
 const BATCHES: usize = 5;
 /// The numbers begin again at 0 after this one.
@@ -32,6 +37,8 @@ pub(crate) enum Misfit {
     OldEpoch,
     /// The log does not know the sender, and this is not its first batch.
     Stranger,
+    /// The sender is new, and the log has [`MOST_SENDERS`].
+    Crowded,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,9 +47,15 @@ pub(crate) struct Sender {
     /// The first number, the count and the first offset of each batch. The newest comes last.
     /// A last batch without records says that later batches may be lost.
     batches: VecDeque<(u32, u32, u64)>,
+    /// The log's time at the newest batch.
+    millis: u64,
 }
 
 impl Sender {
+    fn last_offset(&self) -> u64 {
+        self.batches.back().map_or(0, |(.., offset)| *offset)
+    }
+
     pub(crate) fn note(&mut self, sequence: Sequence, records: u32, offset: u64) {
         if std::mem::replace(&mut self.epoch, sequence.epoch) != sequence.epoch {
             self.batches.clear();
@@ -71,28 +84,69 @@ pub(crate) fn misfit(known: Option<&Sender>, sequence: Sequence, records: u32) -
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Senders(BTreeMap<u64, Sender>);
+pub(crate) struct Senders {
+    all: BTreeMap<u64, Sender>,
+    /// The last offset and the id of each sender.
+    by_age: BTreeSet<(u64, u64)>,
+    /// The time of the last `Operation::Clock`.
+    millis: Option<u64>,
+}
 
 impl Senders {
     pub(crate) fn get(&self, sender: u64) -> Option<&Sender> {
-        self.0.get(&sender)
+        self.all.get(&sender)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.all.is_empty()
+    }
+
+    pub(crate) fn has_times(&self) -> bool {
+        self.millis.is_some()
     }
 
     pub(crate) fn note(&mut self, sequence: Sequence, records: u32, offset: u64) {
-        self.0.entry(sequence.sender).or_default().note(sequence, records, offset);
-        if self.0.len() > MOST_SENDERS {
-            let oldest = self.0.iter().min_by_key(|(_, sender)| sender.batches.back().map(|batch| batch.2));
-            oldest.map(|(id, _)| *id).and_then(|id| self.0.remove(&id));
+        let sender = self.all.entry(sequence.sender).or_default();
+        self.by_age.remove(&(sender.last_offset(), sequence.sender));
+        self.by_age.insert((offset, sequence.sender));
+        sender.note(sequence, records, offset);
+        match self.millis {
+            Some(millis) => sender.millis = millis,
+            None => self.forget(usize::from(self.all.len() > KEPT_SENDERS)),
+        }
+    }
+
+    /// Sets the log's time, and forgets the senders that have expired.
+    pub(crate) fn set_time(&mut self, millis: u64) {
+        if self.millis.replace(millis).is_none() {
+            self.all.values_mut().for_each(|sender| sender.millis = millis);
+        }
+        self.forget(self.expired(millis).count());
+    }
+
+    /// Whether one more sender fits at the time `millis`, after `new` others.
+    pub(crate) fn has_room(&self, new: usize, millis: u64) -> bool {
+        let excess = (self.all.len() + new).checked_sub(MOST_SENDERS);
+        excess.is_none_or(|excess| self.expired(millis).nth(excess).is_some())
+    }
+
+    /// The oldest senders, while they may be forgotten. A time far in the future has expired too.
+    /// Otherwise one leader with a wrong clock could fill the log with senders for ever.
+    fn expired(&self, millis: u64) -> impl Iterator<Item = &Sender> {
+        let oldest = self.by_age.iter().take(self.all.len().saturating_sub(KEPT_SENDERS));
+        let oldest = oldest.filter_map(|(_, id)| self.all.get(id));
+        oldest.take_while(move |sender| sender.millis.abs_diff(millis) > KEPT_MILLIS)
+    }
+
+    fn forget(&mut self, count: usize) {
+        for _ in 0..count {
+            self.by_age.pop_first().and_then(|(_, id)| self.all.remove(&id));
         }
     }
 
     /// Lets each sender skip forward once, because its newest batches may be lost.
     pub(crate) fn allow_skip(&mut self) {
-        for sender in self.0.values_mut() {
+        for sender in self.all.values_mut() {
             if let Some((first, count @ 1.., offset)) = sender.batches.back().copied() {
                 sender.batches.push_back((first.wrapping_add(count) & LAST_NUMBER, 0, offset));
             }
@@ -100,8 +154,8 @@ impl Senders {
     }
 
     pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
-        bytes.put_u32(length(self.0.len()));
-        for (id, sender) in &self.0 {
+        bytes.put_u32(length(self.all.len()));
+        for (id, sender) in &self.all {
             bytes.put_u64(*id);
             bytes.put_u32(sender.epoch);
             bytes.put_u32(length(sender.batches.len()));
@@ -118,9 +172,20 @@ impl Senders {
         for _ in 0..reader.count(16)? {
             let (id, epoch) = (reader.u64()?, reader.u32()?);
             let batches = (0..reader.count(16)?).map(|_| Ok((reader.u32()?, reader.u32()?, reader.u64()?)));
-            senders.0.insert(id, Sender { epoch, batches: batches.collect::<Result<_, _>>()? });
+            senders.all.insert(id, Sender { epoch, batches: batches.collect::<Result<_, _>>()?, millis: 0 });
         }
+        senders.by_age = senders.all.iter().map(|(id, sender)| (sender.last_offset(), *id)).collect();
         Ok(senders)
+    }
+
+    pub(crate) fn encode_times(&self, bytes: &mut Vec<u8>) {
+        bytes.put_u64(self.millis.unwrap_or_default());
+        self.all.values().for_each(|sender| bytes.put_u64(sender.millis));
+    }
+
+    pub(crate) fn decode_times(&mut self, reader: &mut Reader) -> Result<(), Malformed> {
+        self.millis = Some(reader.u64()?);
+        self.all.values_mut().try_for_each(|sender| reader.u64().map(|millis| sender.millis = millis))
     }
 }
 
@@ -166,9 +231,30 @@ mod tests {
     #[test]
     fn the_sender_that_was_silent_longest_is_forgotten() {
         let mut senders = Senders::default();
-        for (offset, sender) in (0..).zip((0..MOST_SENDERS as u64).chain([0, 9000])) {
+        for (offset, sender) in (0..).zip((0..KEPT_SENDERS as u64).chain([0, 9000])) {
             senders.note(Sequence { sender, epoch: 0, first: 0 }, 1, offset);
         }
         assert_eq!([0, 1, 2, 9000].map(|id| senders.get(id).is_some()), [true, false, true, true]);
+    }
+
+    #[test]
+    fn with_times_a_sender_stays_for_an_hour_or_until_the_clock_is_corrected() {
+        let (mut senders, start) = (Senders::default(), 9 * KEPT_MILLIS);
+        let write = |senders: &mut Senders, ids: std::ops::Range<u64>| {
+            ids.for_each(|sender| senders.note(Sequence { sender, epoch: 0, first: 0 }, 1, sender));
+        };
+        write(&mut senders, 0..10);
+        senders.set_time(start);
+        write(&mut senders, 10..20);
+        senders.set_time(start + 5);
+        write(&mut senders, 20..5000);
+        let left = |millis| {
+            let mut senders = senders.clone();
+            senders.set_time(millis);
+            (senders.all.len(), senders.by_age.first().map(|(_, id)| *id))
+        };
+        let hour = start + KEPT_MILLIS;
+        let expected = [(5000, 0), (4980, 20), (4096, 904), (4096, 904)].map(|(len, id)| (len, Some(id)));
+        assert_eq!([hour, hour + 1, hour + 6, 0].map(left), expected);
     }
 }

@@ -16,7 +16,7 @@ use crate::format::entry::Entry;
 use crate::format::ids::{LogId, StoredMembership, log_id, membership, put_log_id, put_membership};
 use crate::format::names::{self, Deletions};
 use crate::format::operation::{Operation, put_retention, retention};
-use crate::format::senders::Senders;
+use crate::format::senders::{Senders, Sequence};
 use crate::format::values::{self, Pair, Values};
 use crate::support::retention::Retention;
 
@@ -32,9 +32,9 @@ pub(crate) const CATALOGUE: &str = "_catalogue";
 pub(crate) const MAX_LOGS: usize = 1024;
 /// The newest format version of an encoded `State`. Version 2 appends the retention and the
 /// deletions, and version 3 the senders, the latest timestamp and the values. Version 4 appends the
-/// version of the limits. A state has the lowest version that fits, because older members must read
-/// its snapshot.
-const VERSION: u8 = 4;
+/// version of the limits, and version 5 the times of the senders. A state has the lowest version that
+/// fits, because older members must read its snapshot.
+const VERSION: u8 = 5;
 
 /// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -211,16 +211,23 @@ impl State {
                 (self.retention, self.retention_version) = (retention, version.saturating_add(1));
                 Outcome::Done
             }
-            Operation::Send { sequence, records, latest } => {
-                let first = self.next_offset;
-                self.next_offset = first.saturating_add(u64::from(records));
-                self.latest = self.latest.max(latest);
-                sequence.into_iter().for_each(|sequence| self.senders.note(sequence, records, first));
-                Outcome::Written(first)
+            Operation::Send { sequence, records, latest }
+            | Operation::Kafka { sequence, records, latest, .. } => self.send(sequence, records, latest),
+            Operation::Clock { millis } => {
+                self.senders.set_time(millis);
+                Outcome::Done
             }
             Operation::Put { conditions, changes } => self.put(&conditions, changes),
             operation => self.catalogue.perform(operation),
         }
+    }
+
+    fn send(&mut self, sequence: Option<Sequence>, records: u32, latest: Option<i64>) -> Outcome {
+        let first = self.next_offset;
+        self.next_offset = first.saturating_add(u64::from(records));
+        self.latest = self.latest.max(latest);
+        sequence.into_iter().for_each(|sequence| self.senders.note(sequence, records, first));
+        Outcome::Written(first)
     }
 
     fn restate(&mut self, bytes: Bytes) -> Result<Outcome, Malformed> {
@@ -283,8 +290,10 @@ impl State {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let version = if self.retention_version > 0 {
+        let version = if self.senders.has_times() {
             VERSION
+        } else if self.retention_version > 0 {
+            4
         } else if !self.senders.is_empty() || self.latest.is_some() || !self.values.is_empty() {
             3
         } else {
@@ -329,6 +338,9 @@ impl State {
         }
         if version > 3 {
             bytes.put_u64(self.retention_version);
+        }
+        if version > 4 {
+            self.senders.encode_times(&mut bytes);
         }
         bytes
     }
@@ -375,6 +387,9 @@ impl State {
         }
         if version > 3 {
             state.retention_version = reader.u64()?;
+        }
+        if version > 4 {
+            state.senders.decode_times(&mut reader)?;
         }
         reader.end()?;
         Ok(state)

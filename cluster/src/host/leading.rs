@@ -99,6 +99,7 @@ fn refusal(answer: Answer, log: String) -> Error {
         Answer::Misfit(Misfit::OutOfOrder) => Error::OutOfOrder { log },
         Answer::Misfit(Misfit::OldEpoch) => Error::OldEpoch { log },
         Answer::Misfit(Misfit::Stranger) => Error::UnknownProducer { log },
+        Answer::Misfit(Misfit::Crowded) => Error::TooManyProducers { log },
         _ => Error::Interrupted { log },
     }
 }

@@ -7,8 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::oneshot;
 
+use crate::format::codec::Malformed;
 use crate::format::entry::Batch;
+use crate::format::kafka::codecs::Codec;
+use crate::format::kafka::{self, Head};
 use crate::format::operation::Operation;
+use crate::format::payloads::Payloads;
 use crate::format::senders::{Misfit, Sender, Sequence, misfit};
 use crate::format::state::{Known, MAX_LOGS, Outcome, State};
 use crate::format::wire::{Answer, Proposed};
@@ -30,6 +34,38 @@ pub(crate) struct Limits {
     /// The highest format version that all members can read.
     pub(crate) level: u32,
     pub(crate) term: u64,
+    /// The leader's time, in milliseconds since the Unix epoch.
+    pub(crate) millis: u64,
+}
+
+impl Proposal {
+    /// Whether [`Proposal::adapt`] has work to do.
+    pub(crate) fn must_adapt(&self, limits: Limits) -> bool {
+        let Proposed { operation, records, .. } = &self.proposed;
+        let is_stamped = || Head::split(&records.data).is_ok_and(|(head, _)| head.is_log_append_time());
+        matches!(operation, Operation::Kafka { .. }) && (operation.level() > limits.level || is_stamped())
+    }
+
+    /// Gives a Kafka batch the time of the append, if it asks for that. Turns it into a `Send` if a
+    /// member could not read it.
+    pub(crate) fn adapt(&mut self, limits: Limits) -> Result<(), Malformed> {
+        let proposed = &mut self.proposed;
+        let is_too_new = proposed.operation.level() > limits.level;
+        let Operation::Kafka { sequence, records, ref mut latest, unpacked } = proposed.operation else {
+            return Ok(());
+        };
+        let (head, body) = Head::split(&proposed.records.data)?;
+        if head.is_log_append_time() {
+            let stamped = Head { max_timestamp: limits.millis.cast_signed(), ..head };
+            (proposed.records, *latest) = (Payloads::one(stamped.join(body)), stamped.highest());
+        }
+        if is_too_new {
+            proposed.records = kafka::to_payloads(&proposed.records.data, unpacked)?;
+            proposed.operation = Operation::Send { sequence, records, latest: *latest };
+            proposed.compress = head.codec() != Some(Codec::Uncompressed);
+        }
+        Ok(())
+    }
 }
 
 /// The next entry, and who waits for it.
@@ -44,6 +80,8 @@ pub(crate) struct Gathered {
     numbers: BTreeMap<(u64, u64), usize>,
     /// The senders that the entry changes.
     senders: BTreeMap<u64, Sender>,
+    /// How many of them the state does not know.
+    new_senders: usize,
     created: BTreeSet<String>,
     latest: Option<i64>,
 }
@@ -66,7 +104,7 @@ pub(crate) fn gather(state: &State, proposals: Vec<Proposal>, limits: Limits) ->
             Check::Hold(known) => entry.held.push((known, answer)),
             Check::Same(operation) => entry.writers.push((operation, answer)),
             Check::Append => {
-                let operation = entry.append(state, proposed);
+                let operation = entry.append(state, proposed, limits);
                 entry.writers.push((operation, answer));
             }
         }
@@ -79,13 +117,21 @@ impl Gathered {
         state.next_offset.saturating_add(u64::from(self.batch.records()))
     }
 
-    fn append(&mut self, state: &State, mut proposed: Proposed) -> usize {
-        if let Operation::Send { sequence, records, latest } = &mut proposed.operation {
+    fn append(&mut self, state: &State, mut proposed: Proposed, limits: Limits) -> usize {
+        if let Operation::Send { sequence, records, latest }
+        | Operation::Kafka { sequence, records, latest, .. } = &mut proposed.operation
+        {
             self.latest = self.latest.max(*latest);
             *latest = self.latest;
             if let Some(sequence) = *sequence {
-                let offset = self.next_offset(state);
-                let known = || state.senders.get(sequence.sender).cloned().unwrap_or_default();
+                let clock = Operation::Clock { millis: limits.millis };
+                if self.senders.is_empty() && clock.level() <= limits.level {
+                    self.batch.push(&clock, Payloads::default());
+                }
+                let (offset, known) = (self.next_offset(state), state.senders.get(sequence.sender));
+                self.new_senders +=
+                    usize::from(known.is_none() && !self.senders.contains_key(&sequence.sender));
+                let known = || known.cloned().unwrap_or_default();
                 self.senders.entry(sequence.sender).or_insert_with(known).note(sequence, *records, offset);
             }
         }
@@ -108,11 +154,16 @@ impl Gathered {
                 "a member runs an older version of Stonelog, which cannot read this data. Upgrade all members",
             ),
             Operation::Lost { .. } | Operation::Restate { .. } => refused("only a repair may write this"),
+            Operation::Clock { .. } => refused("only the leader may write this"),
+            _ if proposed.operation.payloads() != proposed.records.count() => {
+                refused("the records do not fit the operation")
+            }
             Operation::Write { producer, number, .. } => {
                 self.check_write(state, (producer, number), proposed.expected, full)
             }
-            Operation::Send { sequence: Some(sequence), records, .. } => {
-                self.check_send(state, (sequence, records), proposed.resumes, full)
+            Operation::Send { sequence: Some(sequence), records, .. }
+            | Operation::Kafka { sequence: Some(sequence), records, .. } => {
+                self.check_send(state, (sequence, records), proposed.resumes, limits)
             }
             _ if full => Check::Answer(Answer::NoSpace),
             _ if is_one_too_many(state, &mut self.created, &proposed.operation) => {
@@ -144,7 +195,7 @@ impl Gathered {
         state: &State,
         (sequence, records): (Sequence, u32),
         resumes: bool,
-        full: bool,
+        limits: Limits,
     ) -> Check {
         let known = self.senders.get(&sequence.sender).or_else(|| state.senders.get(sequence.sender));
         match misfit(known, sequence, records).filter(|misfit| !(resumes && *misfit == Misfit::Stranger)) {
@@ -152,9 +203,12 @@ impl Gathered {
                 Check::Answer(Answer::Outcome(Outcome::Written(first)))
             }
             Some(Misfit::Repeated(first)) => Check::Hold(Answer::Outcome(Outcome::Written(first))),
-            _ if full => Check::Answer(Answer::NoSpace),
+            _ if limits.full => Check::Answer(Answer::NoSpace),
             // A deposed leader lacks the newest batches of the sender.
             Some(misfit) => Check::Hold(Answer::Misfit(misfit)),
+            None if known.is_none() && !state.senders.has_room(self.new_senders, limits.millis) => {
+                Check::Answer(Answer::Misfit(Misfit::Crowded))
+            }
             None => Check::Append,
         }
     }
@@ -173,7 +227,11 @@ fn is_one_too_many(state: &State, created: &mut BTreeSet<String>, operation: &Op
 #[allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests {
     use super::*;
-    use crate::format::payloads::Payloads;
+    use crate::format::entry::Entry;
+    use crate::format::ids::{LeaderId, LogId};
+    use crate::format::kafka::check::{Rules, check};
+    use crate::format::payloads::Attributes;
+    use std::ops::Range;
     use std::sync::Arc;
 
     const WRITE: Operation = Operation::Write { producer: 1, number: 0, confirmed: 0, records: 1 };
@@ -273,10 +331,69 @@ mod tests {
         assert_eq!((gathered.batch.records(), gathered.latest), (2, Some(9)));
     }
 
+    /// Appends one record of each sender in one entry. Returns the answers that need no entry.
+    fn write(state: &mut State, senders: Range<u64>, level: u32, millis: u64) -> Vec<Answer> {
+        let proposal = |sender| {
+            let sequence = Some(Sequence { sender, epoch: 0, first: 0 });
+            let operation = Operation::Send { sequence, records: 1, latest: None };
+            let proposed = Proposed { records: Payloads::one(vec![0].into()), ..Proposed::alone(operation) };
+            let (answer, receiver) = oneshot::channel();
+            (Proposal { proposed, answer }, receiver)
+        };
+        let (proposals, answers): (Vec<_>, Vec<_>) = senders.map(proposal).unzip();
+        let batch = gather(state, proposals, Limits { level, millis, ..Limits::default() }).batch;
+        let log_id = LogId::new(LeaderId { term: 1, node_id: 1 }, state.end());
+        let payload = openraft::EntryPayload::Normal(batch.finish());
+        state.apply(&Entry { log_id, first_offset: state.next_offset, payload }).unwrap();
+        answers.into_iter().filter_map(|mut answer| answer.try_recv().ok()).collect()
+    }
+
+    #[test]
+    fn a_log_remembers_the_senders_of_the_last_hour_and_takes_only_so_many() {
+        let (mut old, mut state) = (State::default(), State::default());
+        write(&mut old, 0..4097, 4, 5);
+        assert_eq!((old.senders.get(0), old.encode()[0]), (None, 3), "an older member must agree");
+
+        let (hour, crowded) = (3_600_000, || Answer::Misfit(Misfit::Crowded));
+        assert_eq!(write(&mut state, 0..2, 5, 0), []);
+        assert_eq!(write(&mut state, 2..100_001, 5, 10), [crowded()]);
+        let saved = state.encode();
+        assert!(saved.len() < 5 << 20);
+        assert!(State::decode(saved.into()).unwrap() == state);
+        assert_eq!(write(&mut state, 1..2, 5, hour), [Answer::Outcome(Outcome::Written(1))]);
+        assert_eq!(write(&mut state, 100_000..100_001, 5, hour), [crowded()]);
+        assert_eq!(write(&mut state, 100_000..100_003, 5, hour + 1), [crowded()]);
+        assert_eq!((state.next_offset, state.senders.get(1)), (100_002, None));
+    }
+
+    #[test]
+    fn a_kafka_batch_gives_the_same_records_at_each_level() {
+        let read = |level, is_log_append_time| {
+            let sent = kafka::tests::batch(Codec::Zstd, Some((7, 0)), &[(9, "paid"), (5, "sent")]);
+            let checked = check(&sent, &Rules { is_log_append_time, ..Rules::default() }).unwrap();
+            let mut proposal = Proposal { proposed: checked.propose(), answer: oneshot::channel().0 };
+            let limits = Limits { level, millis: 77, ..Limits::default() };
+            assert_eq!(proposal.must_adapt(limits), level < 5 || is_log_append_time);
+            proposal.adapt(limits).unwrap();
+            let gathered = gather(&State::default(), vec![proposal], limits);
+            let (operations, payloads) = gathered.batch.finish().unpack().unwrap();
+            assert_eq!(operations.iter().map(Operation::level).max(), Some(if level < 5 { 3 } else { 5 }));
+            let payloads = if level < 5 { payloads } else { kafka::to_payloads(&payloads.data, 99).unwrap() };
+            let times =
+                payloads.iter().map(|record| Attributes::decode(record).unwrap().0.timestamp.unwrap());
+            (times.collect::<Vec<_>>(), gathered.latest, payloads.data.clone())
+        };
+        for (is_stamped, times, latest) in [(false, [9, 5], 9), (true, [77, 77], 77)] {
+            let old = read(4, is_stamped);
+            assert_eq!((&old.0[..], old.1), (&times[..], Some(latest)));
+            assert_eq!(read(5, is_stamped), old);
+        }
+    }
+
     #[test]
     fn values_leave_the_last_of_the_reserve_to_deletions() {
         let put = |value| Operation::Put { conditions: Vec::new(), changes: vec![("a".to_string(), value)] };
-        let limits = |low| Limits { full: true, low, level: 3, term: 0 };
+        let limits = |low| Limits { full: true, low, level: 3, ..Limits::default() };
         assert_eq!(answer(put(Some(vec![1])), limits(false)), None);
         assert_eq!(answer(put(Some(vec![1])), limits(true)), Some(Answer::NoSpace));
         assert_eq!(answer(put(None), limits(true)), None);

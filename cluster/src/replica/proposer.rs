@@ -27,6 +27,7 @@ use crate::replica::expiry::Expired;
 use crate::replica::levels::FormerLevels;
 use crate::replica::machine::{Applied, Raft};
 use crate::replica::rest::Rest;
+use crate::support::io::Io;
 use crate::support::rules::{Rule, broken};
 
 /// The capacity of the proposal queue. When the queue is full, a caller either waits or gets the
@@ -157,10 +158,17 @@ impl Proposer {
         }
     }
 
-    async fn propose(&self, leader: LeaderId, proposals: Vec<Proposal>) {
+    async fn propose(&self, leader: LeaderId, mut proposals: Vec<Proposal>) {
         let (full, low) = (self.disk_is_full(), self.space.is_low());
         let level = self.former.limit(self.peers.level(), &self.raft);
-        let limits = Limits { full, low, level, term: leader.term };
+        let limits = Limits { full, low, level, term: leader.term, millis: self.space.disk().now_millis() };
+        if proposals.iter().any(|proposal| proposal.must_adapt(limits)) {
+            let adapt = move || {
+                proposals.retain_mut(|proposal| proposal.adapt(limits).is_ok());
+                Ok(proposals)
+            };
+            proposals = Io::of(self.space.disk()).run(adapt).await.unwrap_or_default();
+        }
         let Gathered { batch, writers, held, .. } = gather(&self.applied.state(), proposals, limits);
         // Without writers, the entry is empty. Its commit proves that this node still leads.
         if writers.is_empty() && held.is_empty() {
@@ -250,21 +258,34 @@ fn next_size(bytes: usize, took: Duration, round_trip: Duration) -> usize {
     wanted.clamp(*ENTRY_BYTES.start(), *ENTRY_BYTES.end())
 }
 
+/// A Kafka batch counts with its unpacked size. That limits the memory of readers, and the number of
+/// records in an entry (`MOST_RECORDS`).
 fn size(proposal: &Proposal) -> usize {
-    let values = match &proposal.proposed.operation {
+    let bytes = proposal.proposed.records.bytes();
+    let more = match &proposal.proposed.operation {
         Operation::Put { conditions, changes } => conditions
             .iter()
             .chain(changes)
             .map(|(name, value)| name.len() + cost(name, value.as_ref()))
             .sum(),
+        Operation::Kafka { unpacked, .. } => (*unpacked as usize).saturating_sub(bytes),
         _ => 0,
     };
-    32 + values + proposal.proposed.records.bytes()
+    32 + more + bytes
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::kafka::check::{Rules, check};
+    use crate::format::kafka::codecs::Codec;
+
+    #[test]
+    fn a_compressed_batch_fills_an_entry_by_its_unpacked_size() {
+        let batch = crate::format::kafka::tests::batch(Codec::Zstd, None, &[(0, [0; 9000]); 10]);
+        let proposed = check(&batch, &Rules::default()).unwrap().propose();
+        assert!(batch.len() < 900 && size(&Proposal { proposed, answer: oneshot::channel().0 }) > 90_000);
+    }
 
     #[test]
     fn entries_grow_with_the_round_trip_and_shrink_on_a_slow_link() {

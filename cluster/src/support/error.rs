@@ -170,6 +170,13 @@ pub enum Error {
         log: String,
     },
 
+    /// The producer is new, and too many others have written in the last hour. Nothing was appended.
+    #[error("100,000 producers have written to log {log} in the last hour. Reuse producers, or try later")]
+    TooManyProducers {
+        /// The name of the log.
+        log: String,
+    },
+
     /// The node was shut down.
     #[error("this node was shut down")]
     Closed,

@@ -3,6 +3,8 @@
 use stonelog::disk::sim::{Fault, FaultError, Operation};
 
 use super::*;
+use crate::format::kafka::tests::batch as kafka_batch;
+use crate::kafka::{Batch, Codec, Rules};
 use crate::tests::cluster::{Cluster, all_vote, stop_all};
 
 #[tokio::test]
@@ -32,6 +34,38 @@ async fn a_lost_batch_costs_only_its_records() {
         node.shutdown().await.unwrap();
         let undone = offline::repair(&disk(&sim), &RepairOptions { undo: true, ..accept() });
         assert!(undone.unwrap_err().to_string().contains("has changed since the repair"));
+    }
+}
+
+#[tokio::test]
+async fn kafka_batches_are_dumped_restored_and_repaired() {
+    let send = async |log: &ReplicatedLog, first: u64| {
+        let records: Vec<_> = (first..first + BATCH).map(|offset| (1, record(offset))).collect();
+        let codec = Codec::ALL[(first / BATCH % 5) as usize];
+        let batch = Batch::check(&kafka_batch(codec, Some((7, first as i32)), &records), &Rules::default());
+        batch.unwrap().send(log, false).await.unwrap().offsets.start
+    };
+    let sim = SimDisk::new(1);
+    let node = Node::start(config(&sim)).await.unwrap();
+    let log = orders(&node).await;
+    for first in (0..80).step_by(BATCH as usize) {
+        send(&log, first).await;
+    }
+    node.shutdown().await.unwrap();
+    offline::backup(&disk(&sim), "/node", "/backup").unwrap();
+    offline::restore(&disk(&sim), "/backup", "/restored", None).unwrap();
+    let dumped = offline::dump(disk(&sim), "/restored", "orders").unwrap().map(|it| it.unwrap().record);
+    assert!(dumped.map(|it| (it.offset, it.bytes.to_vec())).eq((0..80).map(|at| (at, record(at)))));
+
+    spoil(&sim, &record(55));
+    let searching = RepairOptions { apply: true, search: vec!["/backup".into()], ..plan() };
+    for (sim, options, lost) in [(sim.fork(), searching, vec![]), (sim, accept(), vec![(50, 60)])] {
+        assert!(repair(&sim, &options).is_changed);
+        let node = Node::start(config(&sim)).await.unwrap();
+        let log = orders(&node).await;
+        assert_eq!([send(&log, 70).await, send(&log, 80).await], [70, 80]);
+        assert_eq!(gaps(&log, 0..90).await, lost);
+        node.shutdown().await.unwrap();
     }
 }
 

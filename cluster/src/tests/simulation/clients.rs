@@ -6,6 +6,8 @@ use tokio::time::sleep;
 
 use super::history::{History, Outcome};
 use super::{between, chance};
+use crate::format::kafka::tests::batch;
+use crate::kafka::{Batch, Codec, Rules};
 use crate::support::runtime::{random, spawn};
 use crate::{AppendOptions, Error, Node, ReplicatedLog};
 
@@ -15,6 +17,7 @@ pub(super) fn start(log: &ReplicatedLog, history: &Arc<History>, node: usize, pa
         let name = format!("{node}-{:x}", random() >> 40);
         spawn(append(log.clone(), history.clone(), name, pace));
     }
+    spawn(produce(log.clone(), history.clone(), format!("{node}-{:x}", random() >> 40), pace));
     spawn(read_latest(log.clone(), history.clone()));
     spawn(look(log.clone(), history.clone(), node));
     spawn(follow(log.clone(), history.clone(), node));
@@ -81,6 +84,30 @@ async fn append(log: ReplicatedLog, history: Arc<History>, name: String, pace: u
         };
         history.appended(start, records, outcome);
         sleep(between(2, 60) * pace).await;
+    }
+}
+
+/// Appends Kafka batches while this node leads, and repeats a batch whose outcome is unknown.
+async fn produce(log: ReplicatedLog, history: Arc<History>, name: String, pace: u32) {
+    for number in 0.. {
+        sleep(between(20, 120) * pace).await;
+        let records: Vec<String> = (0..=random() % 3).map(|part| format!("{name}.{number}.{part}")).collect();
+        let timed: Vec<_> = records.iter().map(|record| (number, record)).collect();
+        let (codec, producer) = (Codec::ALL[random() as usize % 5], (random() >> 1).cast_signed());
+        let rules = Rules { is_log_append_time: chance(4), ..Rules::default() };
+        let checked = Batch::check(&batch(codec, Some((producer, 0)), &timed), &rules).unwrap();
+        let (start, mut outcome) = (history.start(), Outcome::Refused);
+        for _ in 0..3 {
+            match checked.clone().send(&log, false).await {
+                Ok(appended) => outcome = Outcome::Appended(appended.offsets.start),
+                Err(Error::Interrupted { .. }) => outcome = Outcome::Unknown,
+                Err(_) => {}
+            }
+            if !matches!(outcome, Outcome::Unknown) {
+                break;
+            }
+        }
+        history.appended(start, records, outcome);
     }
 }
 

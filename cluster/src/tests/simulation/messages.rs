@@ -5,6 +5,8 @@ use tokio::time::sleep;
 
 use super::scene::{SECOND, Scene};
 use super::seeded;
+use crate::format::kafka::tests::batch as kafka_batch;
+use crate::kafka::{Batch, Codec, Rules};
 use crate::tests::sized;
 use crate::{Change, Error, Messages, ReplicatedLog};
 
@@ -118,6 +120,51 @@ fn a_search_by_time_finds_the_first_record_that_is_late_enough() {
             log.read_many(13, bytes).await.unwrap().iter().map(|it| it.offset).collect::<Vec<_>>()
         };
         assert_eq!((offsets(0).await, offsets(370).await), (vec![13], vec![13, 14, 15]));
+        stop(scene);
+    });
+}
+
+#[test]
+fn readers_see_the_records_of_kafka_batches_like_any_others() {
+    seeded(1, async {
+        let scene = Scene::new(0).await;
+        let (log, _) = leading(&scene).await;
+        let kafka = |codec, numbers, times: [i64; 3], is_log_append_time| {
+            let bytes = kafka_batch(codec, numbers, &times.map(|time| (time, [7; 100])));
+            Batch::check(&bytes, &Rules { is_log_append_time, ..Rules::default() }).unwrap().send(&log, false)
+        };
+        // Each entry has a batch, and then the same records in the other form.
+        for (codec, time) in Codec::ALL.into_iter().zip((10..).step_by(10)) {
+            let times = [time, time + 2, time + 1];
+            let (one, other) =
+                tokio::join!(kafka(codec, None, times, false), log.send(batch(&times).compressed()));
+            assert_eq!(
+                (one.unwrap().offsets.end, other.as_ref().unwrap().end % 6),
+                (other.unwrap().start, 0)
+            );
+        }
+        let reader = &scene.logs[scene.ids[1] - 1];
+        reader.latest().await.unwrap();
+        let (all, mut follower) = (reader.read_many(0, usize::MAX).await.unwrap(), reader.follow(1));
+        for (offset, record) in (0..30).zip(&all).skip(1) {
+            let mut twin = all[offset / 6 * 6 + 3 + offset % 3].clone();
+            twin.offset = offset as u64;
+            assert_eq!(
+                [record, &follower.next().await.unwrap(), &reader.read(twin.offset).await.unwrap()],
+                [&twin; 3]
+            );
+        }
+        assert_eq!(reader.find_by_time(31).await.unwrap().unwrap(), all[13]);
+
+        let set_clock = |millis| scene.world.machines[scene.ids[0] - 1].disk.set_now_millis(millis);
+        set_clock(7000);
+        let first = kafka(Codec::Lz4, Some((9, 0)), [1, 2, 99_000], true).await.unwrap();
+        assert!(matches!(first.time, Some(7000..7500)), "{first:?}");
+        set_clock(8000);
+        assert_eq!(kafka(Codec::Lz4, Some((9, 0)), [1, 2, 99_000], true).await.unwrap(), first);
+        let found = reader.find_by_time(60).await.unwrap().unwrap();
+        assert_eq!((found.offset, found.timestamp()), (30, first.time));
+        assert_eq!(reader.find_by_time(7500).await.unwrap(), None);
         stop(scene);
     });
 }

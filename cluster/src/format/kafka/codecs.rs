@@ -1,0 +1,135 @@
+//! Compresses and decompresses the records of a Kafka batch. This needs the feature `compression`.
+//!
+//! Invariant: the output never grows beyond the limit, whatever size the input claims.
+
+/// Kafka's kinds of compression, with their numbers in a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the names are those of Kafka")]
+pub enum Codec {
+    Uncompressed = 0,
+    Gzip = 1,
+    Snappy = 2,
+    Lz4 = 3,
+    Zstd = 4,
+}
+
+pub(super) const NOT_BUILT: &str = "for this build: the batch is compressed. Build stonelog-cluster with \
+    its default feature `compression`";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(dead_code, reason = "the feature decides which of these occur")]
+pub(crate) enum Failure {
+    TooLarge,
+    Invalid,
+    NotBuilt,
+}
+
+impl Codec {
+    pub(crate) const ALL: [Codec; 5] =
+        [Codec::Uncompressed, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+
+    /// Whether `input` has a form that every consumer reads. The Java client needs an LZ4 frame of
+    /// independent blocks.
+    pub(super) fn is_portable(self, input: &[u8]) -> bool {
+        self != Codec::Lz4 || matches!(input, [4, 0x22, 0x4d, 0x18, flags, ..] if flags & 0x20 != 0)
+    }
+}
+
+#[cfg(not(feature = "compression"))]
+impl Codec {
+    pub(crate) fn decompress(self, _: &[u8], _: usize) -> Result<Vec<u8>, Failure> {
+        Err(Failure::NotBuilt)
+    }
+
+    pub(crate) fn compress(self, input: &[u8]) -> Result<Vec<u8>, Failure> {
+        (self == Codec::Uncompressed).then(|| input.to_vec()).ok_or(Failure::NotBuilt)
+    }
+}
+
+#[cfg(feature = "compression")]
+mod built {
+    use std::io::{self, Read, Write};
+
+    use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+
+    use super::{Codec, Failure};
+    use crate::format::codec::length;
+
+    /// The Java client puts snappy blocks into a framing of its own. Two version numbers follow this.
+    const XERIAL: &[u8] = b"\x82SNAPPY\0";
+    /// The window of level 22, and the largest that consumers take. The decoder touches only as much
+    /// of it as the output has.
+    const ZSTD_WINDOW_LOG: u32 = 27;
+
+    impl Codec {
+        /// Fails if the output has more than `limit` bytes.
+        pub(crate) fn decompress(self, mut input: &[u8], limit: usize) -> Result<Vec<u8>, Failure> {
+            let mut output = Vec::with_capacity(limit.min(input.len().saturating_mul(4)));
+            let mut read =
+                |from: &mut dyn Read| from.take(limit as u64 + 1).read_to_end(&mut output).map(drop);
+            let outcome = match self {
+                Codec::Uncompressed => read(&mut input),
+                Codec::Gzip => read(&mut flate2::bufread::MultiGzDecoder::new(&mut input)),
+                Codec::Snappy => snappy(std::mem::take(&mut input), &mut output, limit),
+                Codec::Lz4 => read(&mut FrameDecoder::new(&mut input)),
+                Codec::Zstd => zstd::Decoder::with_buffer(&mut input).and_then(|mut decoder| {
+                    decoder.window_log_max(ZSTD_WINDOW_LOG)?;
+                    read(&mut decoder)
+                }),
+            };
+            match outcome {
+                _ if output.len() > limit => Err(Failure::TooLarge),
+                Ok(()) if input.is_empty() => Ok(output),
+                Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(Failure::TooLarge),
+                _ => Err(Failure::Invalid),
+            }
+        }
+
+        /// Writes the forms that the Java client writes, at the default levels.
+        pub(crate) fn compress(self, input: &[u8]) -> Result<Vec<u8>, Failure> {
+            let output = match self {
+                Codec::Uncompressed => Ok(input.to_vec()),
+                Codec::Gzip => {
+                    let mut encoder =
+                        flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+                    encoder.write_all(input).and_then(|()| encoder.finish())
+                }
+                Codec::Snappy => {
+                    let start = [XERIAL, &[0, 0, 0, 1, 0, 0, 0, 1]].concat();
+                    input.chunks(32 << 10).try_fold(start, |mut output, block| {
+                        let block = snap::raw::Encoder::new().compress_vec(block)?;
+                        output.extend_from_slice(&length(block.len()).to_be_bytes());
+                        output.extend_from_slice(&block);
+                        Ok(output)
+                    })
+                }
+                Codec::Lz4 => {
+                    let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
+                    let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
+                    encoder.write_all(input).and_then(|()| Ok(encoder.finish()?))
+                }
+                Codec::Zstd => zstd::bulk::compress(input, zstd::DEFAULT_COMPRESSION_LEVEL),
+            };
+            output.map_err(|_| Failure::Invalid)
+        }
+    }
+
+    fn snappy(input: &[u8], output: &mut Vec<u8>, limit: usize) -> io::Result<()> {
+        let mut block = |block: &[u8]| {
+            let (start, size) = (output.len(), snap::raw::decompress_len(block)?);
+            if size > limit - start {
+                return Err(io::ErrorKind::FileTooLarge.into());
+            }
+            output.resize(start + size, 0);
+            snap::raw::Decoder::new().decompress(block, output.split_at_mut(start).1)?;
+            Ok(())
+        };
+        let Some(framed) = input.strip_prefix(XERIAL) else { return block(input) };
+        let mut rest = framed.get(8..).unwrap_or_default();
+        while let Some((size, after)) = rest.split_first_chunk() {
+            rest = after;
+            block(rest.split_off(..u32::from_be_bytes(*size) as usize).ok_or(io::ErrorKind::UnexpectedEof)?)?;
+        }
+        if rest.is_empty() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    }
+}

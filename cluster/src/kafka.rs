@@ -1,0 +1,118 @@
+//! Appends the batches of Kafka producers as they come. This is for `stonelogd`, and any release may
+//! change it.
+//!
+//! Invariant: readers see the same records at the same offsets as after [`ReplicatedLog::send`]. While
+//! a member has a format level below 5, the leader stores them in that form.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::api::log::ReplicatedLog;
+use crate::api::record::{Part, each_part};
+use crate::format::kafka::check::{Checked, check, frame};
+use crate::format::wire::Proposed;
+use crate::replica::store::Store;
+use crate::support::error::Result;
+use crate::support::io::damaged;
+
+pub use crate::format::kafka::MOST_UNPACKED;
+pub use crate::format::kafka::check::{Invalid, Rules};
+pub use crate::format::kafka::codecs::Codec;
+
+/// The format level from which a log stores batches as they are.
+pub const LEVEL: u32 = 5;
+
+/// What the head of a batch says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Claims {
+    /// `None` if the compression is unknown.
+    pub codec: Option<Codec>,
+    /// The id, the epoch and the first sequence number of an idempotent producer.
+    pub numbers: Option<(u64, u32, u32)>,
+}
+
+impl Claims {
+    /// Reads the head of a batch. This is cheap.
+    ///
+    /// # Errors
+    /// Fails unless `batch` is exactly one batch with the magic 2.
+    pub fn of(batch: &[u8]) -> Result<Claims, Invalid> {
+        let head = frame(batch)?.0;
+        Ok(Claims { codec: head.codec(), numbers: head.numbers().map(|it| (it.sender, it.epoch, it.first)) })
+    }
+}
+
+/// A valid batch.
+#[derive(Debug, Clone)]
+pub struct Batch(Checked);
+
+/// Where a batch is in its log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Appended {
+    /// The offsets of the records.
+    pub offsets: Range<u64>,
+    /// With [`Rules::is_log_append_time`], the time that the records have. `None` if they are deleted.
+    pub time: Option<i64>,
+}
+
+impl Batch {
+    /// Checks every record. That takes at most three times [`Rules::most_unpacked`] bytes of memory.
+    ///
+    /// # Errors
+    /// See [`Invalid`].
+    pub fn check(batch: &Bytes, rules: &Rules) -> Result<Batch, Invalid> {
+        check(batch, rules).map(Batch)
+    }
+
+    /// The size as it is stored.
+    pub fn bytes(&self) -> usize {
+        self.0.bytes.len()
+    }
+
+    /// The size after decompression, at most.
+    pub fn unpacked(&self) -> usize {
+        self.0.unpacked as usize
+    }
+
+    /// Like [`ReplicatedLog::send`], with the same errors. For `resumes`, see
+    /// [`Messages::resumed`](crate::Messages::resumed).
+    pub fn send(
+        self,
+        log: &ReplicatedLog,
+        resumes: bool,
+    ) -> impl Future<Output = Result<Appended>> + Send + use<> {
+        let stamped = self.0.head.is_log_append_time().then(|| log.clone());
+        let sent = log.attempt(Proposed { resumes, ..self.0.propose() });
+        async move {
+            let offsets = sent.await?;
+            let time = match stamped {
+                Some(log) => time_at(&log, offsets.start).await,
+                None => None,
+            };
+            Ok(Appended { offsets, time })
+        }
+    }
+}
+
+/// The time of the append at `offset`. A repeated batch has its first time, so only the log knows it.
+async fn time_at(log: &ReplicatedLog, offset: u64) -> Option<i64> {
+    let group = log.host().running(log.key()).ok()?;
+    let end = group.applied.progress().borrow().end;
+    let read = move |store: &Store| {
+        let mut time = None;
+        let look = |part| {
+            time = match part {
+                Part::Batch(batch) => batch.highest.filter(|_| batch.offsets.start == offset),
+                Part::Record(record) => record.timestamp().filter(|_| record.offset == offset),
+            };
+            false
+        };
+        each_part(&store.entry_with(offset, end)?, offset, look).map_err(damaged)?;
+        Ok(time)
+    };
+    match group.store.recent_with(offset) {
+        Some(_) => read(&group.store).ok()?,
+        None => group.read(log.deadline(), read).await.ok()?,
+    }
+}
