@@ -223,7 +223,8 @@ impl Encode for Records {
     fn encode(&self, out: &mut Output) {
         out.length(Some(self.0.iter().map(Bytes::len).sum()));
         for chunk in &self.0 {
-            if chunk.len() < OWN_CHUNK_BYTES {
+            // An empty chunk can hold the answer's share of memory until it is sent.
+            if (1..OWN_CHUNK_BYTES).contains(&chunk.len()) {
                 out.writer.raw(chunk);
             } else {
                 out.end_chunk();

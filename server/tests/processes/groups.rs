@@ -20,7 +20,7 @@ fn a_thousand_commits_in_a_row_share_their_syncs_and_keep_their_order() {
     assert!((1..=1000).all(|_| client.produced("t").0 == 0));
     assert_eq!(client.committed("t"), Some(1000));
     server.terminate();
-    let entries = stonelog::Log::open(server.path("data/logs/stonelogd")).unwrap().next_offset();
+    let entries = stonelog::Log::open(server.path("data/logs/stonelogd")).unwrap().offsets().end;
     assert!(entries < 100, "the registry has {entries} entries, and each costs a sync");
 }
 

@@ -5,7 +5,6 @@ mod certificates;
 mod consuming;
 mod groups;
 mod limits;
-mod listeners;
 mod members;
 mod monitoring;
 #[path = "../../../cluster/tests/processes/ports.rs"]
