@@ -32,14 +32,13 @@ pub struct Caller<'a> {
     pub header: Header,
     pub host: IpAddr,
     /// The name of the listener through which it came.
-    #[allow(dead_code, reason = "TEMPORARY")]
     pub listener: Arc<str>,
 }
 
 impl Caller<'_> {
-    /// All members, with the addresses that this client can reach.
+    /// The members that have this client's listener, with their addresses for it.
     pub fn brokers(&self) -> Answer<Vec<Address>> {
-        self.broker.registry.brokers()
+        self.broker.registry.brokers_on(&self.listener)
     }
 }
 

@@ -59,7 +59,7 @@ pub async fn serve(port: Arc<Port>, stream: TcpStream, from: SocketAddr, stoppin
         }
         let broker = timeout(SLOW_CLIENT, port.broker()).await.ok().flatten();
         let broker = broker.ok_or(Hangup("the node is starting or stopping".to_string()))?;
-        connection::serve(&broker, socket, start, from, "".into(), stopping).await
+        connection::serve(&broker, socket, start, from, port.listener.as_str().into(), stopping).await
     };
     if let Err(Hangup(why)) = served.await {
         tracing::debug!(%from, why, "a connection ended");
