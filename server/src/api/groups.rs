@@ -193,17 +193,21 @@ pub async fn describe(caller: &Caller<'_>, request: DescribeGroupsRequest) -> De
     DescribeGroupsResponse { groups, ..Default::default() }
 }
 
-/// During a rebalance, the protocol and the assignments are about to change, so they are left out.
+/// During a rebalance, the protocol is about to change, so it is left out.
 fn described(group: &Group) -> DescribedGroup {
     let is_stable = group.phase == Phase::Stable;
-    let if_stable = |bytes: Option<&[u8]>| bytes.filter(|_| is_stable).unwrap_or_default().to_vec();
     let members = group.members.iter().map(|(id, member)| DescribedGroupMember {
         member_id: id.clone(),
         group_instance_id: member.profile.instance.clone(),
         client_id: member.profile.client.clone(),
         client_host: format!("/{}", member.profile.host),
-        member_metadata: if_stable(member.profile.metadata(&group.protocol)),
-        member_assignment: if_stable(Some(&member.assignment)),
+        member_metadata: member
+            .profile
+            .metadata(&group.protocol)
+            .filter(|_| is_stable)
+            .unwrap_or_default()
+            .to_vec(),
+        member_assignment: member.assignment.clone(),
     });
     DescribedGroup {
         group_state: group.phase.name().to_string(),

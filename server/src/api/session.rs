@@ -1,6 +1,7 @@
 //! Answers the requests with which a connection begins. All is pure.
 //!
-//! Invariant: a client that asks for the versions in an unknown version gets an error, and the list.
+//! Invariant: a client that asks for the versions in an unknown version gets an error, and learns
+//! in which versions it can ask.
 
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::{
@@ -20,7 +21,7 @@ pub fn api_versions(
         max_version: *api.versions.end(),
     });
     let (error_code, api_keys) = match header.offered().map(|_| check(header.version, request, own)) {
-        None => (codes::UNSUPPORTED_VERSION, all.collect()),
+        None => (codes::UNSUPPORTED_VERSION, all.filter(|api| api.api_key == header.key).collect()),
         Some(Ok(())) => (codes::NONE, all.collect()),
         Some(Err(code)) => (code, Vec::new()),
     };

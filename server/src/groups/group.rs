@@ -166,8 +166,15 @@ impl Group {
 
     /// The ids of one instance sort by age. A newer id than the holder's was lost in a failover.
     fn identify(&mut self, id: &str, instance: Option<&str>) -> Result<&mut Member, Code> {
-        if self.holder(instance).is_some_and(|holder| id < holder.as_str()) {
-            return Err(codes::FENCED_INSTANCE_ID);
+        let is_lost = |name, holder: &String| id.starts_with(name) && id > holder.as_str();
+        match instance.map(|name| (name, self.holder(instance))) {
+            Some((name, Some(holder))) if holder != id && !is_lost(name, holder) => {
+                return Err(codes::FENCED_INSTANCE_ID);
+            }
+            Some((_, holder)) if holder.is_none_or(|holder| holder != id) => {
+                return Err(codes::UNKNOWN_MEMBER_ID);
+            }
+            _ => {}
         }
         self.members.get_mut(id).ok_or(codes::UNKNOWN_MEMBER_ID)
     }
@@ -326,7 +333,10 @@ impl Group {
         // A static member keeps its place until its session ends.
         self.members.retain(|_, member| member.joining.is_some() || member.profile.instance.is_some());
         let joined = self.members.iter().filter(|(_, member)| member.joining.is_some());
-        match joined.map(|(id, _)| id).min_by_key(|id| **id != self.leader) {
+        // A static leader that has restarted has a new id.
+        let has_led =
+            |member: &Member| member.profile.instance.as_ref().is_some_and(|it| self.leader.starts_with(it));
+        match joined.min_by_key(|(id, member)| (**id != self.leader, !has_led(member))).map(|(id, _)| id) {
             Some(leader) => self.leader = leader.clone(),
             None if self.members.is_empty() => {
                 (self.phase, self.is_unstored) = (Phase::Empty, true);

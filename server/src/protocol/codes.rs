@@ -106,7 +106,9 @@ impl From<Error> for Refusal {
         let code = match error {
             Error::NoSuchLog { .. } => UNKNOWN_TOPIC_OR_PARTITION,
             Error::NotLeader { .. } | Error::Unavailable { .. } | Error::Closed => NOT_LEADER_OR_FOLLOWER,
-            Error::Busy { .. } | Error::UnknownProducer { .. } => NOT_ENOUGH_REPLICAS,
+            Error::Busy { .. } | Error::UnknownProducer { .. } | Error::TooManyProducers { .. } => {
+                NOT_ENOUGH_REPLICAS
+            }
             Error::NoSpace { .. } => {
                 return Refusal::new(
                     STORAGE_ERROR,
