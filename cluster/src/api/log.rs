@@ -427,6 +427,16 @@ impl ReplicatedLog {
         Ok(self.up_to_date().await?.1.offsets())
     }
 
+    /// The size of the log's segments on this node, as [`Retention::max_bytes`] counts it.
+    ///
+    /// # Errors
+    /// Returns [`Error::Unavailable`] if the log does not run on this node.
+    pub async fn bytes(&self) -> Result<u64> {
+        let store = self.host().running(self.key())?.store.clone();
+        let sum = store.io.run(move || Ok(store.segments().iter().map(|segment| segment.length).sum()));
+        sum.await.map_err(Error::io("measuring a log"))
+    }
+
     /// Gives this log its own retention limits, on all nodes. They replace
     /// [`Config::retention`](crate::Config::retention). `None` goes back to those limits.
     ///

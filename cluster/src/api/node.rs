@@ -156,6 +156,21 @@ impl Node {
         self.host.shared.peers.level()
     }
 
+    /// The ids of the members that have not answered this node for five seconds. Unlike
+    /// [`Status::down`], this list ignores short pauses. This call is cheap.
+    pub fn dead_members(&self) -> Vec<u64> {
+        self.host.dead_members()
+    }
+
+    /// The ids of the members that are in sync with the leader of each log, the leader included. A voter
+    /// drops out when it is dead or ten seconds behind, and returns when it has caught up.
+    ///
+    /// The call asks the leaders. A log gets `None` if its leader is unknown, does not answer, or runs
+    /// a version that cannot tell.
+    pub async fn in_sync(&self, logs: &[ReplicatedLog]) -> Vec<Option<Vec<u64>>> {
+        self.host.in_sync_anywhere(&logs.iter().map(ReplicatedLog::key).collect::<Vec<_>>()).await
+    }
+
     /// Permanently removes a member from the cluster and from all logs. The removed member cannot
     /// rejoin with its old data directory.
     ///

@@ -368,6 +368,7 @@ pub(crate) async fn report(node: Weak<Host>) {
             round % PARKED_ROUNDS == 0 || !matches!(serving, Serving::Running(group) if is_resting(group))
         });
         told.report(&inner, &status);
+        inner.observe_replicas();
         drop(inner);
         for log in status.logs.iter().chain([&status.catalogue]) {
             report_health(log, spares.entry(log.name.clone()).or_default());

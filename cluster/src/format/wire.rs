@@ -24,9 +24,11 @@ use crate::format::types::Types;
 const MAGIC: u64 = u64::from_le_bytes(*b"STONECLU");
 /// The newest protocol version that this build supports. If two nodes support different versions,
 /// they use the lower version.
-pub(crate) const PROTOCOL: u32 = 3;
+pub(crate) const PROTOCOL: u32 = 4;
 /// The first protocol version in which each message has a checksum.
 pub(crate) const CHECKED: u32 = 3;
+/// The first protocol version in which a leader tells who is in sync.
+const TELLS_IN_SYNC: u32 = 4;
 
 /// The first message on a connection. It identifies the sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -157,6 +159,8 @@ pub(crate) enum Request {
     Ping { since: Mark },
     /// The leader asks a follower to park the log at this vote and last index.
     Park { log: String, at: (Vote, Option<u64>), mark: Mark },
+    /// Asks the leader of these logs which members are in sync.
+    InSync { logs: Vec<String> },
 }
 
 /// An operation for the leader.
@@ -212,6 +216,8 @@ pub(crate) enum Reply {
     Told(Told),
     Pulse(Pulse),
     Parked,
+    /// The member ids for each log of the request. None at all for a log that the node does not lead.
+    InSync(Vec<Vec<u64>>),
 }
 
 /// The leader's answer to an operation.
@@ -247,6 +253,7 @@ const READ_INDEX: u8 = 7;
 const ASK: u8 = 10;
 const PING: u8 = 11;
 const PARK: u8 = 12;
+const IN_SYNC: u8 = 13;
 
 impl Request {
     pub(crate) fn log(&self) -> &str {
@@ -259,16 +266,16 @@ impl Request {
             | Request::Ask { log, .. }
             | Request::Park { log, .. }
             | Request::ReadIndex { log } => log,
-            Request::Ping { .. } => "",
+            Request::Ping { .. } | Request::InSync { .. } => "",
         }
     }
 
     /// The first protocol version that has this request. An older peer would close the connection.
     pub(crate) fn protocol(&self) -> u32 {
-        if matches!(self, Request::Ask { .. } | Request::Ping { .. } | Request::Park { .. }) {
-            HEALING
-        } else {
-            1
+        match self {
+            Request::InSync { .. } => TELLS_IN_SYNC,
+            Request::Ask { .. } | Request::Ping { .. } | Request::Park { .. } => HEALING,
+            _ => 1,
         }
     }
 
@@ -336,6 +343,10 @@ impl Request {
                 bytes.put_option(*last);
                 mark.encode(&mut bytes);
             }
+            Request::InSync { logs } => {
+                start(&mut bytes, IN_SYNC);
+                put_list(&mut bytes, logs, |bytes, log| bytes.put_bytes(log.as_bytes()));
+            }
         }
         bytes
     }
@@ -387,6 +398,7 @@ impl Request {
                 at: (vote(&mut reader)?, reader.option()?),
                 mark: Mark::decode(&mut reader)?,
             },
+            IN_SYNC => Request::InSync { logs: list(&mut reader, 4, Reader::string)? },
             _ => return Err(UNKNOWN_REQUEST),
         };
         reader.end()?;
@@ -465,6 +477,12 @@ impl Reply {
                 pulse.encode(&mut bytes);
             }
             Reply::Parked => bytes.put_u8(PARK),
+            Reply::InSync(lists) => {
+                bytes.put_u8(IN_SYNC);
+                put_list(&mut bytes, lists, |bytes, ids| {
+                    put_list(bytes, ids, |bytes, id| bytes.put_u64(*id))
+                });
+            }
         }
         bytes
     }
@@ -496,6 +514,7 @@ impl Reply {
             ASK => Reply::Told(Told::decode(&mut reader)?),
             PING => Reply::Pulse(Pulse::decode(&mut reader)?),
             PARK => Reply::Parked,
+            IN_SYNC => Reply::InSync(list(&mut reader, 4, |reader| list(reader, 8, Reader::u64))?),
             _ => return Err(Malformed("reply: its kind is unknown")),
         };
         reader.end()?;
@@ -537,6 +556,20 @@ impl Answer {
             _ => return Err(Malformed("answer: its kind is unknown")),
         })
     }
+}
+
+fn put_list<T>(bytes: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
+    bytes.put_u32(length(items.len()));
+    items.iter().for_each(|item| put(bytes, item));
+}
+
+/// Reads a list whose items have at least `least` bytes.
+fn list<T>(
+    reader: &mut Reader,
+    least: usize,
+    item: impl Fn(&mut Reader) -> Result<T, Malformed>,
+) -> Result<Vec<T>, Malformed> {
+    (0..reader.count(least)?).map(|_| item(reader)).collect()
 }
 
 fn put_vote(bytes: &mut Vec<u8>, vote: &Vote) {

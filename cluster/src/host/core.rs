@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::format::names::{self, Deletions};
 use crate::format::state::{CATALOGUE, Catalogue};
 use crate::heal::ward::Ward;
+use crate::host::in_sync::InSync;
 use crate::replica::group::{Group, Shared};
 use crate::replica::levels::FormerLevels;
 use crate::replica::machine::Progress;
@@ -59,6 +60,7 @@ pub(crate) struct Host {
     pub(crate) must_wake_all: Notify,
     /// Whether the node is handing its logs over before it stops.
     pub(crate) is_leaving: AtomicBool,
+    pub(crate) in_sync: InSync,
 }
 
 impl Host {
@@ -78,6 +80,7 @@ impl Host {
             starting: Semaphore::new(AT_A_TIME),
             must_wake_all: Notify::new(),
             is_leaving: AtomicBool::new(false),
+            in_sync: InSync::default(),
         }
     }
 

@@ -5,11 +5,13 @@
 //! member of a cluster, and `members` updates the members of each log. `lifecycle` heals and runs
 //! one log. `catalogue` creates and deletes logs, and `deletion` removes their files. `parking` lets
 //! idle logs rest, and `balance` spreads their leaders. `leading` makes single attempts on this node.
+//! `in_sync` tells which nodes are dead, and which replicas keep up.
 
 pub(crate) mod balance;
 pub(crate) mod catalogue;
 pub(crate) mod core;
 pub(crate) mod deletion;
+pub(crate) mod in_sync;
 pub(crate) mod joining;
 pub(crate) mod leading;
 pub(crate) mod lifecycle;

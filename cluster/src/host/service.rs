@@ -57,6 +57,12 @@ impl Service for Requests {
                 Reply::Pulse(peers.pulses.answer(peers.run(), since, node.shared.space.is_full()))
             });
         }
+        if let Request::InSync { logs } = request {
+            return Box::pin(async move {
+                node.shared.peers.connected().await;
+                Reply::InSync(node.in_sync_here(&logs))
+            });
+        }
         let serving = node.state_of(request.log());
         // A leader repeats its entries anyway. The other requests have somebody waiting.
         if matches!(serving, Some(Serving::Starting)) && !matches!(request, Request::Append { .. }) {

@@ -267,7 +267,7 @@ impl Group {
                 Ok(end) => Reply::ReadIndex(end),
                 Err(leader) => Reply::Answer(Answer::NotLeader(leader)),
             }),
-            Request::Ask { .. } | Request::Ping { .. } | Request::Park { .. } => {
+            Request::Ask { .. } | Request::Ping { .. } | Request::Park { .. } | Request::InSync { .. } => {
                 Err(io::Error::other("the node answers this request, not the log"))
             }
         };

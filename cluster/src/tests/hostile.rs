@@ -154,6 +154,8 @@ fn decoders_do_not_panic_on_corrupt_input() {
         }
         .encode(),
         Request::Ping { since: Mark::default() }.encode(),
+        Request::InSync { logs: vec![log()] }.encode(),
+        Reply::InSync(vec![vec![1, 2], Vec::new()]).encode(),
         Request::Park {
             log: "orders".into(),
             at: (Vote::new_committed(1, 2), Some(3)),

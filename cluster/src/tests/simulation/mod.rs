@@ -27,6 +27,7 @@ mod clients;
 mod damage;
 mod faults;
 mod history;
+mod in_sync;
 mod many_logs;
 mod members;
 mod messages;
