@@ -50,24 +50,6 @@ pub fn health(broker: &Broker, is_strict: bool) -> Result<String, String> {
     }
 }
 
-/// One line for each member: its id, its address for clients or `-`, and its address for peers.
-pub fn members(broker: &Broker) -> Result<String, String> {
-    let (brokers, members) = (broker.registry.brokers().unwrap_or_default(), broker.node.status().members);
-    let line = |(id, peer): &(u64, String)| {
-        let own = (*id == broker.registry.own).then(|| broker.address.clone());
-        let listed =
-            brokers.iter().find(|it| u64::try_from(it.id) == Ok(*id)).map(|it| match it.host.contains(':') {
-                true => format!("[{}]:{}", it.host, it.port),
-                false => format!("{}:{}", it.host, it.port),
-            });
-        format!("{id} {} {peer}\n", own.or(listed).as_deref().unwrap_or("-"))
-    };
-    match members.is_empty() {
-        true => Err("this node does not know the members at the moment. Ask another node".to_string()),
-        false => Ok(members.iter().map(line).collect()),
-    }
-}
-
 /// "node 2", or "nodes 2, 3".
 fn nodes(ids: &[u64]) -> String {
     let list: Vec<String> = ids.iter().map(u64::to_string).collect();

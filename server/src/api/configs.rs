@@ -1,12 +1,18 @@
 //! Answers the requests that read and change configs. Any node takes them.
 //!
-//! Invariant: a wish that the server cannot fulfil is refused, never ignored.
+//! Invariant: a wish that the server cannot fulfil is refused, never ignored. The configs of a broker
+//! come from its flags, so no client changes them.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Caller;
 use crate::broker::Broker;
+use crate::limits;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
-use crate::topics::topic::{FIXED, Kept, Setting};
+use crate::topics::configs::{Defaults, Edit};
+use crate::topics::table::{TABLE, types};
+use crate::topics::topic::{Stored, check_name};
 use crate::topics::unknown;
 
 /// The types of resources.
@@ -14,74 +20,173 @@ const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 /// The sources of a config's value.
 const OF_TOPIC: i8 = 1;
+const OF_FLAGS: i8 = 4;
 const OF_DEFAULT: i8 = 5;
 
-/// A name, a value, whether clients can change it, and whether it is the default.
-type Config = (&'static str, String, bool, bool);
+/// One request can describe every topic and every node. More would only waste memory.
+const MOST_DESCRIBED: usize = 2 * limits::PARTITIONS as usize;
 
-async fn configs(broker: &Broker, kind: i8, name: &str) -> Answer<Vec<Config>> {
-    let (settings, default) = (&broker.settings, broker.topics.default);
-    let fixed = |(name, value): (&'static str, String)| (name, value, false, true);
-    match kind {
+type Config = DescribeConfigsResourceResult;
+
+fn wrong(why: impl Into<String>) -> Refusal {
+    Refusal::new(codes::INVALID_REQUEST, why)
+}
+
+fn other_resource() -> Refusal {
+    wrong("only topics and brokers have configs")
+}
+
+fn synonym(name: &str, value: &str, source: i8) -> DescribeConfigsSynonym {
+    DescribeConfigsSynonym { name: name.to_string(), value: Some(value.to_string()), source }
+}
+
+fn config(name: &str, value: &str, config_type: i8, config_source: i8) -> Config {
+    let (name, value, is_default) = (name.to_string(), Some(value.to_string()), config_source == OF_DEFAULT);
+    Config { name, value, is_default, config_source, config_type, ..Default::default() }
+}
+
+/// Every config of a topic, sorted by name.
+pub(super) fn of_topic(stored: &Stored, defaults: Defaults) -> Vec<Config> {
+    let own = stored.own_configs(defaults.kept);
+    let all = TABLE.iter().map(|it| {
+        let (own, default) = (own.get(it.name), defaults.of(it));
+        let of_broker = (!it.of_broker.is_empty()).then(|| synonym(it.of_broker, &default, OF_DEFAULT));
+        let synonyms = own.map(|own| synonym(it.name, own, OF_TOPIC)).into_iter().chain(of_broker).collect();
+        let source = if own.is_some() { OF_TOPIC } else { OF_DEFAULT };
+        Config { synonyms, ..config(it.name, own.unwrap_or(&default), it.kind.code(), source) }
+    });
+    all.collect()
+}
+
+/// The configs of Kafka's broker that have a meaning here.
+fn of_broker(broker: &Broker, defaults: Defaults) -> Vec<Config> {
+    use types::{BOOLEAN, INT, LIST, LONG, SHORT};
+    let (settings, listeners, data) =
+        (&broker.settings, &broker.registry.listeners, super::cluster::data(broker));
+    // Rounded up, so that only a limit of 0 shows as 0.
+    let age = |unit: u64| match u64::try_from(defaults.kept.millis) {
+        Ok(millis) => i32::try_from(millis.div_ceil(unit)).unwrap_or(i32::MAX).to_string(),
+        Err(_) => "-1".to_string(),
+    };
+    let of_flags = [
+        ("advertised.listeners", LIST, listeners.advertised()),
+        ("auto.create.topics.enable", BOOLEAN, settings.auto_create.to_string()),
+        ("broker.id", INT, settings.id.to_string()),
+        ("listeners", LIST, listeners.bound()),
+        ("log.dirs", LIST, data),
+        ("log.retention.hours", INT, age(3_600_000)),
+        ("log.retention.minutes", INT, age(60_000)),
+        ("node.id", INT, settings.id.to_string()),
+        ("num.partitions", INT, settings.partitions.to_string()),
+        ("offsets.retention.minutes", INT, (settings.offsets_retention.as_secs() / 60).to_string()),
+    ];
+    let fixed = [
+        ("connections.max.idle.ms", LONG, limits::IDLE_CLIENT.as_millis().to_string()),
+        ("default.replication.factor", INT, defaults.nodes.to_string()),
+        ("delete.topic.enable", BOOLEAN, true.to_string()),
+        ("fetch.max.bytes", INT, limits::FETCH_BYTES.to_string()),
+        ("group.max.size", INT, limits::GROUP_MEMBERS.to_string()),
+        ("offset.metadata.max.bytes", INT, limits::COMMIT_METADATA_BYTES.to_string()),
+        ("offsets.topic.replication.factor", SHORT, defaults.nodes.to_string()),
+        ("socket.request.max.bytes", INT, limits::REQUEST_BYTES.to_string()),
+    ];
+    let for_topics = TABLE.iter().filter(|it| !it.of_broker.is_empty());
+    let for_topics = for_topics.map(|it| (it.of_broker, it.kind.code(), defaults.of(it)));
+    let all = fixed.into_iter().chain(for_topics).map(|it| (it, OF_DEFAULT));
+    let all = all.chain(of_flags.map(|it| (it, OF_FLAGS))).map(|((name, kind, value), source)| Config {
+        read_only: true,
+        synonyms: vec![synonym(name, &value, source)],
+        ..config(name, &value, kind, source)
+    });
+    all.collect()
+}
+
+/// An empty name stands for the defaults of all brokers.
+fn check_broker(broker: &Broker, name: &str) -> Answer<()> {
+    match name.is_empty() || name.parse() == Ok(broker.settings.id) {
+        true => Ok(()),
+        false => {
+            Err(wrong(format!("this is node {}. Ask each node for its own configs", broker.settings.id)))
+        }
+    }
+}
+
+fn find(
+    broker: &Broker,
+    resource: &DescribeConfigsResource,
+    defaults: Defaults,
+    now: &Answer<()>,
+) -> Answer<Vec<Config>> {
+    let name = &resource.resource_name;
+    match resource.resource_type {
         TOPIC => {
-            let kept =
-                broker.topics.current(name).await?.filter(|it| !it.is_going()).ok_or_else(unknown)?.kept;
-            let own = [
-                ("retention.ms", kept.millis, default.millis),
-                ("retention.bytes", kept.bytes, default.bytes),
-            ];
-            let own = own.map(|(name, value, default)| (name, value.to_string(), true, value == default));
-            Ok(own.into_iter().chain(FIXED.map(|(name, value)| fixed((name, value.to_string())))).collect())
+            check_name(name).and(now.clone())?;
+            let stored = broker.topics.stored(name)?.filter(|it| !it.topic.is_going()).ok_or_else(unknown)?;
+            Ok(of_topic(&stored, defaults))
         }
-        BROKER => {
-            let all = [
-                ("auto.create.topics.enable", settings.auto_create.to_string()),
-                ("num.partitions", settings.partitions.to_string()),
-                ("log.retention.ms", default.millis.to_string()),
-                ("log.retention.bytes", default.bytes.to_string()),
-            ];
-            Ok(all.map(fixed).into())
-        }
-        _ => Err(Refusal::new(codes::INVALID_REQUEST, "only topics and brokers have configs")),
+        // Kafka lists only the defaults that clients have set.
+        BROKER if name.is_empty() => Ok(Vec::new()),
+        BROKER => check_broker(broker, name).map(|()| of_broker(broker, defaults)),
+        _ => Err(other_resource()),
     }
 }
 
 pub async fn describe(caller: &Caller<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let mut results = Vec::new();
-    for DescribeConfigsResource { resource_type, resource_name, configuration_keys } in request.resources {
-        let (all, wanted) = (
-            configs(caller.broker, resource_type, &resource_name).await,
-            configuration_keys.unwrap_or_default(),
-        );
-        let (error_code, error_message, all) = (code_of(&all), message_of(&all), all.unwrap_or_default());
-        let all =
-            all.into_iter().filter(|config| wanted.is_empty() || wanted.iter().any(|name| name == config.0));
-        let configs = all.map(|(name, value, is_changeable, is_default)| DescribeConfigsResourceResult {
-            name: name.to_string(),
-            value: Some(value),
-            read_only: !is_changeable,
-            is_default,
-            config_source: if is_default { OF_DEFAULT } else { OF_TOPIC },
-            ..Default::default()
-        });
+    let (broker, mut results, mut described) = (caller.broker, Vec::new(), 0);
+    let has_topics = request.resources.iter().any(|resource| resource.resource_type == TOPIC);
+    let now = if has_topics { broker.registry.catch_up().await } else { Ok(()) };
+    let defaults = broker.topics.defaults();
+    for resource in request.resources {
+        let found = match described {
+            ..MOST_DESCRIBED => find(broker, &resource, defaults, &now),
+            _ => Err(wrong(format!("one request can describe {MOST_DESCRIBED} resources"))),
+        };
+        described += usize::from(found.is_ok());
+        let (error_code, error_message) = (code_of(&found), message_of(&found));
+        let (mut configs, wanted) =
+            (found.unwrap_or_default(), resource.configuration_keys.unwrap_or_default());
+        configs.retain(|config| wanted.is_empty() || wanted.contains(&config.name));
+        if !request.include_synonyms {
+            configs.iter_mut().for_each(|config| config.synonyms = Vec::new());
+        }
+        let (resource_type, resource_name) = (resource.resource_type, resource.resource_name);
         results.push(DescribeConfigsResult {
             error_code,
             error_message,
             resource_type,
             resource_name,
-            configs: configs.collect(),
+            configs,
         });
     }
     DescribeConfigsResponse { results, ..Default::default() }
 }
 
+/// What a client wants of one resource.
+struct Wish {
+    kind: i8,
+    name: String,
+    edits: Answer<Vec<(String, Edit)>>,
+}
+
+fn edit(name: String, operation: i8, value: Option<String>) -> Answer<(String, Edit)> {
+    let edit = match (operation, value) {
+        (1, _) => Edit::Delete,
+        (_, None) => return Err(wrong(format!("the config {name:?} has no value"))),
+        (0, Some(value)) => Edit::Set(value),
+        (2, Some(value)) => Edit::Append(value),
+        (3, Some(value)) => Edit::Subtract(value),
+        _ => return Err(wrong(format!("there is no operation {operation} on configs"))),
+    };
+    Ok((name, edit))
+}
+
 pub async fn alter(caller: &Caller<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {
-    let mut responses = Vec::new();
-    for it in request.resources {
-        let settings = it.configs.into_iter().map(|it| (it.name, it.value)).collect();
-        let resource = (it.resource_type, it.resource_name);
-        responses.push(change(caller.broker, resource, settings, false, request.validate_only).await);
-    }
+    let wishes = request.resources.into_iter().map(|it| Wish {
+        kind: it.resource_type,
+        name: it.resource_name,
+        edits: it.configs.into_iter().map(|it| edit(it.name, 0, it.value)).collect(),
+    });
+    let responses = change(caller.broker, wishes.collect(), false, request.validate_only).await;
     AlterConfigsResponse { responses, ..Default::default() }
 }
 
@@ -89,37 +194,67 @@ pub async fn alter_incrementally(
     caller: &Caller<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let mut responses = Vec::new();
-    for it in request.resources {
-        let settings = it.configs.into_iter().map(|it| match it.config_operation {
-            0 => (it.name, it.value),
-            1 => (it.name, None),
-            _ => (format!("{} as a list", it.name), it.value),
-        });
-        let resource = (it.resource_type, it.resource_name);
-        responses
-            .push(change(caller.broker, resource, settings.collect(), true, request.validate_only).await);
-    }
+    let wishes = request.resources.into_iter().map(|it| Wish {
+        kind: it.resource_type,
+        name: it.resource_name,
+        edits: it.configs.into_iter().map(|it| edit(it.name, it.config_operation, it.value)).collect(),
+    });
+    let responses = change(caller.broker, wishes.collect(), true, request.validate_only).await;
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
+}
+
+/// Returns the edits for a topic, or `None` if there is nothing to do.
+fn check<'a>(broker: &Broker, wish: &'a Wish) -> Answer<Option<&'a [(String, Edit)]>> {
+    let edits = wish.edits.as_ref().map_err(Refusal::clone)?;
+    if edits.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len() < edits.len() {
+        return Err(wrong("the request names a config more than once"));
+    }
+    match wish.kind {
+        TOPIC if wish.name.is_empty() => Err(wrong("name a topic")),
+        TOPIC => Ok(Some(edits)),
+        BROKER => {
+            check_broker(broker, &wish.name)?;
+            // No client has set a config of a broker, so each is as good as deleted.
+            match edits.iter().find(|(_, edit)| *edit != Edit::Delete) {
+                Some((name, _)) => Err(wrong(format!(
+                    "clients cannot change the broker's config {name:?}. Set the config of each topic, or \
+                     restart stonelogd with other flags"
+                ))),
+                None => Ok(None),
+            }
+        }
+        _ => Err(other_resource()),
+    }
 }
 
 async fn change(
     broker: &Broker,
-    (resource_type, resource_name): (i8, String),
-    settings: Vec<Setting>,
+    wishes: Vec<Wish>,
     is_incremental: bool,
     is_trial: bool,
-) -> AlterConfigsResourceResponse {
-    let default = broker.topics.default;
-    let kept = |old: Kept| if is_incremental { old } else { default }.with(&settings, default);
-    let done = match resource_type {
-        TOPIC => broker.topics.keep(&resource_name, kept, is_trial).await,
-        _ => Err(Refusal::new(codes::INVALID_CONFIG, "clients can change only the configs of topics")),
-    };
-    AlterConfigsResourceResponse {
-        error_code: code_of(&done),
-        error_message: message_of(&done),
-        resource_type,
-        resource_name,
+) -> Vec<AlterConfigsResourceResponse> {
+    let mut counts: BTreeMap<(i8, &str), usize> = BTreeMap::new();
+    wishes.iter().for_each(|wish| *counts.entry((wish.kind, &wish.name)).or_default() += 1);
+    let (mut checked, mut topics) = (Vec::new(), Vec::new());
+    for wish in &wishes {
+        let edits = match counts[&(wish.kind, wish.name.as_str())] {
+            1 => check(broker, wish),
+            _ => Err(wrong("the request names this resource more than once")),
+        };
+        if let Ok(Some(edits)) = edits {
+            topics.push((wish.name.as_str(), edits));
+        }
+        checked.push(edits);
     }
+    let mut changed = broker.topics.configure(&topics, is_incremental, is_trial).await.into_iter();
+    let responses = wishes.iter().zip(checked).map(|(wish, checked)| {
+        let done = checked.and_then(|edits| edits.and_then(|_| changed.next()).transpose());
+        AlterConfigsResourceResponse {
+            error_code: code_of(&done),
+            error_message: message_of(&done),
+            resource_type: wish.kind,
+            resource_name: wish.name.clone(),
+        }
+    });
+    responses.collect()
 }

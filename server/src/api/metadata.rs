@@ -1,110 +1,212 @@
-//! Tells clients which nodes and topics there are, and who leads. Creates topics on first use.
+//! Tells clients which nodes and topics there are, who leads, and who is in sync. Creates topics on
+//! first use.
 //!
 //! Invariant: a node that may be out of date gives no answer, because clients believe each answer.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
+use stonelog_cluster::ReplicatedLog;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::cluster::{CLUSTER_OPERATIONS, Nodes};
 use super::{Caller, distinct};
 use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer, Code, Refusal};
 use crate::protocol::messages::*;
+use crate::protocol::wire::Uuid;
 use crate::registry::Address;
-use crate::topics::topic::{Topic, check_name};
+use crate::topics::changes::NewTopic;
+use crate::topics::configs::Configs;
+use crate::topics::topic::{Topic, check_name, is_internal, is_reserved};
 
 /// One request spends at most this long on creating and opening topics.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// An election is usually over sooner than a client would ask again.
 const ELECTION: Duration = Duration::from_millis(500);
+/// There are no ACLs, so a client may do all that Kafka knows for a topic. Each operation is one bit.
+const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
+/// Earlier versions have a field for the id, but no place for an unknown one.
+const BY_ID: i16 = 12;
 
 pub async fn metadata(caller: &Caller<'_>, request: MetadataRequest) -> Answer<MetadataResponse> {
-    let broker = caller.broker;
-    broker.registry.catch_up().await?;
-    broker.registry.announce(&broker.node, &broker.address).await.ok();
-    let (brokers, begun) = (caller.brokers()?, Instant::now());
-    let names = match request.topics.filter(|topics| caller.header.version > 0 || !topics.is_empty()) {
-        Some(topics) => {
-            distinct(topics.into_iter().map(|it| it.name.unwrap_or_default()).collect(), String::clone)
-        }
-        None => broker.topics.all()?.into_iter().filter(|(_, it)| it.has(0)).map(|(name, _)| name).collect(),
+    let (broker, version) = (caller.broker, caller.header.version);
+    let wanted = request.topics.filter(|topics| version > 0 || !topics.is_empty());
+    let is_wrong = |it: &MetadataRequestTopic| match it.topic_id == Uuid::default() {
+        true => it.name.is_none(),
+        false => version < BY_ID,
     };
-    let (all, mut topics): (Vec<i32>, _) = (brokers.iter().map(|it| it.id).collect(), Vec::new());
-    for name in names {
-        let topic =
-            timeout_at(begun + PATIENCE, find(broker, &name, request.allow_auto_topic_creation)).await;
-        let (topic, mut partitions) = (topic.unwrap_or(Err(codes::LEADER_NOT_AVAILABLE)), Vec::new());
-        for partition in 0..topic.map_or(0, |topic| topic.partitions.cast_signed()) {
-            let leader =
-                timeout_at(begun + PATIENCE, leader(broker, &name, partition, begun + ELECTION)).await;
-            let leader = listed(&brokers, leader.ok().flatten()).map(|leader| leader.id);
-            partitions.push(MetadataResponsePartition {
-                error_code: leader.map_or(codes::LEADER_NOT_AVAILABLE, |_| codes::NONE),
-                partition_index: partition,
-                leader_id: leader.unwrap_or(-1),
-                replica_nodes: all.clone(),
-                isr_nodes: all.clone(),
-                ..Default::default()
-            });
-        }
-        let (error_code, topic_id) =
-            (topic.err().unwrap_or(codes::NONE), topic.map(|it| it.uuid()).unwrap_or_default());
-        topics.push(MetadataResponseTopic {
-            error_code,
-            name: Some(name),
-            topic_id,
-            partitions,
-            ..Default::default()
-        });
+    if wanted.iter().flatten().any(is_wrong) {
+        return Ok(invalid(wanted.unwrap_or_default()));
     }
-    let controller_id = listed(&brokers, broker.registry.log.leader()).map_or(-1, |it| it.id);
-    let brokers = brokers.into_iter().map(|Address { id, host, port }| MetadataResponseBroker {
+    let (nodes, begun) = (Nodes::find(caller).await?, Instant::now());
+    let may_create = request.allow_auto_topic_creation && broker.settings.auto_create;
+    let (found, unknown_ids) = find(broker, wanted, may_create, begun + PATIENCE).await?;
+    let operations = if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { i32::MIN };
+    let mut partitions = partitions(broker, &nodes, &found, begun).await?.into_iter();
+    let unknown = unknown_ids.into_iter().map(|topic_id| MetadataResponseTopic {
+        error_code: codes::UNKNOWN_TOPIC_ID,
+        topic_id,
+        ..Default::default()
+    });
+    let topics = found.into_iter().map(|(name, topic)| MetadataResponseTopic {
+        error_code: topic.err().unwrap_or(codes::NONE),
+        is_internal: is_internal(&name),
+        name: Some(name),
+        topic_id: topic.map(|it| it.uuid()).unwrap_or_default(),
+        partitions: partitions.by_ref().take(topic.map_or(0, |it| it.partitions as usize)).collect(),
+        topic_authorized_operations: operations,
+    });
+    let controller_id = nodes.controller(broker);
+    let brokers = nodes.live.into_iter().map(|Address { id, host, port }| MetadataResponseBroker {
         node_id: id,
         host,
         port: port.into(),
         rack: None,
     });
-    let cluster_id = Some(broker.cluster_id.clone());
+    let is_asked = request.include_cluster_authorized_operations;
     Ok(MetadataResponse {
         brokers: brokers.collect(),
-        cluster_id,
+        cluster_id: Some(broker.cluster_id.clone()),
         controller_id,
-        topics,
+        topics: unknown.chain(topics).collect(),
+        cluster_authorized_operations: if is_asked { CLUSTER_OPERATIONS } else { i32::MIN },
         ..Default::default()
     })
 }
 
-fn listed(brokers: &[Address], leader: Option<(u64, u64)>) -> Option<&Address> {
-    brokers.iter().find(|broker| leader.is_some_and(|(id, _)| i32::try_from(id) == Ok(broker.id)))
+fn invalid(wanted: Vec<MetadataRequestTopic>) -> MetadataResponse {
+    let error_code = codes::INVALID_REQUEST;
+    let topics = wanted.into_iter().map(|MetadataRequestTopic { topic_id, name }| MetadataResponseTopic {
+        error_code,
+        name: Some(name.unwrap_or_default()),
+        topic_id,
+        ..Default::default()
+    });
+    MetadataResponse { topics: topics.collect(), error_code, ..Default::default() }
 }
 
-async fn leader(broker: &Broker, name: &str, partition: i32, deadline: Instant) -> Option<(u64, u64)> {
+/// A name, and its topic or the reason why there is none.
+type Found = (String, Result<Topic, Code>);
+
+/// Also returns the ids that no topic has. As in Kafka, names count only in a request without ids.
+async fn find(
+    broker: &Broker,
+    wanted: Option<Vec<MetadataRequestTopic>>,
+    may_create: bool,
+    deadline: Instant,
+) -> Answer<(Vec<Found>, Vec<Uuid>)> {
+    let Some(wanted) = wanted else {
+        let all = broker.topics.all()?.into_iter().filter(|(_, topic)| topic.has(0));
+        return Ok((all.map(|(name, topic)| (name, Ok(topic))).collect(), Vec::new()));
+    };
+    let ids = wanted.iter().map(|it| it.topic_id).filter(|id| *id != Uuid::default());
+    let mut ids = distinct(ids.collect(), |id| *id);
+    let names: Vec<String> = if ids.is_empty() {
+        distinct(wanted.into_iter().filter_map(|it| it.name).collect(), String::clone)
+    } else {
+        let known = broker.topics.by_id().await?;
+        let names = ids.iter().filter_map(|id| Some(known.get(id)?.0.clone())).collect();
+        ids.retain(|id| !known.contains_key(id));
+        names
+    };
+    Ok((find_names(broker, &names, may_create, deadline).await, ids))
+}
+
+async fn find_names(broker: &Broker, names: &[String], may_create: bool, deadline: Instant) -> Vec<Found> {
+    let look = |name: &str| {
+        check_name(name).map_err(|refusal| refusal.code)?;
+        match broker.topics.known(name).map_err(|_| codes::LEADER_NOT_AVAILABLE)? {
+            Some(topic) if topic.has(0) => Ok(topic),
+            Some(topic) if !topic.is_going() => Err(codes::LEADER_NOT_AVAILABLE),
+            _ => Err(codes::UNKNOWN_TOPIC_OR_PARTITION),
+        }
+    };
+    let mut found: Vec<Found> = names.iter().map(|name| (name.clone(), look(name))).collect();
+    let with =
+        |code: Code| found.iter().filter(move |(_, it)| *it == Err(code)).map(|(name, _)| name.as_str());
+    let begun: Vec<&str> = with(codes::LEADER_NOT_AVAILABLE).collect();
+    let new: Vec<&str> =
+        with(codes::UNKNOWN_TOPIC_OR_PARTITION).filter(|name| may_create && !is_reserved(name)).collect();
+    let mut refused: HashMap<String, Code> =
+        begun.iter().chain(&new).map(|name| (name.to_string(), codes::LEADER_NOT_AVAILABLE)).collect();
+    refused.extend(timeout_at(deadline, make(broker, &begun, &new)).await.unwrap_or_default());
+    for (name, topic) in &mut found {
+        if let Some(code) = refused.get(name) {
+            *topic = look(name).map_err(|_| *code);
+        }
+    }
+    found
+}
+
+/// Finishes the topics that are `begun`, and creates the `new` ones. Returns the final errors.
+async fn make(broker: &Broker, begun: &[&str], new: &[&str]) -> Vec<(String, Code)> {
+    let partitions = broker.settings.partitions;
+    let mut wishes = Vec::new();
+    for name in new {
+        wishes.push(NewTopic { name, configs: Ok(Configs::default()), partitions: Ok(partitions) });
+    }
+    let (settled, created) = tokio::join!(broker.topics.settle(begun), broker.topics.create(&wishes, false));
+    let failures = settled.into_iter().map(Result::err).chain(created.into_iter().map(Result::err));
+    let is_final =
+        [codes::INVALID_PARTITIONS, codes::INVALID_TOPIC, codes::POLICY_VIOLATION, codes::STORAGE_ERROR];
+    let mut refused = Vec::new();
+    for (name, failure) in begun.iter().chain(new).zip(failures) {
+        if let Some(Refusal { code, message }) = failure.filter(|it| is_final.contains(&it.code)) {
+            // One request can name thousands of topics.
+            if refused.is_empty() {
+                tracing::warn!(topic = name, why = message, "a topic could not be created");
+            }
+            refused.push((name.to_string(), code));
+        }
+    }
+    refused
+}
+
+/// The partitions of all topics, in their order.
+async fn partitions(
+    broker: &Broker,
+    nodes: &Nodes,
+    topics: &[Found],
+    begun: Instant,
+) -> Answer<Vec<MetadataResponsePartition>> {
+    let mut all = Vec::new();
+    for (name, topic) in topics {
+        for index in 0..topic.map_or(0, |topic| topic.partitions.cast_signed()) {
+            let log = timeout_at(begun + PATIENCE, elected(broker, name, index, begun + ELECTION)).await;
+            all.push((index, log.ok().flatten()));
+        }
+    }
+    let logs: Vec<ReplicatedLog> = all.iter().filter_map(|(_, log)| log.clone()).collect();
+    let mut in_sync = broker.node.in_sync(&logs).await.into_iter();
+    let replicas: Vec<i32> = broker.registry.brokers()?.iter().map(|it| it.id).collect();
+    let (offline, alive): (Vec<i32>, Vec<i32>) = replicas.iter().partition(|id| nodes.dead.contains(id));
+    let partitions = all.into_iter().map(|(partition_index, log)| {
+        let in_sync = log.as_ref().and_then(|_| in_sync.next()?);
+        let leader = log.and_then(|log| log.leader());
+        let id = nodes.listed(leader);
+        // Without a word from the leader, only the dead nodes are known to be behind.
+        let keeps_up = |node: &i32| {
+            Some(*node) == id || in_sync.as_ref().is_none_or(|ids| ids.contains(&node.cast_unsigned().into()))
+        };
+        MetadataResponsePartition {
+            error_code: id.map_or(codes::LEADER_NOT_AVAILABLE, |_| codes::NONE),
+            partition_index,
+            leader_id: id.unwrap_or(-1),
+            leader_epoch: id.and(leader).map_or(-1, |(_, term)| broker.epoch(term)),
+            replica_nodes: replicas.clone(),
+            isr_nodes: alive.iter().copied().filter(keeps_up).collect(),
+            offline_replicas: offline.clone(),
+        }
+    });
+    Ok(partitions.collect())
+}
+
+/// The log of a partition. Waits until `deadline` for it to have a leader.
+async fn elected(broker: &Broker, name: &str, partition: i32, deadline: Instant) -> Option<ReplicatedLog> {
     let log = broker.topics.partition(name, partition).await.ok()?;
     while log.leader().is_none() && Instant::now() < deadline {
         sleep(Duration::from_millis(10)).await;
     }
-    log.leader()
-}
-
-async fn find(broker: &Broker, name: &str, may_create: bool) -> Result<Topic, Code> {
-    check_name(name).map_err(|refusal| refusal.code)?;
-    let known = || broker.topics.known(name).map_err(|_| codes::LEADER_NOT_AVAILABLE);
-    let made = match known()? {
-        Some(topic) if topic.has(0) => return Ok(topic),
-        Some(topic) if !topic.is_going() => broker.topics.settle(name).await,
-        _ if may_create && broker.settings.auto_create => {
-            broker.topics.create(name, broker.settings.partitions, broker.settings.kept, false).await
-        }
-        _ => return Err(codes::UNKNOWN_TOPIC_OR_PARTITION),
-    };
-    match made {
-        Err(Refusal {
-            code: code @ (codes::INVALID_PARTITIONS | codes::POLICY_VIOLATION | codes::STORAGE_ERROR),
-            message,
-        }) => {
-            tracing::warn!(topic = name, why = message, "a topic could not be created");
-            Err(code)
-        }
-        _ => known()?.filter(|topic| topic.has(0)).ok_or(codes::LEADER_NOT_AVAILABLE),
-    }
+    Some(log)
 }

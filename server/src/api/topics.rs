@@ -1,102 +1,215 @@
 //! Answers the requests that create, grow, trim and delete topics. Any node takes them.
 //!
-//! Invariant: a wish that the server cannot fulfil is refused, never ignored.
+//! Invariant: the checks have Kafka's order, because programs act on the first error. For example,
+//! they create a topic at each start, and ignore only the error that it exists.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::configs::of_topic;
 use super::{Caller, distinct};
 use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
+use crate::protocol::wire::Uuid;
+use crate::topics::changes::NewTopic;
+use crate::topics::configs::{Configs, Defaults, Edit};
+use crate::topics::ids::unknown_id;
+use crate::topics::table::invalid;
+use crate::topics::topic::Stored;
 
-fn placed() -> Refusal {
-    Refusal::new(codes::INVALID_REPLICA_ASSIGNMENT, "every node has every partition. Name no nodes")
+/// Separates the items whose key is unique from one item for each other key.
+fn split_repeated<T, K: Ord>(items: Vec<T>, key: impl Fn(&T) -> K) -> (Vec<T>, Vec<T>) {
+    let mut seen = BTreeSet::new();
+    let repeated: BTreeSet<K> = items.iter().filter(|item| !seen.insert(key(item))).map(&key).collect();
+    distinct(items, &key).into_iter().partition(|item| !repeated.contains(&key(item)))
+}
+
+fn named_twice<T>() -> Answer<T> {
+    Err(Refusal::new(codes::INVALID_REQUEST, "the request names this topic more than once"))
+}
+
+fn misplaced(why: String) -> Refusal {
+    Refusal::new(codes::INVALID_REPLICA_ASSIGNMENT, why)
+}
+
+/// Checks explicit lists of replicas as Kafka does. Every node gets a copy anyway.
+fn check_replicas<'a>(lists: impl Iterator<Item = &'a Vec<i32>>, nodes: &[i32]) -> Answer<()> {
+    let mut length = None;
+    for list in lists {
+        if let Some(id) = list.iter().find(|id| !nodes.contains(id)) {
+            return Err(misplaced(format!("a list of replicas has node {id}, but the nodes are {nodes:?}")));
+        }
+        if list.is_empty() || list.iter().collect::<BTreeSet<_>>().len() < list.len() {
+            return Err(misplaced("a list of replicas is empty, or has a node twice".to_string()));
+        }
+        if *length.get_or_insert(list.len()) != list.len() {
+            return Err(misplaced("the lists of replicas differ in length".to_string()));
+        }
+    }
+    Ok(())
+}
+
+fn partitions_of(topic: &CreatableTopic, nodes: &[i32], default: i32) -> Answer<i32> {
+    let (partitions, factor, lists) = (topic.num_partitions, topic.replication_factor, &topic.assignments);
+    if !lists.is_empty() {
+        if (partitions, factor) != (-1, -1) {
+            let why =
+                "with lists of replicas, the number of partitions and the replication factor must be -1";
+            return Err(Refusal::new(codes::INVALID_REQUEST, why));
+        }
+        check_replicas(lists.iter().map(|list| &list.broker_ids), nodes)?;
+        let indexes: BTreeSet<i32> = lists.iter().map(|list| list.partition_index).collect();
+        let count = i32::try_from(lists.len()).unwrap_or(i32::MAX);
+        return match indexes.into_iter().eq(0..count) {
+            true => Ok(count),
+            false => {
+                Err(misplaced(format!("each partition from 0 to {} needs one list of replicas", count - 1)))
+            }
+        };
+    }
+    let wrong_factor = || {
+        let why = format!(
+            "the replication factor must be -1, or from 1 to {}. Every node gets a copy",
+            nodes.len()
+        );
+        Err(Refusal::new(codes::INVALID_REPLICATION_FACTOR, why))
+    };
+    match (factor, partitions) {
+        (..=-2 | 0, _) => wrong_factor(),
+        (_, ..=-2 | 0) => {
+            Err(Refusal::new(codes::INVALID_PARTITIONS, "the number of partitions must be -1, or above 0"))
+        }
+        _ if usize::try_from(factor).is_ok_and(|factor| factor > nodes.len()) => wrong_factor(),
+        (_, -1) => Ok(default),
+        _ => Ok(partitions),
+    }
+}
+
+/// Of several values for one config, the last counts.
+fn configs_of(topic: &CreatableTopic, defaults: Defaults) -> Answer<Configs> {
+    let edit = |config: &CreatableTopicConfig| match &config.value {
+        Some(value) => Ok((config.name.clone(), Edit::Set(value.clone()))),
+        None => Err(invalid(format!("the config {:?} has no value", config.name))),
+    };
+    let edits: BTreeMap<String, Edit> = topic.configs.iter().map(edit).collect::<Answer<_>>()?;
+    Configs::default().edited(&Vec::from_iter(edits), defaults)
 }
 
 pub async fn create(caller: &Caller<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let mut topics = Vec::new();
-    for topic in request.topics {
-        let done = create_topic(caller.broker, &topic, request.validate_only).await;
-        let (error_code, error_message) = (code_of(&done), message_of(&done));
-        topics.push(CreatableTopicResult {
-            name: topic.name,
-            error_code,
-            error_message,
-            ..Default::default()
-        });
+    let broker = caller.broker;
+    let (nodes, defaults) = (broker.topics.nodes(), broker.topics.defaults());
+    let (unique, repeated) = split_repeated(request.topics, |topic| topic.name.clone());
+    let mut new = Vec::new();
+    for topic in &unique {
+        let partitions = partitions_of(topic, &nodes, broker.settings.partitions);
+        new.push(NewTopic { name: &topic.name, configs: configs_of(topic, defaults), partitions });
     }
+    let made = broker.topics.create(&new, request.validate_only).await;
+    let all = unique.into_iter().zip(made).chain(repeated.into_iter().map(|topic| (topic, named_twice())));
+    let topics = all.map(|(topic, made)| created(topic.name, &made, defaults)).collect();
     CreateTopicsResponse { topics, ..Default::default() }
 }
 
-async fn create_topic(broker: &Broker, topic: &CreatableTopic, is_trial: bool) -> Answer<()> {
-    if !topic.assignments.is_empty() {
-        return Err(placed());
+fn created(name: String, made: &Answer<Stored>, defaults: Defaults) -> CreatableTopicResult {
+    let (error_code, error_message, configs) = (code_of(made), message_of(made), Some(Vec::new()));
+    let result = CreatableTopicResult { name, error_code, error_message, configs, ..Default::default() };
+    let Ok(stored) = made else { return result };
+    let configs = of_topic(stored, defaults).into_iter().map(|config| CreatableTopicConfigs {
+        name: config.name,
+        value: config.value,
+        config_source: config.config_source,
+        ..Default::default()
+    });
+    CreatableTopicResult {
+        topic_id: stored.topic.uuid(),
+        num_partitions: stored.topic.wanted.cast_signed(),
+        replication_factor: defaults.nodes.try_into().unwrap_or(i16::MAX),
+        configs: Some(configs.collect()),
+        ..result
     }
-    let (nodes, replicas) = (broker.node.status().members.len(), topic.replication_factor);
-    if replicas != -1 && !usize::try_from(replicas).is_ok_and(|count| (1..=nodes).contains(&count)) {
-        let why = format!("the replication factor must be -1, or from 1 to {nodes}. Every node gets a copy");
-        return Err(Refusal::new(codes::INVALID_REPLICATION_FACTOR, why));
-    }
-    let partitions =
-        if topic.num_partitions == -1 { broker.settings.partitions } else { topic.num_partitions };
-    let settings: Vec<_> = topic.configs.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
-    let default = broker.topics.default;
-    broker.topics.create(&topic.name, partitions, default.with(&settings, default)?, is_trial).await
 }
 
 pub async fn create_partitions(
     caller: &Caller<'_>,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let mut results = Vec::new();
-    for CreatePartitionsTopic { name, count, assignments } in request.topics {
-        let done = match assignments.is_some_and(|it| !it.is_empty()) {
-            true => Err(placed()),
-            false => caller.broker.topics.grow(&name, count, request.validate_only).await,
-        };
-        results.push(CreatePartitionsTopicResult {
-            name,
-            error_code: code_of(&done),
-            error_message: message_of(&done),
-        });
-    }
-    CreatePartitionsResponse { results, ..Default::default() }
+    let nodes = caller.broker.topics.nodes();
+    let (unique, repeated) = split_repeated(request.topics, |topic| topic.name.clone());
+    let wanted: Vec<(&str, i32)> = unique.iter().map(|topic| (topic.name.as_str(), topic.count)).collect();
+    let check = |index: usize, added: u32| match &unique[index].assignments {
+        Some(lists) if lists.len() == added as usize => {
+            check_replicas(lists.iter().map(|it| &it.broker_ids), &nodes)
+        }
+        Some(lists) => {
+            Err(misplaced(format!("{added} new partitions have {} lists of replicas", lists.len())))
+        }
+        None => Ok(()),
+    };
+    let grown = caller.broker.topics.grow(&wanted, check, request.validate_only).await;
+    let all = repeated.into_iter().map(|topic| (topic, named_twice())).chain(unique.into_iter().zip(grown));
+    let results = all.map(|(topic, grown)| CreatePartitionsTopicResult {
+        name: topic.name,
+        error_code: code_of(&grown),
+        error_message: message_of(&grown),
+    });
+    CreatePartitionsResponse { results: results.collect(), ..Default::default() }
+}
+
+fn deleted<T>(name: Option<String>, topic_id: Uuid, done: &Answer<T>) -> DeletableTopicResult {
+    DeletableTopicResult { name, topic_id, error_code: code_of(done), error_message: message_of(done) }
 }
 
 pub async fn delete(caller: &Caller<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-    let named = request
-        .topic_names
-        .into_iter()
-        .map(|name| DeleteTopicState { name: Some(name), ..Default::default() });
-    let (topics, mut responses) = (&caller.broker.topics, Vec::new());
-    for DeleteTopicState { name, topic_id } in
-        distinct(named.chain(request.topics).collect(), |it| (it.name.clone(), it.topic_id))
-    {
-        let found =
-            topics.name_of(name.as_deref().unwrap_or_default(), name.is_none().then_some(topic_id)).await;
-        let done = async { topics.delete(&found?).await }.await;
-        responses.push(DeletableTopicResult {
-            name,
-            topic_id,
-            error_code: code_of(&done),
-            error_message: message_of(&done),
-        });
+    let (topics, none) = (&caller.broker.topics, Uuid::default());
+    let by_name = request.topic_names.into_iter().map(|name| (Some(name), none));
+    let all = by_name.chain(request.topics.into_iter().map(|topic| (topic.name, topic.topic_id)));
+    let (clear, unclear): (Vec<_>, Vec<_>) = all.partition(|(name, id)| name.is_some() == (*id == none));
+    let (unique, repeated) = split_repeated(clear, Clone::clone);
+    let neither =
+        Answer::<()>::Err(Refusal::new(codes::INVALID_REQUEST, "give either a topic's name or its id"));
+    let mut responses: Vec<_> = unclear.into_iter().map(|(name, id)| deleted(name, id, &neither)).collect();
+    responses.extend(repeated.into_iter().map(|(name, id)| deleted(name, id, &named_twice::<()>())));
+
+    let (ids, mut found) = (topics.by_id().await, Vec::new());
+    for (name, id) in unique {
+        let known = || ids.as_ref().map_err(Refusal::clone)?.get(&id).cloned().ok_or_else(unknown_id);
+        match name.map_or_else(|| known().map(|(name, topic)| (name, Some(topic))), |name| Ok((name, None))) {
+            Ok(topic) => found.push(topic),
+            refused => responses.push(deleted(None, id, &refused)),
+        }
+    }
+    // One item may have the name of a topic, and another its id.
+    let (unique, repeated) = split_repeated(found, |(name, _)| name.clone());
+    for (name, _) in repeated {
+        let id = topics.known(&name).ok().flatten().map_or(none, |topic| topic.uuid());
+        responses.push(deleted(Some(name), id, &named_twice::<()>()));
+    }
+    let doomed: Vec<_> = unique.iter().map(|(name, topic)| (name.as_str(), topic.map(|it| it.id))).collect();
+    let done = topics.delete(&doomed).await;
+    for ((name, topic), done) in unique.into_iter().zip(done) {
+        let topic = done.as_ref().ok().map(|stored| stored.topic).or(topic);
+        responses.push(deleted(Some(name), topic.map_or(none, |topic| topic.uuid()), &done));
     }
     DeleteTopicsResponse { responses, ..Default::default() }
 }
 
 pub async fn delete_records(caller: &Caller<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    // Of several offsets for one partition, the last counts.
+    let mut wanted: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
+    for topic in request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
+        let offsets = topic.partitions.iter().map(|it| (it.partition_index, it.offset));
+        wanted.entry(topic.name).or_default().extend(offsets);
+    }
     let mut topics = Vec::new();
-    for topic in request.topics {
+    for (name, offsets) in wanted {
         let mut partitions = Vec::new();
-        for DeleteRecordsPartition { partition_index, offset } in topic.partitions {
-            let first = trim(caller.broker, &topic.name, partition_index, offset).await;
-            let low_watermark = first.as_ref().map_or(-1, |first| first.cast_signed());
-            partitions.push(DeleteRecordsPartitionResult {
-                partition_index,
-                low_watermark,
-                error_code: code_of(&first),
-            });
+        for (partition_index, offset) in offsets {
+            let first = trim(caller.broker, &name, partition_index, offset).await;
+            let (low_watermark, error_code) =
+                (first.as_ref().map_or(-1, |it| it.cast_signed()), code_of(&first));
+            partitions.push(DeleteRecordsPartitionResult { partition_index, low_watermark, error_code });
         }
-        topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });
+        topics.push(DeleteRecordsTopicResult { name, partitions });
     }
     DeleteRecordsResponse { topics, ..Default::default() }
 }

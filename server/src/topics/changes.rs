@@ -1,73 +1,44 @@
-//! Creates, changes and deletes topics.
+//! Notes in the registry that topics are created, changed or deleted. `settling` then does the work.
 //!
-//! A change is first noted in the registry. Then [`Topics::settle`] makes the logs match. Any node
-//! may do that, at any time, and several at once. Invariant: a node deletes a log only if it has seen,
-//! after it got the handle, that the log's topic is still being deleted.
+//! Invariant: all topics of a request are judged against one state of the registry, and go into one
+//! entry. So a request costs few syncs, and its topics together stay within the limits.
 
-use futures_util::future::try_join_all;
-use stonelog_cluster::{Change, Error};
+use std::collections::BTreeMap;
 
-use super::topic::{Kept, Phase, Topic, check_name, log_prefix, partition_of};
-use super::{Topics, key, unknown};
+use super::configs::{Configs, Defaults, Edit};
+use super::topic::{Phase, Stored, Topic, check_name, is_reserved, unified};
+use super::{Topics, swap, unknown};
 use crate::limits::PARTITIONS;
 use crate::protocol::codes::{
-    Answer, INVALID_PARTITIONS, POLICY_VIOLATION, Refusal, STORAGE_ERROR, TOPIC_ALREADY_EXISTS,
+    Answer, INVALID_PARTITIONS, INVALID_REQUEST, INVALID_TOPIC, Refusal, TOPIC_ALREADY_EXISTS,
 };
-use crate::registry::{random_id, soon};
+use crate::registry::random_id;
 
-/// This many logs are created or deleted at a time.
-const AT_A_TIME: usize = 32;
+/// A topic that a client wants. The errors come later than those for its name, as in Kafka.
+pub struct NewTopic<'a> {
+    pub name: &'a str,
+    pub configs: Answer<Configs>,
+    pub partitions: Answer<i32>,
+}
 
-impl Topics {
-    /// With `is_trial`, this and the next functions only check their arguments.
-    pub async fn create(&self, name: &str, partitions: i32, kept: Kept, is_trial: bool) -> Answer<()> {
-        check_name(name)?;
-        if self.current(name).await?.is_some_and(|topic| topic.is_going()) {
-            self.settle(name).await?;
-        }
-        let id = random_id()?;
-        let create = |old: Option<Topic>| match old {
-            Some(own) if own.id == id => Ok(own),
-            Some(_) => Err(Refusal::new(TOPIC_ALREADY_EXISTS, format!("topic {name} exists already"))),
-            None => Ok(Topic {
-                id,
-                phase: Phase::Changing,
-                partitions: 0,
-                wanted: self.room_for(partitions, 0)?,
-                kept,
-            }),
-        };
-        self.update(name, is_trial, create).await
+/// The registry's topics, while a request is judged.
+struct Plan {
+    old: BTreeMap<String, Stored>,
+    /// The partitions of all topics, with those that the request has added so far.
+    partitions: u32,
+    /// The number of partitions that this node has file handles for.
+    most_partitions: u32,
+}
+
+impl Plan {
+    fn live(&self, name: &str) -> Answer<Stored> {
+        self.old.get(name).filter(|old| !old.topic.is_going()).cloned().ok_or_else(unknown)
     }
 
-    pub async fn grow(&self, name: &str, partitions: i32, is_trial: bool) -> Answer<()> {
-        let grow = |old| {
-            let old = live(old)?;
-            Ok(Topic { phase: Phase::Changing, wanted: self.room_for(partitions, old.wanted)?, ..old })
-        };
-        self.update(name, is_trial, grow).await
-    }
-
-    pub async fn keep(&self, name: &str, kept: impl Fn(Kept) -> Answer<Kept>, is_trial: bool) -> Answer<()> {
-        let change = |old| {
-            live(old).and_then(|old| Ok(Topic { phase: Phase::Changing, kept: kept(old.kept)?, ..old }))
-        };
-        self.update(name, is_trial, change).await
-    }
-
-    pub async fn delete(&self, name: &str) -> Answer<()> {
-        let delete = |old: Option<Topic>| match old.ok_or_else(unknown)? {
-            going if going.is_going() => Ok(going),
-            old => Ok(Topic { phase: Phase::Deleting, ..old }),
-        };
-        self.update(name, false, delete).await
-    }
-
-    /// Checks that a topic with `before` partitions can have `partitions`.
-    fn room_for(&self, partitions: i32, before: u32) -> Answer<u32> {
-        let others = self.all()?.iter().map(|(_, topic)| topic.wanted).sum::<u32>().saturating_sub(before);
-        let why = match u32::try_from(partitions).unwrap_or(0) {
-            wanted if wanted <= before => format!("the number of partitions must be above {before}"),
+    /// Lets a topic with `before` partitions have `partitions`, if there is room.
+    fn reserve(&mut self, partitions: i32, before: u32) -> Answer<u32> {
+        let others = self.partitions.saturating_sub(before);
+        let why = match above(partitions, before)? {
             wanted if wanted + others > PARTITIONS => {
                 format!("a cluster can have {PARTITIONS} partitions, and the other topics have {others}")
             }
@@ -76,114 +47,181 @@ impl Topics {
                  `ulimit -n` on every node",
                 self.most_partitions
             ),
-            wanted => return Ok(wanted),
+            wanted => {
+                self.partitions = wanted + others;
+                return Ok(wanted);
+            }
         };
         Err(Refusal::new(INVALID_PARTITIONS, why))
     }
 
-    async fn update(
-        &self,
-        name: &str,
-        is_trial: bool,
-        change: impl Fn(Option<Topic>) -> Answer<Topic>,
-    ) -> Answer<()> {
-        loop {
-            let old = self.current(name).await?;
-            let new = change(old)?;
-            if is_trial {
-                return Ok(());
+    fn check_new_name(&self, name: &str) -> Answer<()> {
+        check_name(name)?;
+        if is_reserved(name) {
+            let why =
+                format!("{name} is an internal topic of Kafka. stonelogd keeps such data in its registry");
+            return Err(Refusal::new(INVALID_REQUEST, why));
+        }
+        let live = self.old.iter().filter(|(_, old)| !old.topic.is_going());
+        match live.map(|(other, _)| other).find(|other| unified(other).eq(unified(name))) {
+            Some(other) => {
+                let why = format!("topic {name} collides with {other}, because metrics treat '.' as '_'");
+                Err(Refusal::new(INVALID_TOPIC, why))
             }
-            if self.swap(name, old, Some(new)).await? {
-                return self.settle(name).await;
-            }
+            None => Ok(()),
         }
-    }
-
-    async fn swap(&self, name: &str, old: Option<Topic>, new: Option<Topic>) -> Answer<bool> {
-        let [old, new] = [old, new].map(|topic| topic.as_ref().map(Topic::encode));
-        Ok(self.registry.log.change(Change::default().only_if(key(name), old).set(key(name), new)).await?)
-    }
-
-    /// Makes the logs of a topic match the registry. Takes a change back if the cluster refuses it.
-    pub async fn settle(&self, name: &str) -> Answer<()> {
-        let (mut outcome, mut built) = (Ok(()), None);
-        while let Some(topic) = self.current(name).await? {
-            // Until all members are upgraded, this node may have overwritten newer limits.
-            let is_outdated = built.is_some_and(|built| built != (topic.id, topic.kept));
-            let next = match topic.phase {
-                Phase::Settled if !is_outdated => break,
-                Phase::Settled => Some(Topic { phase: Phase::Changing, ..topic }),
-                Phase::Changing => match self.build(name, &topic).await {
-                    Ok(()) => {
-                        built = Some((topic.id, topic.kept));
-                        Some(Topic { phase: Phase::Settled, partitions: topic.wanted, ..topic })
-                    }
-                    Err(refusal)
-                        if [POLICY_VIOLATION, STORAGE_ERROR].contains(&refusal.code)
-                            && topic.wanted > topic.partitions =>
-                    {
-                        outcome = Err(refusal);
-                        let phase = if topic.partitions == 0 { Phase::Deleting } else { Phase::Changing };
-                        Some(Topic { phase, wanted: topic.partitions, ..topic })
-                    }
-                    Err(refusal) => return Err(refusal),
-                },
-                Phase::Deleting => self.remove_logs(name, &topic).await.map(|()| None)?,
-            };
-            self.swap(name, Some(topic), next).await?;
-        }
-        outcome
-    }
-
-    async fn build(&self, name: &str, topic: &Topic) -> Answer<()> {
-        // See `Topics::open`.
-        soon(self.node.logs()).await?;
-        let names: Vec<String> =
-            (0..topic.wanted).map(|index| format!("{}{index}", log_prefix(name))).collect();
-        for some in names.chunks(AT_A_TIME) {
-            try_join_all(some.iter().map(|log| self.build_log(log, name, topic)).collect::<Vec<_>>()).await?;
-        }
-        Ok(())
-    }
-
-    async fn build_log(&self, log: &str, name: &str, topic: &Topic) -> Answer<()> {
-        let log = self.node.log(log).await?;
-        // `topic` can be outdated by now, and a shorter limit would delete records for good.
-        let limits = async || -> Answer<_> { Ok(self.current(name).await?.map(|now| now.kept.retention())) };
-        // Either way, the log has a leader afterwards.
-        if topic.partitions > 0 || topic.kept != Kept::ALL || log.retention().await?.is_some() {
-            while !log.set_retention_from(limits()).await? {}
-        }
-        Ok(())
-    }
-
-    async fn remove_logs(&self, name: &str, topic: &Topic) -> Answer<()> {
-        let (mut names, prefix) = (self.node.logs().await?, log_prefix(name));
-        names.retain(|log| partition_of(log, &prefix).is_some());
-        for some in names.chunks(AT_A_TIME) {
-            try_join_all(some.iter().map(|log| self.remove_log(log, name, topic)).collect::<Vec<_>>())
-                .await?;
-        }
-        Ok(())
-    }
-
-    async fn remove_log(&self, log: &str, name: &str, topic: &Topic) -> Answer<()> {
-        let is_partition = partition_of(log, &log_prefix(name)) < Some(topic.partitions);
-        let log = match self.node.existing_log(log).await {
-            Err(Error::NoSuchLog { .. }) => return Ok(()),
-            log => log?,
-        };
-        // A failed change leaves empty logs behind. A log with records belongs to some program.
-        if !is_partition && !matches!(log.latest().await, Ok(offsets) if offsets.end == 0) {
-            return Ok(());
-        }
-        if self.current(name).await?.as_ref() == Some(topic) {
-            log.delete().await?;
-        }
-        Ok(())
     }
 }
 
-fn live(topic: Option<Topic>) -> Answer<Topic> {
-    topic.filter(|topic| !topic.is_going()).ok_or_else(unknown)
+fn above(partitions: i32, before: u32) -> Answer<u32> {
+    let wanted = u32::try_from(partitions).ok().filter(|wanted| *wanted > before);
+    wanted.ok_or_else(|| {
+        Refusal::new(INVALID_PARTITIONS, format!("the number of partitions must be above {before}"))
+    })
+}
+
+/// Older members get only the limits, which they can read.
+fn configured(topic: Topic, configs: Configs, defaults: Defaults) -> Stored {
+    let topic = Topic { kept: configs.kept(defaults.kept), ..topic };
+    Stored { topic, configs: if defaults.can_store { configs } else { Configs::default() } }
+}
+
+/// In each function, the names must differ from each other. The answers have their order. With
+/// `is_trial`, a function only checks its arguments.
+impl Topics {
+    pub async fn create(&self, new: &[NewTopic<'_>], is_trial: bool) -> Vec<Answer<Stored>> {
+        if new.is_empty() {
+            return Vec::new();
+        }
+        let names: Vec<&str> = new.iter().map(|new| new.name).collect();
+        let ids: Vec<Answer<i64>> = new.iter().map(|_| random_id()).collect();
+        if let Err(refusal) = self.finish_deletions(&names).await {
+            return vec![Err(refusal); new.len()];
+        }
+        let defaults = self.defaults();
+        let create = |plan: &mut Plan, index: usize| {
+            let (NewTopic { name, configs, partitions }, id) = (&new[index], ids[index].clone()?);
+            match plan.old.get(*name) {
+                Some(own) if own.topic.id == id => return Ok(own.clone()),
+                Some(_) => {
+                    return Err(Refusal::new(TOPIC_ALREADY_EXISTS, format!("topic {name} exists already")));
+                }
+                None => plan.check_new_name(name)?,
+            }
+            let configs = configs.clone()?;
+            let wanted = plan.reserve(partitions.clone()?, 0)?;
+            let topic = Topic { id, phase: Phase::Changing, partitions: 0, wanted, kept: defaults.kept };
+            Ok(configured(topic, configs, defaults))
+        };
+        self.update(&names, is_trial, create).await
+    }
+
+    async fn finish_deletions(&self, names: &[&str]) -> Answer<()> {
+        self.registry.catch_up().await?;
+        let is_going = |name: &&str| self.known(name).is_ok_and(|it| it.is_some_and(|it| it.is_going()));
+        let going: Vec<&str> = names.iter().copied().filter(is_going).collect();
+        self.settle(&going).await.into_iter().collect()
+    }
+
+    /// `check` gets the place of a topic in the request, and the number of its new partitions.
+    pub async fn grow(
+        &self,
+        wanted: &[(&str, i32)],
+        check: impl Fn(usize, u32) -> Answer<()>,
+        is_trial: bool,
+    ) -> Vec<Answer<Stored>> {
+        let grow = |plan: &mut Plan, index: usize| {
+            let (name, partitions) = wanted[index];
+            let Stored { topic, configs } = plan.live(name)?;
+            check(index, above(partitions, topic.wanted)? - topic.wanted)?;
+            let wanted = plan.reserve(partitions, topic.wanted)?;
+            Ok(Stored { topic: Topic { phase: Phase::Changing, wanted, ..topic }, configs })
+        };
+        self.update(&wanted.iter().map(|(name, _)| *name).collect::<Vec<_>>(), is_trial, grow).await
+    }
+
+    /// Unless `is_incremental`, all configs without an edit go back to their defaults.
+    pub async fn configure(
+        &self,
+        edits: &[(&str, &[(String, Edit)])],
+        is_incremental: bool,
+        is_trial: bool,
+    ) -> Vec<Answer<Stored>> {
+        let defaults = self.defaults();
+        let configure = |plan: &mut Plan, index: usize| {
+            let ((name, edits), old) = (edits[index], plan.live(edits[index].0));
+            check_name(name)?;
+            let base = old.as_ref().ok().filter(|_| is_incremental).map(|old| old.own_configs(defaults.kept));
+            let configs = base.unwrap_or_default().edited(edits, defaults)?;
+            let old = old?.topic;
+            // Only the limits are copied into the logs.
+            let phase = if configs.kept(defaults.kept) == old.kept { old.phase } else { Phase::Changing };
+            Ok(configured(Topic { phase, ..old }, configs, defaults))
+        };
+        self.update(&edits.iter().map(|(name, _)| *name).collect::<Vec<_>>(), is_trial, configure).await
+    }
+
+    /// With an id, this deletes no later topic of the same name.
+    pub async fn delete(&self, topics: &[(&str, Option<i64>)]) -> Vec<Answer<Stored>> {
+        let delete = |plan: &mut Plan, index: usize| {
+            let (name, id) = topics[index];
+            let old = plan.old.get(name).filter(|old| id.is_none_or(|id| id == old.topic.id));
+            let Stored { topic, configs } = old.cloned().ok_or_else(unknown)?;
+            Ok(Stored { topic: Topic { phase: Phase::Deleting, ..topic }, configs })
+        };
+        self.update(&topics.iter().map(|(name, _)| *name).collect::<Vec<_>>(), false, delete).await
+    }
+
+    async fn update(
+        &self,
+        names: &[&str],
+        is_trial: bool,
+        decide: impl Fn(&mut Plan, usize) -> Answer<Stored>,
+    ) -> Vec<Answer<Stored>> {
+        if names.is_empty() {
+            return Vec::new();
+        }
+        let mut answers = match self.note(names, is_trial, decide).await {
+            Ok(answers) if is_trial => return answers,
+            Ok(answers) => answers,
+            Err(refusal) => return vec![Err(refusal); names.len()],
+        };
+        let (noted, answers_of_noted): (Vec<&str>, Vec<_>) =
+            names.iter().copied().zip(&mut answers).filter(|(_, answer)| answer.is_ok()).unzip();
+        for (answer, settled) in answers_of_noted.into_iter().zip(self.settle(&noted).await) {
+            if let Err(refusal) = settled {
+                *answer = Err(refusal);
+            }
+        }
+        answers
+    }
+
+    async fn note(
+        &self,
+        names: &[&str],
+        is_trial: bool,
+        decide: impl Fn(&mut Plan, usize) -> Answer<Stored>,
+    ) -> Answer<Vec<Answer<Stored>>> {
+        loop {
+            self.registry.catch_up().await?;
+            let old: BTreeMap<String, Stored> = self.all_stored()?.into_iter().collect();
+            let partitions = old.values().map(|old| old.topic.wanted).sum();
+            let mut plan = Plan { old, partitions, most_partitions: self.most_partitions };
+            let answers: Vec<_> = (0..names.len()).map(|index| decide(&mut plan, index)).collect();
+            let mut change = None;
+            for (name, new) in names.iter().zip(&answers) {
+                if let Some(new) = new.as_ref().ok().filter(|new| plan.old.get(*name) != Some(new)) {
+                    change = Some(swap(change.unwrap_or_default(), name, plan.old.get(*name), Some(new)));
+                }
+            }
+            match change.filter(|_| !is_trial) {
+                Some(change) => {
+                    if self.registry.log.change(change).await? {
+                        return Ok(answers);
+                    }
+                }
+                None => return Ok(answers),
+            }
+        }
+    }
 }

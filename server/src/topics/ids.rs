@@ -17,6 +17,10 @@ const PREFIX: u64 = u64::from_be_bytes(*b"stonelog");
 /// The name for each id, as of the last search. It is only a hint.
 pub type Names = Mutex<HashMap<Uuid, String>>;
 
+pub fn unknown_id() -> Refusal {
+    Refusal::new(UNKNOWN_TOPIC_ID, "no topic has this id")
+}
+
 impl Topic {
     pub fn uuid(&self) -> Uuid {
         Topic::uuid_of(self.id)
@@ -40,11 +44,16 @@ impl Topics {
         if let Some(name) = hint.filter(is_current) {
             return Ok(name);
         }
-        self.registry.catch_up().await?;
-        let live = self.all()?.into_iter().filter(|(_, topic)| !topic.is_going());
-        let all: HashMap<_, _> = live.map(|(name, topic)| (topic.uuid(), name)).collect();
+        let all: HashMap<_, _> = self.by_id().await?.into_iter().map(|(id, (name, _))| (id, name)).collect();
         let found = all.get(&id).cloned();
         *names() = all;
-        found.ok_or_else(|| Refusal::new(UNKNOWN_TOPIC_ID, "no topic has this id"))
+        found.ok_or_else(unknown_id)
+    }
+
+    /// All topics with their names. This is never stale.
+    pub async fn by_id(&self) -> Answer<HashMap<Uuid, (String, Topic)>> {
+        self.registry.catch_up().await?;
+        let live = self.all()?.into_iter().filter(|(_, topic)| !topic.is_going());
+        Ok(live.map(|(name, topic)| (topic.uuid(), (name, topic))).collect())
     }
 }

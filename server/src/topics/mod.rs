@@ -1,42 +1,61 @@
 //! Finds topics in the registry, and opens the logs of their partitions.
 //!
-//! `topic` defines what is stored, and `changes` creates, changes and deletes topics. `recovered`
-//! makes topics and logs agree again. Invariant: a handle belongs to the topic with this id, never to
-//! a deleted one with the same name.
+//! `topic` defines what is stored. `table` and `configs` define the configs. `changes` notes that topics
+//! are created, changed or deleted, and `settling` makes the logs match. `recovered` makes topics and logs
+//! agree again after a repair. Invariant: a handle belongs to the topic with this id, never to a deleted
+//! one with the same name.
 
-mod changes;
-mod ids;
+pub mod changes;
+pub mod configs;
+pub mod ids;
 pub mod recovered;
+mod settling;
+pub mod table;
 pub mod topic;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use stonelog_cluster::{Node, ReplicatedLog};
+use stonelog_cluster::{Change, Node, ReplicatedLog};
 use tokio::sync::OnceCell;
 
 use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, Refusal, UNKNOWN_TOPIC_OR_PARTITION};
 use crate::registry::{Registry, soon, unreadable};
-use topic::{Kept, Topic, log_prefix};
+use configs::{BatchRules, Defaults};
+use topic::{Kept, Stored, Topic, log_prefix};
 
 pub const TOPIC: &str = "topic/";
+/// From this format level on, every member reads the configs of topics, and acts on them.
+const CONFIGS_LEVEL: u32 = 5;
 
 fn key(name: &str) -> String {
     format!("{TOPIC}{name}")
+}
+
+/// Adds to `change` that the topic goes from `old` to `new`.
+fn swap(change: Change, name: &str, old: Option<&Stored>, new: Option<&Stored>) -> Change {
+    change.only_if(key(name), old.map(Stored::encode)).set(key(name), new.map(Stored::encode))
 }
 
 pub fn unknown() -> Refusal {
     Refusal::new(UNKNOWN_TOPIC_OR_PARTITION, "there is no such topic or partition")
 }
 
-/// The id of a topic, and a place for the handle of each partition.
-type Opened = (i64, Arc<[OnceCell<ReplicatedLog>]>);
+/// A topic that clients use on this node.
+#[derive(Clone)]
+struct Opened {
+    id: i64,
+    /// A place for the handle of each partition.
+    logs: Arc<[OnceCell<ReplicatedLog>]>,
+    /// The last rules that this node has seen.
+    rules: BatchRules,
+}
 
 pub struct Topics {
     node: Arc<Node>,
     registry: Registry,
     /// The limits of a topic that has none of its own.
-    pub default: Kept,
+    default: Kept,
     /// The number of partitions that this node has file handles for.
     most_partitions: u32,
     opened: Mutex<HashMap<String, Opened>>,
@@ -54,8 +73,13 @@ impl Topics {
 
     /// The topic, as far as this node knows. It may be on its way out.
     pub fn known(&self, name: &str) -> Answer<Option<Topic>> {
+        Ok(self.stored(name)?.map(|stored| stored.topic))
+    }
+
+    /// Like [`Topics::known`], with the configs.
+    pub fn stored(&self, name: &str) -> Answer<Option<Stored>> {
         let stored = self.registry.log.value(&key(name))?;
-        stored.map(|bytes| Topic::decode(&bytes).map_err(|why| unreadable(&key(name), why))).transpose()
+        stored.map(|bytes| Stored::decode(&bytes).map_err(|why| unreadable(&key(name), why))).transpose()
     }
 
     /// Like [`Topics::known`], but never stale.
@@ -66,22 +90,58 @@ impl Topics {
 
     /// All topics that this node knows.
     pub fn all(&self) -> Answer<Vec<(String, Topic)>> {
+        Ok(self.all_stored()?.into_iter().map(|(name, stored)| (name, stored.topic)).collect())
+    }
+
+    fn all_stored(&self) -> Answer<Vec<(String, Stored)>> {
         let decode = |(key, bytes): (String, Vec<u8>)| {
-            let topic = Topic::decode(&bytes).map_err(|why| unreadable(&key, why))?;
-            Ok((key.strip_prefix(TOPIC).unwrap_or_default().to_string(), topic))
+            let stored = Stored::decode(&bytes).map_err(|why| unreadable(&key, why))?;
+            Ok((key.strip_prefix(TOPIC).unwrap_or_default().to_string(), stored))
         };
         self.registry.log.values(TOPIC)?.into_iter().map(decode).collect()
+    }
+
+    /// The ids of the members. This looks at every log, so do not call it for each topic.
+    pub fn nodes(&self) -> Vec<i32> {
+        let status = self.node.status();
+        let ids: BTreeSet<u64> = match status.members.is_empty() {
+            // This node's copy of the catalogue heals.
+            true => status.peers.into_iter().chain([status.id]).collect(),
+            false => status.members.into_iter().map(|(id, _)| id).collect(),
+        };
+        ids.into_iter().filter_map(|id| id.try_into().ok()).collect()
+    }
+
+    /// What the configs of all topics depend on. See [`Topics::nodes`] for the cost.
+    pub fn defaults(&self) -> Defaults {
+        let nodes = self.nodes().len();
+        Defaults { kept: self.default, nodes, can_store: self.node.level() >= CONFIGS_LEVEL }
+    }
+
+    /// What the topic demands of a batch. Call [`Topics::partition`] first, which finds a new topic.
+    pub fn batch_rules(&self, name: &str) -> Answer<BatchRules> {
+        let (stored, mut opened) = (self.stored(name), self.opened());
+        match (stored, opened.get_mut(name)) {
+            (Ok(stored), opened) => {
+                let rules = stored.ok_or_else(unknown)?.configs.batch_rules();
+                opened.into_iter().for_each(|opened| opened.rules = rules);
+                Ok(rules)
+            }
+            // While this node's copy of the registry heals, its partitions go on.
+            (Err(_), Some(opened)) => Ok(opened.rules),
+            (Err(refusal), None) => Err(refusal),
+        }
     }
 
     /// The log of a partition.
     pub async fn partition(&self, name: &str, partition: i32) -> Answer<ReplicatedLog> {
         let index = usize::try_from(partition).map_err(|_| unknown())?;
-        let cached = self.opened().get(name).filter(|(_, logs)| index < logs.len()).cloned();
+        let cached = self.opened().get(name).filter(|opened| index < opened.logs.len()).cloned();
         // While this node's copy of the registry heals, its partitions go on.
-        let is_current = |(id, _): &Opened| {
+        let is_current = |Opened { id, .. }: &Opened| {
             self.known(name).map_or(true, |topic| topic.is_some_and(|it| it.id == *id && !it.is_going()))
         };
-        let (_, logs) = match cached.filter(is_current) {
+        let Opened { logs, .. } = match cached.filter(is_current) {
             Some(opened) => opened,
             None => self.open(name, partition).await?,
         };
@@ -90,10 +150,13 @@ impl Topics {
     }
 
     async fn open(&self, name: &str, partition: i32) -> Answer<Opened> {
-        let topic = self.current(name).await?.filter(|topic| topic.has(partition)).ok_or_else(unknown)?;
+        self.registry.catch_up().await?;
+        let Stored { topic, configs } =
+            self.stored(name)?.filter(|it| it.topic.has(partition)).ok_or_else(unknown)?;
         // Afterwards, this node knows that the logs of an earlier topic of this name are deleted.
         soon(self.node.logs()).await?;
-        let opened: Opened = (topic.id, (0..topic.partitions).map(|_| OnceCell::new()).collect());
+        let logs = (0..topic.partitions).map(|_| OnceCell::new()).collect();
+        let opened = Opened { id: topic.id, logs, rules: configs.batch_rules() };
         self.opened().insert(name.to_string(), opened.clone());
         Ok(opened)
     }
@@ -111,9 +174,10 @@ impl Topics {
     pub async fn tidy(&self) -> Answer<()> {
         self.opened().retain(|name, _| self.known(name) != Ok(None));
         if self.registry.term_in(&self.registry.log).is_some() {
-            for (name, _) in self.all()?.iter().filter(|(_, it)| it.phase != topic::Phase::Settled) {
-                self.settle(name).await?;
-            }
+            let all = self.all()?;
+            let unsettled = all.iter().filter(|(_, it)| it.phase != topic::Phase::Settled);
+            let names: Vec<&str> = unsettled.map(|(name, _)| name.as_str()).collect();
+            return self.settle(&names).await.into_iter().collect();
         }
         Ok(())
     }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stonelog_cluster::Change;
 
-use super::topic::{Kept, Phase, Topic, check_name, log_prefix, partition_of};
-use super::{Topics, key};
+use super::topic::{Kept, Phase, Stored, Topic, check_name, log_prefix, partition_of};
+use super::{Topics, swap};
 use crate::protocol::codes::Answer;
 use crate::registry::{self, random_id, soon};
 
@@ -48,13 +48,14 @@ impl Topics {
     /// `ids` has the topic ids that committed offsets name.
     pub async fn reconcile(&self, doubtful: &Doubtful, ids: &BTreeMap<&str, i64>) -> Answer<()> {
         let logs: BTreeSet<String> = soon(self.node.logs()).await?.into_iter().collect();
-        let (listed, may_be_outdated) = (self.all()?, doubtful.contains_key(registry::NAME));
-        let mut topics: BTreeMap<&str, Option<Topic>> = BTreeMap::new();
+        let (listed, may_be_outdated) = (self.all_stored()?, doubtful.contains_key(registry::NAME));
+        let mut topics: BTreeMap<&str, Option<&Stored>> = BTreeMap::new();
         if may_be_outdated {
             topics.extend(logs.iter().filter_map(|log| Some((split_log(log)?.0, None))));
         }
-        topics.extend(listed.iter().map(|(name, topic)| (name.as_str(), Some(*topic))));
-        for (name, old) in topics {
+        topics.extend(listed.iter().map(|(name, topic)| (name.as_str(), Some(topic))));
+        for (name, stored) in topics {
+            let old = stored.map(|stored| stored.topic);
             let prefix = log_prefix(name);
             let evidence = Evidence {
                 logs: (0..).find(|index| !logs.contains(&format!("{prefix}{index}"))).unwrap_or(0),
@@ -64,8 +65,9 @@ impl Topics {
             let id = ids.get(name).copied().map_or_else(random_id, Ok)?;
             let empty = Topic { id, phase: Phase::Settled, partitions: 0, wanted: 0, kept: Kept::ALL };
             let Some(new) = corrected(old.unwrap_or(empty), evidence) else { continue };
-            let change = Change::default().only_if(key(name), old.as_ref().map(Topic::encode));
-            self.registry.log.change(change.set(key(name), Some(new.encode()))).await?;
+            let configs = stored.map(|stored| stored.configs.clone()).unwrap_or_default();
+            let change = swap(Change::default(), name, stored, Some(&Stored { topic: new, configs }));
+            self.registry.log.change(change).await?;
             tell(name, old, new);
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! What the registry stores about one topic, the names of its logs, and its configs. All is pure.
+//! What the registry stores about one topic, and the names of topics and logs. All is pure.
 //!
 //! Invariant: two topics never share a log, and the name of a log never leaves the data directory.
 
@@ -6,21 +6,15 @@ use std::time::Duration;
 
 use stonelog_cluster::Retention;
 
+use super::configs::Configs;
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
-use crate::protocol::codes::{Answer, INVALID_CONFIG, INVALID_TOPIC, Refusal};
-
-/// A config and its new value. `None` asks for the default.
-pub type Setting = (String, Option<String>);
+use crate::protocol::codes::{Answer, INVALID_TOPIC, Refusal};
 
 /// A name that cannot be part of a log's name is replaced by this prefix and a hash.
 const HASHED: &str = "x.";
 
-/// The configs that a client may name, but only with these values.
-pub const FIXED: [(&str, &str); 3] = [
-    ("cleanup.policy", "delete"),
-    ("compression.type", "producer"),
-    ("message.timestamp.type", "CreateTime"),
-];
+/// Kafka keeps its own state in these topics.
+const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
@@ -58,21 +52,48 @@ impl Topic {
     pub fn has(&self, partition: i32) -> bool {
         !self.is_going() && u32::try_from(partition).is_ok_and(|partition| partition < self.partitions)
     }
+}
 
+/// A topic with the configs that clients have set. For the retention limits, `topic.kept` decides.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stored {
+    pub topic: Topic,
+    pub configs: Configs,
+}
+
+impl Stored {
+    /// The configs that do not come from the defaults.
+    pub fn own_configs(&self, default: Kept) -> Configs {
+        self.configs.clone().with_limits(self.topic.kept, default)
+    }
+
+    /// Without configs, this writes version 1, which every release reads.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Writer::default();
-        out.i8(1).i64(self.id).i8(self.phase as i8).i32(self.partitions.cast_signed());
-        out.i32(self.wanted.cast_signed()).i64(self.kept.millis).i64(self.kept.bytes);
+        let (mut out, Stored { topic, configs: Configs(configs) }) = (Writer::default(), self);
+        out.i8(if configs.is_empty() { 1 } else { 2 }).i64(topic.id).i8(topic.phase as i8);
+        out.i32(topic.partitions.cast_signed()).i32(topic.wanted.cast_signed());
+        out.i64(topic.kept.millis).i64(topic.kept.bytes);
+        if !configs.is_empty() {
+            out.array(configs, |out, (name, value)| out.string(name).string(value));
+        }
         out.0
     }
 
-    pub fn decode(bytes: &[u8]) -> Decoded<Topic> {
+    pub fn decode(bytes: &[u8]) -> Decoded<Stored> {
         let (mut input, unknown) = (Reader::new(bytes), Malformed("a newer version of stonelogd wrote it"));
-        let (1, id, phase) = (input.i8()?, input.i64()?, input.i8()?) else { return Err(unknown) };
+        let (version @ (1 | 2), id, phase) = (input.i8()?, input.i64()?, input.i8()?) else {
+            return Err(unknown);
+        };
         let phase = *PHASES.iter().find(|known| **known as i8 == phase).ok_or(unknown)?;
         let mut count = || Ok(input.i32()?.cast_unsigned().min(crate::limits::PARTITIONS));
         let (partitions, wanted) = (count()?, count()?);
-        Ok(Topic { id, phase, partitions, wanted, kept: Kept { millis: input.i64()?, bytes: input.i64()? } })
+        let kept = Kept { millis: input.i64()?, bytes: input.i64()? };
+        let configs = match version {
+            1 => Vec::new(),
+            _ => input.array(|input| Ok((input.string()?, input.string()?)))?,
+        };
+        let configs = Configs(configs.into_iter().collect());
+        Ok(Stored { topic: Topic { id, phase, partitions, wanted, kept }, configs })
     }
 }
 
@@ -85,32 +106,6 @@ impl Kept {
             u64::try_from(self.millis).map_or(all, |millis| all.max_age(Duration::from_millis(millis)));
         u64::try_from(self.bytes).map_or(aged, |bytes| aged.max_bytes(bytes))
     }
-
-    /// Applies a client's settings. A setting without a value goes back to `default`.
-    pub fn with(mut self, settings: &[Setting], default: Kept) -> Answer<Kept> {
-        let invalid = |why: String| Refusal::new(INVALID_CONFIG, why);
-        for (name, value) in settings {
-            let limit = |default| match value.as_deref().map(|value| value.trim().parse()) {
-                None => Ok(default),
-                Some(Ok(limit @ -1..)) => Ok(limit),
-                _ => Err(invalid(format!("{name} must be a whole number, or -1 for no limit"))),
-            };
-            match (name.as_str(), FIXED.iter().find(|(fixed, _)| fixed == name)) {
-                ("retention.ms", _) => self.millis = limit(default.millis)?,
-                ("retention.bytes", _) => self.bytes = limit(default.bytes)?,
-                (_, Some((_, only))) if value.as_deref().is_none_or(|value| value == *only) => {}
-                (_, Some((_, only))) => {
-                    return Err(invalid(format!("stonelogd supports only {name}={only}")));
-                }
-                _ => {
-                    return Err(invalid(format!(
-                        "stonelogd can set retention.ms and retention.bytes, not {name:?}"
-                    )));
-                }
-            }
-        }
-        Ok(self)
-    }
 }
 
 /// Applies Kafka's rules for the name of a topic.
@@ -120,6 +115,20 @@ pub fn check_name(name: &str) -> Answer<()> {
         return Ok(());
     }
     Err(Refusal::new(INVALID_TOPIC, "the name of a topic has 1 to 249 letters, digits, '.', '_' and '-'"))
+}
+
+pub fn is_internal(name: &str) -> bool {
+    INTERNAL.contains(&name)
+}
+
+/// Whether no client may create this topic. It would stay empty, and mislead the tools that read it.
+pub fn is_reserved(name: &str) -> bool {
+    is_internal(name) || name == "__cluster_metadata"
+}
+
+/// Kafka refuses a new name if this makes it equal to an existing one.
+pub fn unified(name: &str) -> impl Iterator<Item = u8> {
+    name.bytes().map(|byte| if byte == b'.' { b'_' } else { byte })
 }
 
 /// The name of each log of a topic is this text, and then the number of the partition.
@@ -162,28 +171,17 @@ mod tests {
         assert_eq!(found, [Some(1), None, None, None, None, None]);
     }
 
-    #[test]
-    fn a_config_is_applied_or_refused_but_never_ignored() {
-        let with = |name: &str, value: Option<&str>| {
-            let settings = [(name.to_string(), value.map(String::from))];
-            Kept { millis: 1, bytes: 2 }.with(&settings, Kept::ALL).map(|it| (it.millis, it.bytes)).ok()
-        };
-        assert_eq!(with("retention.ms", Some("7")), Some((7, 2)));
-        assert_eq!(with("retention.bytes", None), Some((1, -1)));
-        assert_eq!(with("cleanup.policy", Some("delete")), Some((1, 2)));
-        for (name, value) in
-            [("retention.ms", "-2"), ("retention.ms", "1h"), ("cleanup.policy", "compact"), ("x", "1")]
-        {
-            assert_eq!(with(name, Some(value)), None, "{name}={value}");
-        }
-    }
-
     /// Stored bytes must stay readable. Never change them.
     #[test]
     fn a_stored_topic_stays_readable() {
         let stored = b"\x01\0\0\0\0\0\0\0\x07\x01\0\0\0\x02\0\0\0\x03\0\0\0\0\0\0\0\x09\xff\xff\xff\xff\xff\xff\xff\xff";
         let kept = Kept { millis: 9, bytes: -1 };
         let topic = Topic { id: 7, phase: Phase::Changing, partitions: 2, wanted: 3, kept };
-        assert_eq!((Topic::decode(stored), topic.encode()), (Ok(topic), stored.to_vec()));
+        let plain = Stored { topic, configs: Configs::default() };
+        assert_eq!((plain.encode(), Stored::decode(stored)), (stored.to_vec(), Ok(plain)));
+
+        let stored = [b"\x02", &stored[1..], b"\0\0\0\x01\0\x08flush.ms\0\x015"].concat();
+        let configured = Stored { topic, configs: Configs([("flush.ms".into(), "5".into())].into()) };
+        assert_eq!((configured.encode(), Stored::decode(&stored)), (stored, Ok(configured)));
     }
 }

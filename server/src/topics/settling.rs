@@ -1,0 +1,177 @@
+//! Makes the logs of topics match the registry.
+//!
+//! Any node may do that, at any time, and several at once. The topics take each step together, so that
+//! they share entries and syncs. Invariant: a node deletes a log only if it has seen, after it got the
+//! handle, that the log's topic is still being deleted.
+
+use futures_util::future::join_all;
+use stonelog_cluster::{Change, Error};
+
+use super::topic::{Kept, Phase, Stored, Topic, log_prefix, partition_of};
+use super::{Topics, swap};
+use crate::protocol::codes::{Answer, POLICY_VIOLATION, Refusal, STORAGE_ERROR};
+use crate::registry::soon;
+
+/// This many logs are created or deleted at a time. Many more elections would make each other fail.
+const AT_A_TIME: usize = 32;
+
+/// One topic on its way to the phase `Settled`, or out of the registry.
+struct Settling<'a> {
+    name: &'a str,
+    /// The id and the limits that this node has last given to the logs.
+    built: Option<(i64, Kept)>,
+    outcome: Answer<()>,
+    is_over: bool,
+}
+
+/// The next step of one topic.
+struct Step<'a, 'b> {
+    settling: &'a mut Settling<'b>,
+    old: Stored,
+    failure: Option<Refusal>,
+}
+
+/// Whether the cluster has refused, so that a repetition is useless.
+fn is_final(refusal: &Refusal) -> bool {
+    [POLICY_VIOLATION, STORAGE_ERROR].contains(&refusal.code)
+}
+
+impl Step<'_, '_> {
+    /// The logs that the step must create, change or delete. `existing` has all logs of the cluster.
+    fn logs(&self, existing: &[String]) -> Vec<String> {
+        let prefix = log_prefix(self.settling.name);
+        match self.old.topic.phase {
+            Phase::Settled => Vec::new(),
+            Phase::Changing => (0..self.old.topic.wanted).map(|index| format!("{prefix}{index}")).collect(),
+            Phase::Deleting => {
+                existing.iter().filter(|log| partition_of(log, &prefix).is_some()).cloned().collect()
+            }
+        }
+    }
+
+    /// What the registry must say after the step. Takes a change back if the cluster has refused it.
+    fn conclude(self) -> Option<Change> {
+        let (topic, Step { settling, old, failure }) = (self.old.topic, self);
+        let next = match (topic.phase, failure) {
+            (Phase::Settled, _) => Some(Topic { phase: Phase::Changing, ..topic }),
+            (Phase::Changing, None) => {
+                settling.built = Some((topic.id, topic.kept));
+                Some(Topic { phase: Phase::Settled, partitions: topic.wanted, ..topic })
+            }
+            (Phase::Changing, Some(refusal)) if is_final(&refusal) && topic.wanted > topic.partitions => {
+                settling.outcome = Err(refusal);
+                let phase = if topic.partitions == 0 { Phase::Deleting } else { Phase::Changing };
+                Some(Topic { phase, wanted: topic.partitions, ..topic })
+            }
+            (Phase::Deleting, None) => None,
+            (_, Some(refusal)) => {
+                (settling.outcome, settling.is_over) = (Err(refusal), true);
+                return None;
+            }
+        };
+        let new = next.map(|topic| Stored { topic, configs: old.configs.clone() });
+        Some(swap(Change::default(), settling.name, Some(&old), new.as_ref()))
+    }
+}
+
+impl Topics {
+    /// Returns the outcome for each name.
+    pub async fn settle(&self, names: &[&str]) -> Vec<Answer<()>> {
+        let mut all: Vec<Settling> = names
+            .iter()
+            .map(|name| Settling { name, built: None, outcome: Ok(()), is_over: false })
+            .collect();
+        while all.iter().any(|it| !it.is_over) {
+            if let Err(refusal) = self.step(&mut all).await {
+                all.iter_mut().filter(|it| !it.is_over).for_each(|it| it.outcome = Err(refusal.clone()));
+                break;
+            }
+        }
+        all.into_iter().map(|it| it.outcome).collect()
+    }
+
+    async fn step(&self, all: &mut [Settling<'_>]) -> Answer<()> {
+        self.registry.catch_up().await?;
+        let mut steps = Vec::new();
+        for settling in all.iter_mut().filter(|it| !it.is_over) {
+            // Until all members are upgraded, this node may have overwritten newer limits.
+            let is_outdated =
+                |topic: &Topic| settling.built.is_some_and(|built| built != (topic.id, topic.kept));
+            match self
+                .stored(settling.name)?
+                .filter(|it| it.topic.phase != Phase::Settled || is_outdated(&it.topic))
+            {
+                Some(old) => steps.push(Step { settling, old, failure: None }),
+                None => settling.is_over = true,
+            }
+        }
+        if steps.is_empty() {
+            return Ok(());
+        }
+        self.change_logs(&mut steps).await?;
+        // Each change has its own condition. The leader puts those that wait into one entry.
+        let changes: Vec<Change> = steps.into_iter().filter_map(Step::conclude).collect();
+        let changed = join_all(changes.into_iter().map(|change| self.registry.log.change(change))).await;
+        Ok(changed.into_iter().try_for_each(|changed| changed.map(drop))?)
+    }
+
+    async fn change_logs(&self, steps: &mut [Step<'_, '_>]) -> Answer<()> {
+        // See `Topics::open`.
+        let existing = soon(self.node.logs()).await?;
+        let mut logs = Vec::new();
+        for (index, step) in steps.iter().enumerate() {
+            logs.extend(step.logs(&existing).into_iter().map(|log| (index, log)));
+        }
+        for some in logs.chunks(AT_A_TIME) {
+            let mut work = Vec::new();
+            for (index, log) in some.iter().filter(|(index, _)| steps[*index].failure.is_none()) {
+                let (name, topic) = (steps[*index].settling.name, steps[*index].old.topic);
+                work.push(async move {
+                    match topic.is_going() {
+                        true => (*index, self.remove_log(log, name, &topic).await),
+                        false => (*index, self.build_log(log, name, &topic).await),
+                    }
+                });
+            }
+            let mut has_failed = false;
+            for (index, done) in join_all(work).await {
+                if let Err(refusal) = done {
+                    steps[index].failure.get_or_insert(refusal);
+                    has_failed = true;
+                }
+            }
+            // One stopped log must not hold up other topics. But without a majority, all would wait in vain.
+            if has_failed {
+                soon(self.node.logs()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn build_log(&self, log: &str, name: &str, topic: &Topic) -> Answer<()> {
+        let log = self.node.log(log).await?;
+        // `topic` can be outdated by now, and a shorter limit would delete records for good.
+        let limits = async || -> Answer<_> { Ok(self.current(name).await?.map(|now| now.kept.retention())) };
+        // Either way, the log has a leader afterwards.
+        if topic.partitions > 0 || topic.kept != Kept::ALL || log.retention().await?.is_some() {
+            while !log.set_retention_from(limits()).await? {}
+        }
+        Ok(())
+    }
+
+    async fn remove_log(&self, log: &str, name: &str, topic: &Topic) -> Answer<()> {
+        let is_partition = partition_of(log, &log_prefix(name)) < Some(topic.partitions);
+        let log = match self.node.existing_log(log).await {
+            Err(Error::NoSuchLog { .. }) => return Ok(()),
+            log => log?,
+        };
+        // A failed change leaves empty logs behind. A log with records belongs to some program.
+        if !is_partition && !matches!(log.latest().await, Ok(offsets) if offsets.end == 0) {
+            return Ok(());
+        }
+        if self.current(name).await?.as_ref() == Some(topic) {
+            log.delete().await?;
+        }
+        Ok(())
+    }
+}
