@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use stonelog_cluster::kafka::Codec;
+
 use super::table::{Definition, Kind, find, invalid, items, majority};
 use super::topic::Kept;
 use crate::limits::REQUEST_BYTES;
@@ -49,15 +51,6 @@ impl Defaults {
             _ => config.default.to_string(),
         }
     }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Codec {
-    Uncompressed,
-    Gzip,
-    Snappy,
-    Lz4,
-    Zstd,
 }
 
 /// What a topic demands of each batch. `None` means that the topic sets no limit.
