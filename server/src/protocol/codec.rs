@@ -73,22 +73,10 @@ impl<'a> Reader<'a> {
         Err(Malformed("a number is too long"))
     }
 
-    #[inline]
-    pub fn varint(&mut self) -> Decoded<i64> {
-        let zigzag = self.unsigned_varint()?;
-        Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
-    }
-
     /// Takes `length` bytes. A negative length means null.
     #[inline]
     pub fn nullable(&mut self, length: i64) -> Decoded<Option<&'a [u8]>> {
         (length >= 0).then(|| self.take(usize::try_from(length).map_err(|_| SHORT)?)).transpose()
-    }
-
-    #[inline]
-    pub fn var_bytes(&mut self) -> Decoded<Option<&'a [u8]>> {
-        let length = self.varint()?;
-        self.nullable(length)
     }
 
     /// Reads null as empty.

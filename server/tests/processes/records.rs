@@ -102,7 +102,7 @@ async fn a_topic_that_is_created_again_has_no_old_records_and_no_old_offsets() {
     assert_eq!([raw.produce(&name, 0), raw.produce(&name, 1)], [(0, 0), (0, 1)]);
     assert_eq!((raw.commit(&name, 2), raw.committed(&name)), (0, Some(2)));
     client.controller_client().unwrap().delete_topic(&name, 60_000).await.unwrap();
-    assert_eq!((raw.produce(&name, 2).0, raw.commit(&name, 2)), (3, 3));
+    assert_eq!((raw.produce(&name, 1).0, raw.commit(&name, 2)), (3, 3));
     create(&client, &name).await;
     assert_eq!(raw.committed(&name), Some(-1));
     // The producer is unknown now. It goes on after one more try.
