@@ -1,20 +1,24 @@
 """Three nodes, three idempotent producers and a group of three consumers, under random faults.
 
-CHAOS_SECONDS sets the length, and CHAOS_SEED the order of the faults.
+The clients are librdkafka in one test, and the Java client in the other. CHAOS_SECONDS sets the
+length, and CHAOS_SEED the order of the faults.
 """
 
 import collections
 import glob
+import io
 import os
 import random
 import shutil
 import signal
 import socket
+import subprocess
 import threading
 import time
 
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 
+import programs
 from harness import PATIENCE, Case, address, until
 
 TOPIC, PARTITIONS = "chaos", 4
@@ -78,6 +82,24 @@ class History:
         with self.lock:
             values[partition] = max(values[partition], offset)
 
+    def assign(self, expected, partitions):
+        """`expected` has the offsets that one consumer may get next, for each partition."""
+        expected.update({it: range(self.committed[it], 2**62) for it in partitions})
+
+    def consume(self, expected, partition, offset, value):
+        if offset not in expected[partition] or offset > self.reached[partition]:
+            self.wrong.append(f"a consumer jumped to {partition} {offset}, not {expected[partition]}")
+        expected[partition] = range(offset + 1, offset + 2)
+        self.consumed.append((partition, offset, value))
+        self.rise(self.reached, partition, offset + 1)
+
+    def see_commits(self, before, now):
+        """`before` is a copy of `committed` from before the request, and `now` its answer."""
+        for partition, least in enumerate(before):
+            if now.get(partition, -1) < least:
+                self.wrong.append(f"the offset of {partition} went back from {least}: {now}")
+            self.rise(self.committed, partition, now.get(partition, 0))
+
     def faults_against(self, logs):
         """Compares the history with the final values of each partition."""
         faults, at = list(self.wrong), lambda partition, offset: logs[partition][offset : offset + 1]
@@ -123,9 +145,7 @@ class Chaos(Case):
         history, expected, next_commit = self.history, {}, 0
 
         def assigned(_, partitions):
-            expected.update(
-                {it.partition: range(history.committed[it.partition], 2**62) for it in partitions}
-            )
+            history.assign(expected, [it.partition for it in partitions])
 
         options = {"auto.offset.reset": "error", "enable.auto.commit": False, "check.crcs": True}
         options |= {"session.timeout.ms": 4000, "heartbeat.interval.ms": 500, "socket.timeout.ms": 3000}
@@ -138,14 +158,8 @@ class Chaos(Case):
                     if it.error().code() == KafkaError._AUTO_OFFSET_RESET:
                         history.wrong.append(f"a consumer was reset: {it.error()}")
                     continue
-                partition, offset = it.partition(), it.offset()
-                if offset not in expected[partition] or offset > history.reached[partition]:
-                    history.wrong.append(
-                        f"a consumer jumped to {partition} {offset}, not {expected[partition]}"
-                    )
-                expected[partition], done[partition] = range(offset + 1, offset + 2), offset + 1
-                history.consumed.append((partition, offset, it.value()))
-                history.rise(history.reached, partition, offset + 1)
+                history.consume(expected, it.partition(), it.offset(), it.value())
+                done[it.partition()] = it.offset() + 1
             # By time, not by count. Otherwise, slow commits on a busy machine would leave a backlog.
             if done and time.monotonic() >= next_commit:
                 self.commit(consumer, done)
@@ -172,12 +186,58 @@ class Chaos(Case):
                 continue
             if any(it.error for it in listed):
                 continue
-            now = {it.partition: it.offset for it in listed}
-            for partition, least in enumerate(before):
-                if now.get(partition, -1) < least:
-                    self.history.wrong.append(f"the offset of {partition} went back from {least}: {now}")
-                self.history.rise(self.history.committed, partition, now.get(partition, 0))
+            self.history.see_commits(before, {it.partition: it.offset for it in listed})
         watcher.close()
+
+    def start_librdkafka(self):
+        """Returns the threads that end with the producers, and those that end with the consumers."""
+        producers = [thread(self.produce, number) for number in range(3)]
+        return producers, [thread(self.consume) for _ in range(3)] + [thread(self.watch_commits)]
+
+    def start_java(self):
+        command = programs.java("Chaos", self.cluster.servers, TOPIC, str(PARTITIONS))
+        process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        self.addCleanup(lambda: (process.kill(), process.wait()))
+        has_produced = threading.Event()
+
+        def tell():
+            for stop in (self.stop_producing, self.stop_consuming):
+                stop.wait()
+                process.stdin.write(b"\n")
+
+        thread(tell)
+        follower = thread(self.follow, io.BufferedReader(process.stdout), has_produced)
+        # Otherwise, a busy machine would have the first faults while the JVM starts.
+        until("the Java clients run", lambda: self.history.consumed or not follower.is_alive())
+        return [thread(has_produced.wait)], [follower]
+
+    def follow(self, lines, has_produced):
+        """Adds what java/Chaos.java reports to the history."""
+        history, expected, before = self.history, collections.defaultdict(dict), None
+        try:
+            for line in lines:
+                match line.rstrip(b"\n").split(b"\t"):
+                    case [b"acknowledged", partition, offset, value]:
+                        history.acknowledged.append((int(partition), int(offset), value))
+                    case [b"assigned", consumer, partition]:
+                        history.assign(expected[consumer], [int(partition)])
+                    case [b"consumed", consumer, partition, offset, value]:
+                        history.consume(expected[consumer], int(partition), int(offset), value)
+                    case [b"committed", partition, offset]:
+                        history.rise(history.committed, int(partition), int(offset))
+                    case [b"asking"]:
+                        before = list(history.committed)
+                    case [b"listed", *offsets]:
+                        history.see_commits(before, dict(enumerate(map(int, offsets))))
+                    case [b"produced"]:
+                        has_produced.set()
+                    case [b"done"]:
+                        return
+                    case _:
+                        history.wrong.append(line.decode())
+            history.wrong.append("the Java clients ended early")
+        finally:
+            has_produced.set()
 
     def damage(self, node, dice):
         log = dice.choice(sorted(glob.glob(f"{node.data}/logs/*")))
@@ -226,9 +286,18 @@ class Chaos(Case):
             until("the group has read everything", lambda: self.history.reached == ends)
         except AssertionError as error:
             nodes = [node.get("/status") + node.messages()[-3000:] for node in self.cluster.nodes]
-            self.fail("\n".join([f"{error}: {self.history.reached} of {ends}", *nodes]))
+            self.fail(
+                "\n".join([f"{error}: {self.history.reached} of {ends}", *self.history.wrong[:10], *nodes])
+            )
 
     def test_chaos(self):
+        self.survive(self.start_librdkafka, seconds=40)
+
+    def test_chaos_with_java(self):
+        self.survive(self.start_java, seconds=1)
+
+    def survive(self, start_clients, seconds):
+        """Each kind of fault happens at least once."""
         seed = int(os.environ.get("CHAOS_SEED") or random.randrange(10**6))
         dice, self.cut, self.history = random.Random(seed), set(), History()
         relays = [Relay(self.cluster.add("--segment-bytes", "1000000"), self.cut) for _ in range(3)]
@@ -246,9 +315,11 @@ class Chaos(Case):
         starter.close()
 
         self.stop_producing, self.stop_consuming = threading.Event(), threading.Event()
-        producers = [thread(self.produce, number) for number in range(3)]
-        consumers = [thread(self.consume) for _ in range(3)] + [thread(self.watch_commits)]
-        end, faults = time.monotonic() + float(os.environ.get("CHAOS_SECONDS", 40)), collections.Counter()
+        producers, consumers = start_clients()
+        end, faults = (
+            time.monotonic() + float(os.environ.get("CHAOS_SECONDS", seconds)),
+            collections.Counter(),
+        )
         try:
             while time.monotonic() < end:
                 for kind in dice.sample(["kill", "kill all", "stop", "pause", "partition", "damage"], 6):
@@ -256,7 +327,7 @@ class Chaos(Case):
                     self.fault(kind, dice)
                     faults[kind] += 1
             self.stop_producing.set()
-            self.assertTrue(all(it.is_alive() for it in consumers))
+            self.assertTrue(all(it.is_alive() for it in consumers), self.history.wrong[:10])
             [it.join() for it in producers]
             logs = [self.cluster.values(TOPIC, partition) for partition in range(PARTITIONS)]
             self.wait_for_group(list(map(len, logs)))
