@@ -18,6 +18,17 @@ pub(crate) fn higher(one: Option<Vote>, other: Option<Vote>) -> Option<Vote> {
     if other > one { other } else { one }
 }
 
+/// The first term after a restore or a repair, if the files show terms up to `seen`.
+///
+/// The old cluster may have gone on, and Kafka's clients ignore a leader whose term is lower than one
+/// that they have seen. So this is at least the number of seconds since 2026: no log holds elections
+/// that often. Those clients count terms in 31 bits, so a clock beyond 2090 is ignored.
+pub(crate) fn term_after_recovery(seen: u64, now_millis: u64) -> u64 {
+    const START_OF_2026: u64 = 1_767_225_600;
+    let seconds = Some((now_millis / 1000).saturating_sub(START_OF_2026));
+    seen.saturating_add(1).max(seconds.filter(|seconds| *seconds < 2_020_000_000).unwrap_or(0))
+}
+
 pub(crate) fn put_leader(bytes: &mut Vec<u8>, leader: &LeaderId) {
     bytes.put_u64(leader.term);
     bytes.put_u64(leader.node_id);
