@@ -83,6 +83,8 @@ pub use api::messages::Messages;
 pub use api::node::Node;
 pub use api::record::Record;
 pub use api::status::{FollowerStatus, Health, LogStatus, Role, Status};
+#[doc(hidden)]
+pub use api::stored::{Stored, Wanted};
 pub use api::values::Change;
 pub use config::Config;
 pub use support::error::{Error, Result, Unresolved};

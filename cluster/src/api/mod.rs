@@ -10,4 +10,7 @@ pub(crate) mod node;
 pub(crate) mod reading;
 pub(crate) mod record;
 pub(crate) mod status;
+pub(crate) mod stored;
+pub(crate) mod terms;
+pub(crate) mod times;
 pub(crate) mod values;

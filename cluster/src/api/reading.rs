@@ -1,4 +1,4 @@
-//! Reads committed records from this node: one, many, or the first after a time.
+//! Reads committed records from this node: one, or many.
 //!
 //! Invariant: a read never skips a record. If the log restarts meanwhile, for example to mend its
 //! files, the read goes on afterwards.
@@ -25,7 +25,7 @@ impl ReplicatedLog {
     /// repair has given it up. Returns [`Error::Io`] if the record cannot be read. For other errors,
     /// see [`ReplicatedLog::offsets`].
     pub async fn read(&self, offset: u64) -> Result<Record> {
-        self.read_with(offset, move |store, now| {
+        self.read_with(Some(offset), move |store, now| {
             let entry = store.entry_with(offset, now.end)?;
             refuse_lost(store, &entry, offset, now.end)?;
             let record = record(&entry, offset).map_err(damaged)?;
@@ -51,55 +51,44 @@ impl ReplicatedLog {
     /// # Errors
     /// See [`ReplicatedLog::read`].
     pub async fn read_many(&self, offset: u64, bytes: usize) -> Result<Vec<Record>> {
-        self.read_with(offset, move |store, now| many(store, offset, now.end, bytes)).await
+        self.read_with(Some(offset), move |store, now| many(store, offset, now.end, bytes)).await
     }
 
-    /// Finds the first record whose [timestamp](Record::timestamp) is `timestamp` or later.
-    ///
-    /// # Errors
-    /// See [`ReplicatedLog::read_latest`].
-    pub async fn find_by_time(&self, timestamp: i64) -> Result<Option<Record>> {
-        loop {
-            let (group, now) = self.up_to_date().await?;
-            if now.offsets().is_empty() || group.applied.state().latest < Some(timestamp) {
-                return Ok(None);
-            }
-            match self.read_with(now.first_offset, move |store, now| by_time(store, now, timestamp)).await {
-                Err(Error::OutOfRange { .. }) => {}
-                found => return found,
-            }
-        }
-    }
-
-    /// Runs `work`, which needs the record at `offset`.
-    async fn read_with<T, W>(&self, offset: u64, work: W) -> Result<T>
+    /// Runs `work`. Fails if it needs the record at an offset that the log does not have.
+    pub(super) async fn read_with<T, W>(&self, needed: Option<u64>, work: W) -> Result<T>
     where
         T: Send + 'static,
         W: Fn(&Store, Progress) -> io::Result<T> + Copy + Send + 'static,
     {
-        let out_of_range =
-            |now: Progress| Error::OutOfRange { offset, first: now.first_offset, next: now.next_offset };
+        let out_of_range = |offset, now: Progress| Error::OutOfRange {
+            offset,
+            first: now.first_offset,
+            next: now.next_offset,
+        };
         let deadline = self.deadline();
         loop {
             let (group, now) = self.caught_up().await?;
-            if !now.offsets().contains(&offset) {
-                return Err(out_of_range(now));
+            if let Some(offset) = needed.filter(|offset| !now.offsets().contains(offset)) {
+                return Err(out_of_range(offset, now));
             }
             // Entries in memory need no thread that may block.
-            if group.store.recent_with(offset).is_some()
+            if needed.is_some_and(|offset| group.store.recent_with(offset).is_some())
                 && let Ok(read) = work(&group.store, now)
             {
                 return Ok(read);
             }
+            let front = group.store.indexes().start;
             let error = match group.read(deadline, move |store| work(store, now)).await {
                 Ok(read) => return Ok(read),
                 Err(error) => error,
             };
-            let now = *group.applied.progress().borrow();
-            if offset < now.first_offset {
-                return Err(out_of_range(now));
+            let later = *group.applied.progress().borrow();
+            if let Some(offset) = needed.filter(|offset| *offset < later.first_offset) {
+                return Err(out_of_range(offset, later));
             }
-            if !group.store.holes.is_stopped() || Instant::now() >= deadline {
+            // A truncation may have removed an entry that a search has tried.
+            let has_moved = later.first_offset != now.first_offset || group.store.indexes().start != front;
+            if !(has_moved || group.store.holes.is_stopped()) || Instant::now() >= deadline {
                 return Err(failed("reading a record", error));
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -107,7 +96,7 @@ impl ReplicatedLog {
     }
 }
 
-fn missing(offset: u64) -> io::Error {
+pub(super) fn missing(offset: u64) -> io::Error {
     damaged(format!("the record at offset {offset} is missing"))
 }
 
@@ -152,31 +141,4 @@ fn many(store: &Store, offset: u64, end: u64, bytes: usize) -> io::Result<Vec<Re
     }
     store.note_landmark(&entry);
     Ok(records)
-}
-
-/// Each `Send` carries the latest timestamp of the log so far. So a binary search finds the first
-/// entry that can have the record. That record may be truncated, and then a later one is needed.
-fn by_time(store: &Store, now: Progress, timestamp: i64) -> io::Result<Option<Record>> {
-    let mut indexes = store.find(now.first_offset, now.end)?..now.end;
-    while !indexes.is_empty() {
-        let middle = indexes.start + (indexes.end - indexes.start) / 2;
-        let mut timed =
-            (middle..indexes.end).map(|index| Ok((index, store.entry(index)?.latest().map_err(damaged)?)));
-        match timed.find(|it: &io::Result<_>| !matches!(it, Ok((_, None)))).transpose()? {
-            Some((index, latest)) if latest < Some(timestamp) => indexes.start = index + 1,
-            _ => indexes.end = middle,
-        }
-    }
-    let mut found = None;
-    for index in indexes.start..now.end {
-        let look = |record: Record| {
-            found = Some(record).filter(|record| record.timestamp() >= Some(timestamp));
-            found.is_none()
-        };
-        each_record(&store.entry(index)?, now.first_offset, look).map_err(damaged)?;
-        if found.is_some() {
-            break;
-        }
-    }
-    Ok(found)
 }

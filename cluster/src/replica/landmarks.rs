@@ -1,22 +1,40 @@
-//! Remembers where earlier searches found their entries, to guess the place of an offset.
+//! Remembers where earlier searches found their entries, to guess the place of an offset. Also
+//! holds what else spares a later read: sizes, and the summaries of timestamps.
 //!
 //! Invariant: a landmark is only a hint. It can be outdated after a truncation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::format::entry::Entry;
+use crate::replica::spans::Spans;
 
 const MOST_LANDMARKS: usize = 1024;
 
-/// Entries that earlier searches have read: the index for each first offset, and the offset after.
+/// Where a read begins. A reader without zstd finds a record where others find a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) offset: u64,
+    pub(crate) knows_zstd: bool,
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Landmarks(Mutex<BTreeMap<u64, (u64, u64)>>);
+pub(super) struct Landmarks {
+    /// Entries that earlier searches have read: the index for each first offset, and the offset after.
+    entries: Mutex<BTreeMap<u64, (u64, u64)>>,
+    /// The batches and records that did not fit into a read, the newest first.
+    sizes: Mutex<VecDeque<(Place, usize)>>,
+    pub(super) spans: Spans,
+}
 
 impl Landmarks {
     fn all(&self) -> MutexGuard<'_, BTreeMap<u64, (u64, u64)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn sizes(&self) -> MutexGuard<'_, VecDeque<(Place, usize)>> {
+        self.sizes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn note(&self, entry: &Entry) {

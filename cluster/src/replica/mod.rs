@@ -7,7 +7,7 @@
 //! `recent` caches the newest entries, and `rest` stops the timers of an idle log. `search` finds the
 //! entry of a record, with the help of `landmarks`. `admission` chooses what goes into an entry, and
 //! `handover` moves the leadership. `growth` chooses the size of segments. `levels` knows what the
-//! removed members can read.
+//! removed members can read. `times` finds the entry for a timestamp, with the help of `spans`.
 
 pub(crate) mod admission;
 pub(crate) mod duties;
@@ -24,5 +24,7 @@ pub(crate) mod proposer;
 pub(crate) mod recent;
 pub(crate) mod rest;
 pub(crate) mod search;
+pub(crate) mod spans;
 pub(crate) mod storage;
 pub(crate) mod store;
+pub(crate) mod times;

@@ -7,21 +7,37 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
 use crate::format::entry::Entry;
 
+/// A node reads entries from the disk for this many of a server's clients at a time. Nobody knows the
+/// size of an entry before it is read.
+const MOST_READS: usize = 4;
 /// One log takes at most this much of the budget.
 const MOST_BYTES: usize = 16 << 20;
 
 /// The memory for the entries of all logs of a node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Budget {
     limit: usize,
     used: AtomicUsize,
+    reads: Arc<Semaphore>,
+}
+
+impl Default for Budget {
+    fn default() -> Budget {
+        Budget::new(0)
+    }
 }
 
 impl Budget {
     pub(crate) fn new(limit: usize) -> Budget {
-        Budget { limit, used: AtomicUsize::new(0) }
+        Budget { limit, used: AtomicUsize::new(0), reads: Arc::new(Semaphore::new(MOST_READS)) }
+    }
+
+    pub(crate) async fn turn_to_read(&self) -> Option<OwnedSemaphorePermit> {
+        self.reads.clone().acquire_owned().await.ok()
     }
 
     pub(crate) fn used(&self) -> usize {

@@ -6,10 +6,13 @@
 use std::io;
 
 use crate::format::entry::Entry;
+use crate::replica::landmarks::Place;
 use crate::replica::store::Store;
 
 /// After this many guesses, every other step halves the range.
 const FREE_GUESSES: u32 = 4;
+/// Each reader of a log needs one known size.
+const MOST_SIZES: usize = 64;
 
 impl Store {
     /// Finds the entry that contains the user record at `offset`. Returns the index of the first
@@ -30,7 +33,21 @@ impl Store {
         self.landmarks.note(entry);
     }
 
-    fn search(&self, offset: u64, end: u64) -> io::Result<(u64, Option<Entry>)> {
+    /// The size of the batch or record at `place`, if it did not fit into a recent read.
+    pub(crate) fn size_at(&self, place: Place) -> Option<usize> {
+        self.landmarks.sizes().iter().find(|(known, _)| *known == place).map(|(_, size)| *size)
+    }
+
+    /// `place` must be committed.
+    pub(crate) fn note_size(&self, place: Place, size: usize) {
+        let mut sizes = self.landmarks.sizes();
+        sizes.retain(|(known, _)| *known != place);
+        sizes.truncate(MOST_SIZES - 1);
+        sizes.push_front((place, size));
+    }
+
+    /// Like [`Store::find`], but also returns the entry if the search has read it.
+    pub(crate) fn search(&self, offset: u64, end: u64) -> io::Result<(u64, Option<Entry>)> {
         if let Some(entry) = self.recent_with(offset).filter(|entry| entry.log_id.index() < end) {
             return Ok((entry.log_id.index(), Some(entry)));
         }

@@ -19,6 +19,7 @@ mod mending;
 #[path = "../../tests/processes/ports.rs"]
 mod ports;
 mod promises;
+mod reading;
 mod refusals;
 mod repairs;
 mod simulation;

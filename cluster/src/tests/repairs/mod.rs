@@ -3,6 +3,7 @@
 mod chaos;
 mod crashes;
 mod losses;
+mod terms;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
