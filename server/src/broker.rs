@@ -12,7 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
 use crate::groups::Coordinator;
-use crate::limits::SHARED_BYTES;
+use crate::limits::{ANSWERS_BYTES, SHARED_BYTES};
+use crate::memory::Memory;
 use crate::registry::Registry;
 use crate::settings::Settings;
 use crate::topics::Topics;
@@ -24,6 +25,11 @@ const EPOCHS_LEVEL: u32 = 5;
 /// Like [`Broker::epoch`], for a client that has named an epoch.
 pub fn epoch_of(term: u64) -> i32 {
     term.saturating_sub(1).try_into().unwrap_or(i32::MAX)
+}
+
+/// The term of an epoch. All negative epochs lie before the first leader.
+pub fn term_of(epoch: i32) -> u64 {
+    u64::try_from(epoch).map_or(0, |epoch| epoch + 1)
 }
 
 /// Memory that all connections share.
@@ -62,7 +68,7 @@ pub struct Broker {
     pub metrics: PrometheusHandle,
     pub requests: Budget,
     pub inflated: Budget,
-    pub fetched: Budget,
+    pub fetched: Memory,
 }
 
 impl Broker {
@@ -77,7 +83,7 @@ impl Broker {
         let topics = Arc::new(Topics::new(node.clone(), registry.clone(), settings.kept, most_partitions));
         let groups = Arc::new(Coordinator::new(registry.clone(), topics.clone()));
         let cluster_id = format!("{:032x}", node.status().cluster.unwrap_or_default());
-        let [requests, inflated, fetched] = [SHARED_BYTES; 3].map(Budget::new);
+        let [requests, inflated] = [SHARED_BYTES; 2].map(Budget::new);
         Broker {
             settings,
             node,
@@ -89,7 +95,7 @@ impl Broker {
             metrics,
             requests,
             inflated,
-            fetched,
+            fetched: Memory::new(ANSWERS_BYTES),
         }
     }
 

@@ -5,14 +5,20 @@ use std::time::Duration;
 pub const REQUEST_BYTES: usize = 16 << 20;
 /// The elements of all arrays in one request.
 pub const REQUEST_ITEMS: usize = 16_384;
-/// The records of one request after decompression.
-pub const INFLATED_BYTES: usize = 32 << 20;
-pub const HEADERS: usize = 1024;
-/// A fetch returns at most this much, or one larger record.
+/// The records of one batch after decompression.
+pub const INFLATED_BYTES: usize = stonelog_cluster::kafka::MOST_UNPACKED;
+/// A fetch returns at most this much, or one larger batch.
 pub const FETCH_BYTES: usize = 8 << 20;
-/// All connections share this much for large requests, again for their decompressed records, and
-/// again for the answers to fetches.
+/// All connections share this much for large requests, and again for their decompressed records.
 pub const SHARED_BYTES: usize = 256 << 20;
+/// All connections share this much for the answers to fetches. The largest batch must fit.
+pub const ANSWERS_BYTES: usize = 128 << 20;
+/// This much of each answer needs none of that memory, so a small fetch never waits.
+pub const SMALL_ANSWER_BYTES: usize = 64 << 10;
+/// While a fetch waits for memory, a connection ends if its client takes no byte for this long.
+pub const STALLED_CLIENT: Duration = Duration::from_secs(2);
+/// A fetch waits at least this long for memory. Then it returns without records.
+pub const MEMORY_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What a connection may send before it has authenticated, and in which time.
 pub const STRANGER_BYTES: usize = 8 << 10;

@@ -21,6 +21,7 @@ mod broker;
 mod groups;
 mod limits;
 mod listeners;
+mod memory;
 mod net;
 mod offline;
 mod protocol;

@@ -1,210 +1,158 @@
-//! Gives consumers records and offsets.
+//! Gives consumers records, and lets them wait for more. `reads` fills the partitions of the answer.
 //!
-//! Invariant: a node calls an offset out of range only if no node has it. Otherwise, a new leader
-//! that is a moment behind would make consumers reset their position.
+//! Invariant: a waiting fetch keeps what it has read, and looks again only at a partition that grew.
 
-use std::io::ErrorKind;
-use std::ops::Range;
-use std::sync::Arc;
+mod reads;
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::time::Duration;
 
-use futures_util::future::select_all;
-use stonelog_cluster::{Error, Health, Record, ReplicatedLog};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::time::{Instant, sleep_until};
 
 use super::Caller;
-use crate::broker::{Broker, Share};
-use crate::limits::{FETCH_BYTES, SLOW_CLIENT};
-use crate::protocol::batches;
-use crate::protocol::codec::Writer;
-use crate::protocol::codes::{self, Answer, Code, Refusal, code_of};
+use super::epoch_ends::{check_lead, read_code};
+use crate::broker::{Broker, NO_EPOCH};
+use crate::limits::SLOW_CLIENT;
+use crate::protocol::codes::{self, Answer};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Records;
-use crate::registry::soon;
+use reads::{Reads, Source};
 
-/// While a fetch has fewer than `min_bytes`, it reads at most this often.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The session epochs of a request that names all its partitions.
+const FULL: [i32; 2] = [0, -1];
+const READ_COMMITTED: i8 = 1;
+/// The version from which a client knows zstd.
+const ZSTD_VERSION: i16 = 10;
+/// The version from which a client knows `STORAGE_ERROR`.
+const STORAGE_ERROR_VERSION: i16 = 6;
 
-/// A partition that this node leads, the wanted offset in it, and its offsets.
-type Source = Answer<(ReplicatedLog, u64, Range<u64>)>;
-
-fn bytes(limit: i32) -> usize {
-    usize::try_from(limit).unwrap_or(0).min(FETCH_BYTES)
-}
-
-/// Keeps the share until the records are sent.
-struct Held(bytes::Bytes, #[allow(dead_code)] Arc<Share>);
-
-impl AsRef<[u8]> for Held {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
+/// A partition of the request, and what has been read from it.
+struct Partition<'a> {
+    topic: &'a FetchTopic,
+    wanted: &'a FetchPartition,
+    source: Answer<Source>,
 }
 
 pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse {
-    // The session id 0 in the answer tells the client that there are no sessions.
-    if request.session_id != 0 {
+    // The session id 0 in each answer tells the client that the server has no room for a session.
+    if !FULL.contains(&request.session_epoch) {
         return FetchResponse { error_code: codes::FETCH_SESSION_ID_NOT_FOUND, ..Default::default() };
     }
     let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0)).min(SLOW_CLIENT);
-    let (broker, deadline) = (caller.broker, Instant::now() + wait);
+    let (broker, version, deadline) = (caller.broker, caller.header.version, Instant::now() + wait);
+    let mut partitions = open(broker, &request.topics).await;
+    let mut reads = Reads::new(broker, &request, version >= ZSTD_VERSION, deadline);
+    for partition in &mut partitions {
+        reads.read(&mut partition.source).await;
+    }
+    if !reads.is_enough() && !partitions.is_empty() && Instant::now() < deadline {
+        wait_for_more(broker, &mut partitions, &mut reads, deadline).await;
+    }
+    metrics::counter!("stonelogd_fetched_bytes_total").increment(reads.bytes() as u64);
+    if let Some(source) = partitions.iter_mut().find_map(|partition| partition.source.as_mut().ok()) {
+        source.chunks.extend(reads.into_lease());
+    }
+    let mut responses: Vec<FetchableTopicResponse> = Vec::new();
+    for Partition { topic: FetchTopic { topic, topic_id, .. }, wanted, source } in partitions {
+        let answer = answer(wanted.partition, source, request.isolation_level, version);
+        match responses.last_mut().filter(|last| (&last.topic, &last.topic_id) == (topic, topic_id)) {
+            Some(last) => last.partitions.push(answer),
+            None => responses.push(FetchableTopicResponse {
+                topic: topic.clone(),
+                topic_id: *topic_id,
+                partitions: vec![answer],
+            }),
+        }
+    }
+    FetchResponse { responses, ..Default::default() }
+}
+
+/// Finds the logs. A repeated partition has its first place, and its last values.
+async fn open<'a>(broker: &Broker, topics: &'a [FetchTopic]) -> Vec<Partition<'a>> {
+    let (mut partitions, mut places) = (Vec::<Partition<'a>>::new(), HashMap::new());
+    for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+        let name = broker.topics.name_of(&topic.topic, topic.topic_id).await;
+        for wanted in &topic.partitions {
+            let source = async {
+                let log = broker.topics.led(&name.clone()?, wanted.partition).await?;
+                check_lead(broker, &log, current_epoch(wanted)).await?;
+                Ok(Source::new(log, wanted))
+            };
+            let partition = Partition { topic, wanted, source: source.await };
+            match places.entry((&topic.topic, topic.topic_id, wanted.partition)) {
+                Entry::Occupied(place) => partitions[*place.get()] = partition,
+                Entry::Vacant(place) => {
+                    place.insert(partitions.len());
+                    partitions.push(partition);
+                }
+            }
+        }
+    }
+    partitions
+}
+
+fn current_epoch(wanted: &FetchPartition) -> i32 {
+    wanted.current_leader_epoch.max(NO_EPOCH)
+}
+
+async fn wait_for_more(
+    broker: &Broker,
+    partitions: &mut [Partition<'_>],
+    reads: &mut Reads<'_>,
+    end: Instant,
+) {
+    let growth = |place: usize, partition: &Partition<'_>| {
+        partition.source.as_ref().ok().map(|source| source.growth().map(move |()| place))
+    };
+    let mut growing: FuturesUnordered<_> =
+        partitions.iter().enumerate().filter_map(|(place, partition)| growth(place, partition)).collect();
     loop {
-        let mut sources = Vec::new();
-        for topic in &request.topics {
-            let name = broker.topics.name_of(&topic.topic, topic.topic_id).await;
-            for wanted in &topic.partitions {
-                sources.push(async { source(broker, &name.clone()?, wanted).await }.await);
+        let place = match reads.is_enough() {
+            // Partitions often grow together.
+            true => growing.next().now_or_never().flatten(),
+            false => tokio::select! {
+                biased;
+                () = sleep_until(end) => None,
+                () = broker.fetched.needed(), if reads.holds_memory() => None,
+                place = growing.next() => place,
+            },
+        };
+        let Some((place, partition)) = place.and_then(|at| Some((at, partitions.get_mut(at)?))) else {
+            return;
+        };
+        if let Ok(source) = &partition.source {
+            match check_lead(broker, &source.log, current_epoch(partition.wanted)).await {
+                Ok(()) => reads.read(&mut partition.source).await,
+                Err(refusal) => reads.fail(&mut partition.source, refusal),
             }
         }
-        let has_records = sources.iter().flatten().any(|(_, offset, offsets)| *offset < offsets.end);
-        let share = Arc::new(match has_records {
-            true => broker.fetched.take(FETCH_BYTES).await,
-            false => Share::default(),
-        });
-        let (mut responses, taken, is_final) = read_topics(broker, &request, &sources, &share).await;
-        let mut share = Arc::into_inner(share).unwrap_or_default();
-        if is_final || sources.is_empty() || taken >= bytes(request.min_bytes) || Instant::now() >= deadline {
-            metrics::counter!("stonelogd_fetched_bytes_total").increment(taken as u64);
-            share.shrink_to(taken);
-            let share = Arc::new(share);
-            for chunk in
-                responses.iter_mut().flat_map(|it| &mut it.partitions).flat_map(|it| &mut it.records.0)
-            {
-                *chunk = bytes::Bytes::from_owner(Held(chunk.clone(), share.clone()));
-            }
-            return FetchResponse { responses, ..Default::default() };
-        }
-        drop((responses, share));
-        if has_records {
-            sleep_until(deadline.min(Instant::now() + PAUSE)).await;
-        }
-        let grown = sources.iter().flatten().map(|(log, _, offsets)| Box::pin(log.wait_for(offsets.end + 1)));
-        let _ = timeout_at(deadline, select_all(grown.collect::<Vec<_>>())).await;
-    }
-}
-
-async fn source(broker: &Broker, name: &str, wanted: &FetchPartition) -> Source {
-    let log = broker.topics.led(name, wanted.partition).await?;
-    let (mut offsets, offset) = (soon(log.offsets()).await?, wanted.fetch_offset.cast_unsigned());
-    if offset > offsets.end {
-        offsets = soon(log.latest()).await?;
-    }
-    match (offsets.start..=offsets.end).contains(&offset) {
-        true => Ok((log, offset, offsets)),
-        false => Err(Refusal::new(codes::OFFSET_OUT_OF_RANGE, "")),
-    }
-}
-
-/// Returns the bytes of the records, and whether waiting for more would be useless.
-async fn read_topics(
-    broker: &Broker,
-    request: &FetchRequest,
-    sources: &[Source],
-    share: &Arc<Share>,
-) -> (Vec<FetchableTopicResponse>, usize, bool) {
-    let (mut sources, mut taken, mut is_final, mut topics) = (sources.iter(), 0, false, Vec::new());
-    for topic in &request.topics {
-        let mut partitions = Vec::new();
-        for (wanted, source) in topic.partitions.iter().zip(&mut sources) {
-            let room = bytes(wanted.partition_max_bytes).min(bytes(request.max_bytes).saturating_sub(taken));
-            let read = read(broker, source, room, taken == 0, share.clone()).await;
-            let failed = Read { offsets: u64::MAX..u64::MAX, ..Read::default() };
-            let Read { lost, records, offsets } = read.as_ref().unwrap_or(&failed);
-            let after = records.last().map(|last| last.offset + 1);
-            let (end, mut out) =
-                (after.unwrap_or(lost.end).max(offsets.end).cast_signed(), Writer::default());
-            match records.is_empty() {
-                true => batches::encode_gap(&mut out, lost.clone()),
-                false => batches::encode(&mut out, records),
-            }
-            taken += out.0.len();
-            is_final |= read.is_err() || after.is_some_and(|after| after < offsets.end);
-            partitions.push(FetchablePartitionResponse {
-                partition_index: wanted.partition,
-                error_code: read_code(&read),
-                high_watermark: end,
-                last_stable_offset: end,
-                log_start_offset: offsets.start.cast_signed(),
-                aborted_transactions: Some(Vec::new()),
-                records: Records(vec![out.0.into()]),
-                ..Default::default()
-            });
-        }
-        topics.push(FetchableTopicResponse {
-            topic: topic.topic.clone(),
-            topic_id: topic.topic_id,
-            partitions,
-        });
-    }
-    (topics, taken, is_final)
-}
-
-#[derive(Default)]
-struct Read {
-    /// The offsets before the records that a repair has given up.
-    lost: Range<u64>,
-    records: Vec<Record>,
-    /// The offsets of the partition.
-    offsets: Range<u64>,
-}
-
-/// Reads on after the records that a repair has given up. Returns the offset at which it went on.
-async fn past_gaps(log: &ReplicatedLog, wanted: Range<u64>, room: usize) -> Answer<(u64, Vec<Record>)> {
-    let mut next = wanted.start;
-    while next < wanted.end {
-        match log.read_many(next, room).await {
-            Err(Error::Lost { offsets }) => next = offsets.end,
-            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::InvalidData => return Err(corrupt()),
-            records => return Ok((next, records?)),
+        if !reads.is_enough() {
+            growing.extend(growth(place, partition));
         }
     }
-    Ok((next, Vec::new()))
 }
 
-/// Clients pass this code on to the program. After `STORAGE_ERROR`, they try again in silence.
-fn corrupt() -> Refusal {
-    Refusal::new(codes::CORRUPT_MESSAGE, "")
-}
-
-/// The first record of an answer may exceed the limits. Otherwise, it would stop its consumer for ever.
-async fn read(
-    broker: &Broker,
-    source: &Source,
-    room: usize,
-    is_first: bool,
-    share: Arc<Share>,
-) -> Answer<Read> {
-    let (log, offset, offsets) = source.clone()?;
-    if offset == offsets.end || (room == 0 && !is_first) {
-        return Ok(Read { offsets, ..Read::default() });
-    }
-    // The disk goes on reading if the client hangs up. So the share must outlive the request.
-    let (reader, wanted) = (log.clone(), offset..offsets.end);
-    let reading = tokio::spawn(async move {
-        let records = soon(past_gaps(&reader, wanted, room)).await;
-        drop(share);
-        records
-    });
-    let has_no_copy =
-        || broker.node.status().logs.iter().any(|it| it.name == log.name() && it.health == Health::Damaged);
-    let (next, mut records) = match reading.await.map_err(|_| Refusal::new(codes::STORAGE_ERROR, ""))? {
-        Err(Refusal { code: codes::STORAGE_ERROR | codes::REQUEST_TIMED_OUT, .. }) if has_no_copy() => {
-            Err(corrupt())
-        }
-        read => read,
-    }?;
-    if let [only] = &records[..] {
-        let headers = only.headers().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
-        let size = only.bytes.len() + only.key().map_or(0, <[u8]>::len) + headers.sum::<usize>();
-        records.truncate(usize::from(is_first || size <= room));
-    }
-    Ok(Read { lost: offset..next, records, offsets })
-}
-
-/// The code for a read. Consumers expect no timeout there, but they all look for another leader.
-pub fn read_code<T>(answer: &Answer<T>) -> Code {
-    match code_of(answer) {
-        codes::REQUEST_TIMED_OUT => codes::NOT_LEADER_OR_FOLLOWER,
+fn answer(index: i32, source: Answer<Source>, isolation: i8, version: i16) -> FetchablePartitionResponse {
+    let error_code = match read_code(&source) {
+        codes::STORAGE_ERROR if version < STORAGE_ERROR_VERSION => codes::NOT_LEADER_OR_FOLLOWER,
         code => code,
+    };
+    let is_unknown = [codes::UNKNOWN_TOPIC_OR_PARTITION, codes::UNKNOWN_TOPIC_ID].contains(&error_code);
+    let has_list = is_unknown || (source.is_ok() && isolation == READ_COMMITTED);
+    let (offsets, chunks) = source.map_or((-1..-1, Vec::new()), |Source { offsets, chunks, .. }| {
+        (offsets.start.cast_signed()..offsets.end.cast_signed(), chunks)
+    });
+    FetchablePartitionResponse {
+        partition_index: index,
+        error_code,
+        high_watermark: offsets.end,
+        last_stable_offset: offsets.end,
+        log_start_offset: offsets.start,
+        aborted_transactions: has_list.then(Vec::new),
+        records: Records(chunks),
+        ..Default::default()
     }
 }

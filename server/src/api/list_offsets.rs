@@ -1,46 +1,106 @@
 //! Finds the first and the last offset of a partition, and offsets by time.
+//!
+//! Invariant: an offset never comes with an epoch that ends before it. So the epoch is looked up
+//! after the offset, in the log.
+
+use std::collections::HashMap;
+
+use stonelog_cluster::{Record, ReplicatedLog};
 
 use super::Caller;
-use super::fetch::read_code;
-use crate::broker::Broker;
+use super::epoch_ends::{check_lead, read_code};
+use crate::broker::NO_EPOCH;
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::protocol::messages::*;
 use crate::registry::soon;
 
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
+const NO_TIMESTAMP: i64 = -1;
+/// The version from which an answer has an epoch.
+const EPOCH_VERSION: i16 = 4;
+
+enum Search {
+    Earliest,
+    Latest,
+    Newest,
+    From(i64),
+    /// An offset in tiered storage, which this server does not have.
+    Tiered,
+}
+
+impl Search {
+    fn of(timestamp: i64, version: i16) -> Answer<Search> {
+        Ok(match (timestamp, version) {
+            (0.., _) => Search::From(timestamp),
+            (-1, _) => Search::Latest,
+            // The first offset on a local disk is the first of all.
+            (-2, _) | (-4, 8..) => Search::Earliest,
+            (-3, 7..) => Search::Newest,
+            (-5, 9..) | (-6, 11..) => Search::Tiered,
+            _ => return Err(Refusal::new(codes::UNSUPPORTED_VERSION, "")),
+        })
+    }
+
+    /// Returns a timestamp and an offset.
+    async fn run(self, log: &ReplicatedLog) -> Answer<Option<(i64, u64)>> {
+        let place = |record: Record| (record.timestamp().unwrap_or(NO_TIMESTAMP), record.offset);
+        Ok(match self {
+            Search::Earliest => Some((NO_TIMESTAMP, soon(log.latest()).await?.start)),
+            Search::Latest => Some((NO_TIMESTAMP, soon(log.latest()).await?.end)),
+            Search::Newest => log.find_newest().await?.map(place),
+            Search::From(time) => log.find_by_time(time).await?.map(place),
+            Search::Tiered => None,
+        })
+    }
+}
 
 pub async fn list_offsets(caller: &Caller<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
-    let mut topics = Vec::new();
-    for topic in request.topics {
+    let (mut counts, mut topics) = (HashMap::<_, usize>::new(), Vec::new());
+    for topic in &request.topics {
+        for wanted in &topic.partitions {
+            *counts.entry((&topic.name, wanted.partition_index)).or_default() += 1;
+        }
+    }
+    for topic in &request.topics {
         let mut partitions = Vec::new();
-        for ListOffsetsPartition { partition_index, timestamp, .. } in topic.partitions {
-            let found = offset_at(caller.broker, &topic.name, partition_index, timestamp).await;
-            let (timestamp, offset) = found.as_ref().ok().copied().flatten().unwrap_or((-1, u64::MAX));
-            let (error_code, offset) = (read_code(&found), offset.cast_signed());
+        for wanted in &topic.partitions {
+            let partition_index = wanted.partition_index;
+            let found = match counts.insert((&topic.name, partition_index), 0) {
+                Some(1) => find(caller, &topic.name, wanted).await,
+                // A repeated partition gets one error.
+                Some(0) => continue,
+                _ => Err(Refusal::new(codes::INVALID_REQUEST, "")),
+            };
+            let error_code = read_code(&found);
             partitions.push(ListOffsetsPartitionResponse {
                 partition_index,
                 error_code,
-                timestamp,
-                offset,
-                leader_epoch: -1,
+                ..found.unwrap_or_default()
             });
         }
-        topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
+        if !partitions.is_empty() {
+            topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
+        }
     }
     ListOffsetsResponse { topics, ..Default::default() }
 }
 
-/// Returns a timestamp and an offset.
-async fn offset_at(broker: &Broker, name: &str, partition: i32, time: i64) -> Answer<Option<(i64, u64)>> {
-    let log = broker.topics.led(name, partition).await?;
-    match time {
-        EARLIEST => soon(log.latest()).await.map(|offsets| Some((-1, offsets.start))),
-        LATEST => soon(log.latest()).await.map(|offsets| Some((-1, offsets.end))),
-        ..0 => Err(Refusal::new(codes::UNSUPPORTED_VERSION, "")),
-        _ => match log.find_by_time(time).await {
-            Ok(record) => Ok(record.map(|record| (record.timestamp().unwrap_or(-1), record.offset))),
-            Err(error) => Err(error.into()),
-        },
-    }
+async fn find(
+    caller: &Caller<'_>,
+    name: &str,
+    wanted: &ListOffsetsPartition,
+) -> Answer<ListOffsetsPartitionResponse> {
+    let (broker, search) = (caller.broker, Search::of(wanted.timestamp, caller.header.version)?);
+    let log = broker.topics.led(name, wanted.partition_index).await?;
+    check_lead(broker, &log, wanted.current_leader_epoch).await?;
+    let Some((timestamp, offset)) = search.run(&log).await? else { return Ok(Default::default()) };
+    let leader_epoch = match caller.header.version {
+        EPOCH_VERSION.. => broker.epoch(soon(log.term_at(offset)).await?),
+        _ => NO_EPOCH,
+    };
+    Ok(ListOffsetsPartitionResponse {
+        timestamp,
+        offset: offset.cast_signed(),
+        leader_epoch,
+        ..Default::default()
+    })
 }

@@ -19,7 +19,7 @@ use super::frames::{self, Socket};
 use crate::api::produce::{self, Setbacks};
 use crate::api::{self, Caller, Hangup, Reply, offsets};
 use crate::broker::{Broker, Budget, Share};
-use crate::limits::REQUEST_BYTES;
+use crate::limits::{REQUEST_BYTES, SMALL_ANSWER_BYTES, STALLED_CLIENT};
 use crate::protocol::messages::OffsetCommitRequest;
 use crate::protocol::requests::Request;
 
@@ -81,7 +81,7 @@ pub async fn serve(
         drop((queue, is_reading));
         ended
     };
-    let (read, written) = tokio::join!(read, write_replies(writing, queued, has_ended));
+    let (read, written) = tokio::join!(read, write_replies(broker, writing, from, queued, has_ended));
     // Closing a socket with unread bytes resets it, and the client could lose the last answers.
     let _ = tokio::time::timeout(LINGER, tokio::io::copy(&mut reading, &mut tokio::io::sink())).await;
     written.and(read)
@@ -147,8 +147,29 @@ impl<'a> Line<'a> {
     }
 }
 
+/// A client that does not read must not keep the memory of its answer from other clients.
+async fn send(
+    broker: &Broker,
+    socket: &mut WriteHalf<Socket>,
+    to: SocketAddr,
+    reply: Reply,
+) -> Result<(), Hangup> {
+    let bytes: usize = reply.iter().map(|chunk| chunk.len()).sum();
+    if bytes <= SMALL_ANSWER_BYTES {
+        return frames::write(socket, &reply).await;
+    }
+    let stalled = || async {
+        tokio::time::sleep(STALLED_CLIENT).await;
+        broker.fetched.needed().await;
+        tracing::warn!(%to, bytes, "a client does not read its answer while memory is short, so its connection ends");
+    };
+    frames::write_unless(socket, &reply, stalled).await
+}
+
 async fn write_replies(
+    broker: &Broker,
     mut socket: WriteHalf<Socket>,
+    from: SocketAddr,
     queue: mpsc::UnboundedReceiver<Pending<'_>>,
     mut has_ended: watch::Receiver<()>,
 ) -> Result<(), Hangup> {
@@ -166,7 +187,7 @@ async fn write_replies(
         drop(_shares);
         // After a missing answer, the client would take the next one for it.
         outcome = match (outcome, reply) {
-            (Ok(()), Ok(Some(reply))) => frames::write(&mut socket, &reply).await,
+            (Ok(()), Ok(Some(reply))) => send(broker, &mut socket, from, reply).await,
             (outcome, reply) => outcome.and(reply.map(drop)),
         };
         if outcome.is_err() {

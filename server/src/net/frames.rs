@@ -79,16 +79,34 @@ pub fn refuse(header: Option<&Header>, from: SocketAddr, why: &str) -> Hangup {
 }
 
 pub async fn write(to: &mut (impl AsyncWrite + Unpin), chunks: &[Bytes]) -> Result<(), Hangup> {
+    write_unless(to, chunks, std::future::pending).await
+}
+
+/// Like [`write`], but fails if the future from `stalled` ends before the client takes another byte.
+pub async fn write_unless<F: Future<Output = ()>>(
+    to: &mut (impl AsyncWrite + Unpin),
+    chunks: &[Bytes],
+    stalled: impl Fn() -> F,
+) -> Result<(), Hangup> {
     let mut slices: Vec<_> = chunks.iter().filter(|it| !it.is_empty()).map(|it| IoSlice::new(it)).collect();
     let write = async {
         let mut rest = &mut slices[..];
-        while !rest.is_empty() {
-            match to.write_vectored(rest).await? {
+        loop {
+            let is_last = rest.is_empty();
+            // TLS keeps the last bytes until the flush.
+            let step =
+                async { if is_last { to.flush().await.map(|()| 0) } else { to.write_vectored(rest).await } };
+            let written = tokio::select! {
+                biased;
+                written = step => written?,
+                () = stalled() => return Err(std::io::Error::other("the client has stopped reading")),
+            };
+            match written {
+                _ if is_last => return Ok(()),
                 0 => return Err(std::io::ErrorKind::WriteZero.into()),
-                written => IoSlice::advance_slices(&mut rest, written),
+                _ => IoSlice::advance_slices(&mut rest, written),
             }
         }
-        to.flush().await
     };
     within(SLOW_CLIENT, "writing an answer", write).await
 }

@@ -192,11 +192,4 @@ impl Writer {
         items.for_each(|each| _ = item(self, each));
         self
     }
-
-    /// Overwrites the four bytes at the position `at`.
-    pub fn patch(&mut self, at: usize, value: i32) {
-        if let Some(place) = self.0.get_mut(at..).and_then(<[u8]>::first_chunk_mut) {
-            *place = value.to_be_bytes();
-        }
-    }
 }

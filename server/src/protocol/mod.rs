@@ -6,7 +6,6 @@
 //!
 //! Invariant: no input causes a panic, or an allocation beyond the limits in `limits`.
 
-pub mod batches;
 pub mod codec;
 pub mod codes;
 pub mod fetched;

@@ -43,9 +43,8 @@ async fn a_program_that_embeds_the_library_sees_what_clients_have_written() {
     let (fetched, end) = orders.fetch_records(5, 1..1 << 20, 0).await.unwrap();
     let fetched: Vec<_> = fetched.into_iter().map(|it| (it.offset, it.record)).collect();
     assert_eq!((fetched, end), ((5..30).map(|number| (number, record(number))).collect(), 30));
-    for (most, count) in [(10, 1), (2500, 3)] {
-        assert_eq!(orders.fetch_records(1, 1..most, 0).await.unwrap().0.len(), count);
-    }
+    // The first batch comes whole.
+    assert_eq!(orders.fetch_records(1, 1..10, 0).await.unwrap().0.len(), 9);
 
     servers[0].terminate();
     let node = Node::start(Config::new(servers[0].home.path().join("data"))).await.unwrap();

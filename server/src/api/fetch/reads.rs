@@ -1,0 +1,217 @@
+//! Reads the records of one fetch, within its limits and within the memory for all answers.
+//!
+//! Invariant: a node calls an offset out of range only if no node has it. Otherwise, a new leader
+//! that is a moment behind would make consumers reset their position.
+
+use std::io::ErrorKind;
+use std::ops::Range;
+
+use bytes::Bytes;
+use stonelog_cluster::{Error, Health, ReplicatedLog, Wanted};
+use tokio::time::{Instant, timeout_at};
+
+use crate::broker::Broker;
+use crate::limits::{FETCH_BYTES, MEMORY_PATIENCE, SMALL_ANSWER_BYTES};
+use crate::memory::Lease;
+use crate::protocol::codes::{self, Answer, Refusal};
+use crate::protocol::fetched;
+use crate::protocol::messages::{FetchPartition, FetchRequest};
+use crate::registry::soon;
+
+/// Beside its first batch, an answer takes at most this share of the free memory.
+const SHARES: usize = 16;
+
+fn bytes(limit: i32) -> usize {
+    usize::try_from(limit).unwrap_or(0).min(FETCH_BYTES)
+}
+
+/// A partition that this node leads.
+pub struct Source {
+    pub log: ReplicatedLog,
+    /// The offsets of the partition at the last look.
+    pub offsets: Range<u64>,
+    pub chunks: Vec<Bytes>,
+    /// The offset after `chunks`.
+    next: u64,
+    /// How many more bytes it may add.
+    room: usize,
+}
+
+impl Source {
+    pub fn new(log: ReplicatedLog, wanted: &FetchPartition) -> Source {
+        let (next, room) = (wanted.fetch_offset.cast_unsigned(), bytes(wanted.partition_max_bytes));
+        Source { log, offsets: 0..0, chunks: Vec::new(), next, room }
+    }
+
+    /// Returns when the partition has grown, or has failed, or at times without a cause.
+    pub fn growth(&self) -> impl Future<Output = ()> + use<> {
+        let (log, end) = (self.log.clone(), self.offsets.end + 1);
+        async move { drop(log.wait_for(end).await) }
+    }
+
+    async fn look(&mut self) -> Answer<()> {
+        self.offsets = soon(self.log.offsets()).await?;
+        if self.next > self.offsets.end {
+            self.offsets = soon(self.log.latest()).await?;
+        }
+        match (self.offsets.start..=self.offsets.end).contains(&self.next) {
+            true => Ok(()),
+            false => Err(Refusal::new(codes::OFFSET_OUT_OF_RANGE, "")),
+        }
+    }
+}
+
+enum Read {
+    /// Batches, and the offset after them.
+    Batches(Vec<Bytes>, u64),
+    /// The first batch has this size.
+    TooLarge(usize),
+}
+
+/// What all partitions of a fetch share.
+pub struct Reads<'a> {
+    broker: &'a Broker,
+    knows_zstd: bool,
+    min_bytes: usize,
+    max_bytes: usize,
+    taken: usize,
+    /// The memory for `taken`, except for the first [`SMALL_ANSWER_BYTES`].
+    lease: Lease,
+    /// How long the first batch may wait for memory.
+    deadline: Instant,
+    /// Whether a partition has failed, or has more than fits.
+    is_final: bool,
+}
+
+impl<'a> Reads<'a> {
+    pub fn new(broker: &'a Broker, request: &FetchRequest, knows_zstd: bool, deadline: Instant) -> Reads<'a> {
+        let max_bytes = bytes(request.max_bytes);
+        Reads {
+            broker,
+            knows_zstd,
+            min_bytes: bytes(request.min_bytes).min(max_bytes),
+            max_bytes,
+            taken: 0,
+            lease: broker.fetched.nothing(),
+            deadline: deadline.max(Instant::now() + MEMORY_PATIENCE),
+            is_final: false,
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.taken
+    }
+
+    pub fn is_enough(&self) -> bool {
+        self.is_final || self.taken >= self.min_bytes
+    }
+
+    pub fn holds_memory(&self) -> bool {
+        self.lease.bytes() > 0
+    }
+
+    /// A chunk without bytes that holds the memory of the answer.
+    pub fn into_lease(self) -> Option<Bytes> {
+        self.holds_memory().then(|| self.lease.into_chunk())
+    }
+
+    /// Adds what the partition has, as far as it fits.
+    pub async fn read(&mut self, source: &mut Answer<Source>) {
+        let outcome = match source {
+            Ok(source) => self.add(source).await,
+            Err(refusal) => Err(refusal.clone()),
+        };
+        outcome.unwrap_or_else(|refusal| self.fail(source, refusal));
+    }
+
+    /// Records that were read before a failure are still good. The next fetch meets the failure.
+    pub fn fail(&mut self, source: &mut Answer<Source>, refusal: Refusal) {
+        self.is_final = true;
+        if !source.as_ref().is_ok_and(|source| !source.chunks.is_empty()) {
+            *source = Err(refusal);
+        }
+    }
+
+    async fn add(&mut self, source: &mut Source) -> Answer<()> {
+        source.look().await?;
+        if source.next == source.offsets.end {
+            return Ok(());
+        }
+        if let Some((chunks, next)) = self.within_memory(source).await? {
+            let size: usize = chunks.iter().map(Bytes::len).sum();
+            (self.taken, source.room) = (self.taken + size, source.room.saturating_sub(size));
+            (source.next, source.offsets.end) = (next, source.offsets.end.max(next));
+            source.chunks.extend(chunks);
+        }
+        self.is_final |= source.next < source.offsets.end;
+        Ok(())
+    }
+
+    /// The first batch of an answer may exceed the limits, and may wait for memory. Otherwise, it
+    /// would stop its consumer for ever.
+    async fn within_memory(&mut self, source: &Source) -> Answer<Option<(Vec<Bytes>, u64)>> {
+        let (memory, is_first) = (&self.broker.fetched, self.taken == 0);
+        loop {
+            let paid = SMALL_ANSWER_BYTES + self.lease.bytes();
+            let most = self.max_bytes.min(paid.max((memory.free() + self.lease.bytes()) / SHARES));
+            let bytes = source.room.min(most.saturating_sub(self.taken));
+            if bytes == 0 && !is_first {
+                return Ok(None);
+            }
+            let first_bytes = if is_first { paid + memory.free() } else { 0 };
+            let wanted = Wanted { offset: source.next, bytes, first_bytes, knows_zstd: self.knows_zstd };
+            let size = match read(self.broker, source, wanted).await? {
+                Read::TooLarge(size) => size,
+                Read::Batches(chunks, next) => {
+                    let size: usize = chunks.iter().map(Bytes::len).sum();
+                    if self.lease.resize((self.taken + size).saturating_sub(SMALL_ANSWER_BYTES)) {
+                        return Ok(Some((chunks, next)));
+                    }
+                    size
+                }
+            };
+            if !is_first {
+                return Ok(None);
+            }
+            self.lease.resize(0);
+            match timeout_at(self.deadline, memory.take(size.saturating_sub(SMALL_ANSWER_BYTES))).await {
+                Ok(lease) if Instant::now() < self.deadline => self.lease = lease,
+                _ => return Ok(None),
+            }
+        }
+    }
+}
+
+async fn read(broker: &Broker, source: &Source, wanted: Wanted) -> Answer<Read> {
+    let is_own = |name: &str| name == source.log.name();
+    let has_no_copy =
+        || broker.node.status().logs.iter().any(|it| is_own(&it.name) && it.health == Health::Damaged);
+    match soon(past_gaps(broker, source, wanted)).await {
+        Err(Refusal { code: codes::STORAGE_ERROR | codes::REQUEST_TIMED_OUT, .. }) if has_no_copy() => {
+            Err(corrupt())
+        }
+        read => read,
+    }
+}
+
+/// Reads on after the records that a repair has given up.
+async fn past_gaps(broker: &Broker, source: &Source, mut wanted: Wanted) -> Answer<Read> {
+    while wanted.offset < source.offsets.end {
+        match source.log.read_stored(wanted).await {
+            Err(Error::Lost { offsets }) => wanted.offset = offsets.end,
+            Err(Error::TooLarge { bytes, .. }) => return Ok(Read::TooLarge(bytes)),
+            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::InvalidData => return Err(corrupt()),
+            parts => {
+                let (chunks, next) = fetched::encode(parts?, |term| broker.epoch(term));
+                return Ok(Read::Batches(chunks, next));
+            }
+        }
+    }
+    let epoch = broker.epoch(source.log.term_at(wanted.offset - 1).await?);
+    Ok(Read::Batches(vec![fetched::gap(source.next..wanted.offset, epoch)], wanted.offset))
+}
+
+/// Clients pass this code on to the program. After `STORAGE_ERROR`, they try again in silence.
+fn corrupt() -> Refusal {
+    Refusal::new(codes::CORRUPT_MESSAGE, "")
+}
