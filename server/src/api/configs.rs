@@ -20,7 +20,7 @@ const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 /// The sources of a config's value.
 const OF_TOPIC: i8 = 1;
-const OF_FLAGS: i8 = 4;
+const OF_NODE: i8 = 4;
 const OF_DEFAULT: i8 = 5;
 
 /// One request can describe every topic and every node. More would only waste memory.
@@ -53,7 +53,8 @@ pub(super) fn of_topic(stored: &Stored, defaults: Defaults) -> Vec<Config> {
         let of_broker = (!it.of_broker.is_empty()).then(|| synonym(it.of_broker, &default, OF_DEFAULT));
         let synonyms = own.map(|own| synonym(it.name, own, OF_TOPIC)).into_iter().chain(of_broker).collect();
         let source = if own.is_some() { OF_TOPIC } else { OF_DEFAULT };
-        Config { synonyms, ..config(it.name, own.unwrap_or(&default), it.kind.code(), source) }
+        let documentation = Some(it.class.documentation().to_string());
+        Config { synonyms, documentation, ..config(it.name, own.unwrap_or(&default), it.kind.code(), source) }
     });
     all.collect()
 }
@@ -68,32 +69,32 @@ fn of_broker(broker: &Broker, defaults: Defaults) -> Vec<Config> {
         Ok(millis) => i32::try_from(millis.div_ceil(unit)).unwrap_or(i32::MAX).to_string(),
         Err(_) => "-1".to_string(),
     };
-    let of_flags = [
+    let of_node = [
         ("advertised.listeners", LIST, listeners.advertised()),
-        ("auto.create.topics.enable", BOOLEAN, settings.auto_create.to_string()),
         ("broker.id", INT, settings.id.to_string()),
         ("listeners", LIST, listeners.bound()),
         ("log.dirs", LIST, data),
-        ("log.retention.hours", INT, age(3_600_000)),
-        ("log.retention.minutes", INT, age(60_000)),
         ("node.id", INT, settings.id.to_string()),
-        ("num.partitions", INT, settings.partitions.to_string()),
-        ("offsets.retention.minutes", INT, (settings.offsets_retention.as_secs() / 60).to_string()),
     ];
-    let fixed = [
+    let general = [
+        ("auto.create.topics.enable", BOOLEAN, settings.auto_create.to_string()),
         ("connections.max.idle.ms", LONG, limits::IDLE_CLIENT.as_millis().to_string()),
         ("default.replication.factor", INT, defaults.nodes.to_string()),
         ("delete.topic.enable", BOOLEAN, true.to_string()),
         ("fetch.max.bytes", INT, limits::FETCH_BYTES.to_string()),
         ("group.max.size", INT, limits::GROUP_MEMBERS.to_string()),
+        ("log.retention.hours", INT, age(3_600_000)),
+        ("log.retention.minutes", INT, age(60_000)),
+        ("num.partitions", INT, settings.partitions.to_string()),
         ("offset.metadata.max.bytes", INT, limits::COMMIT_METADATA_BYTES.to_string()),
+        ("offsets.retention.minutes", INT, (settings.offsets_retention.as_secs() / 60).to_string()),
         ("offsets.topic.replication.factor", SHORT, defaults.nodes.to_string()),
         ("socket.request.max.bytes", INT, limits::REQUEST_BYTES.to_string()),
     ];
     let for_topics = TABLE.iter().filter(|it| !it.of_broker.is_empty());
     let for_topics = for_topics.map(|it| (it.of_broker, it.kind.code(), defaults.of(it)));
-    let all = fixed.into_iter().chain(for_topics).map(|it| (it, OF_DEFAULT));
-    let all = all.chain(of_flags.map(|it| (it, OF_FLAGS))).map(|((name, kind, value), source)| Config {
+    let all = general.into_iter().chain(for_topics).map(|it| (it, OF_DEFAULT));
+    let all = all.chain(of_node.map(|it| (it, OF_NODE))).map(|((name, kind, value), source)| Config {
         read_only: true,
         synonyms: vec![synonym(name, &value, source)],
         ..config(name, &value, kind, source)
@@ -146,8 +147,9 @@ pub async fn describe(caller: &Caller<'_>, request: DescribeConfigsRequest) -> D
         let (mut configs, wanted) =
             (found.unwrap_or_default(), resource.configuration_keys.unwrap_or_default());
         configs.retain(|config| wanted.is_empty() || wanted.contains(&config.name));
-        if !request.include_synonyms {
-            configs.iter_mut().for_each(|config| config.synonyms = Vec::new());
+        for config in &mut configs {
+            config.synonyms.retain(|_| request.include_synonyms);
+            config.documentation.take_if(|_| !request.include_documentation);
         }
         let (resource_type, resource_name) = (resource.resource_type, resource.resource_name);
         results.push(DescribeConfigsResult {

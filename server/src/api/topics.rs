@@ -97,6 +97,9 @@ fn configs_of(topic: &CreatableTopic, defaults: Defaults) -> Answer<Configs> {
 
 pub async fn create(caller: &Caller<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let broker = caller.broker;
+    if request.topics.iter().any(|topic| !topic.configs.is_empty()) {
+        broker.topics.learn_level().await;
+    }
     let (nodes, defaults) = (broker.topics.nodes(), broker.topics.defaults());
     let (unique, repeated) = split_repeated(request.topics, |topic| topic.name.clone());
     let mut new = Vec::new();

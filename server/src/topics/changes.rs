@@ -147,6 +147,7 @@ impl Topics {
         is_incremental: bool,
         is_trial: bool,
     ) -> Vec<Answer<Stored>> {
+        self.learn_level().await;
         let defaults = self.defaults();
         let configure = |plan: &mut Plan, index: usize| {
             let ((name, edits), old) = (edits[index], plan.live(edits[index].0));

@@ -15,9 +15,11 @@ pub mod topic;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use stonelog_cluster::{Change, Node, ReplicatedLog};
 use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep};
 
 use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, Refusal, UNKNOWN_TOPIC_OR_PARTITION};
 use crate::registry::{Registry, soon, unreadable};
@@ -27,6 +29,7 @@ use topic::{Kept, Stored, Topic, log_prefix};
 pub const TOPIC: &str = "topic/";
 /// From this format level on, every member reads the configs of topics, and acts on them.
 const CONFIGS_LEVEL: u32 = 5;
+const LEVEL_PATIENCE: Duration = Duration::from_secs(1);
 
 fn key(name: &str) -> String {
     format!("{TOPIC}{name}")
@@ -116,6 +119,18 @@ impl Topics {
     pub fn defaults(&self) -> Defaults {
         let nodes = self.nodes().len();
         Defaults { kept: self.default, nodes, can_store: self.node.level() >= CONFIGS_LEVEL }
+    }
+
+    /// Call this before you judge a client's configs. A node that has just started learns the cluster's
+    /// level a moment after its catalogue has caught up, and clients never repeat a refused config.
+    pub async fn learn_level(&self) {
+        let is_low = || self.node.level() < CONFIGS_LEVEL;
+        if is_low() && soon(self.node.logs()).await.is_ok() {
+            let deadline = Instant::now() + LEVEL_PATIENCE;
+            while is_low() && Instant::now() < deadline {
+                sleep(LEVEL_PATIENCE / 50).await;
+            }
+        }
     }
 
     /// What the topic demands of a batch. Call [`Topics::partition`] first, which finds a new topic.

@@ -120,8 +120,7 @@ pub static TABLE: [Definition; 37] = [
     config("segment.index.bytes", "log.index.size.max.bytes", Int(4, MOST), "10485760", AlreadyTrue),
     config("segment.jitter.ms", "log.roll.jitter.ms", Long(0), "0", AlreadyTrue),
     config("segment.ms", "log.roll.ms", Long(1), "604800000", AlreadyTrue),
-    config("unclean.leader.election.enable", "unclean.leader.election.enable", Boolean, "false",
-        Limited(no_unclean_election)),
+    config("unclean.leader.election.enable", "unclean.leader.election.enable", Boolean, "false", AlreadyTrue),
 ];
 
 fn only_delete(value: &str, _: usize) -> Option<String> {
@@ -135,10 +134,6 @@ fn no_share_groups(value: &str, _: usize) -> Option<String> {
 
 fn no_remote_storage(value: &str, _: usize) -> Option<String> {
     (value == "true").then(|| "stonelogd has no tiered storage".to_string())
-}
-
-fn no_unclean_election(value: &str, _: usize) -> Option<String> {
-    (value == "true").then(|| "stonelogd elects a leader only with a majority of the nodes".to_string())
 }
 
 fn not_below_own_limit(value: &str, _: usize) -> Option<String> {
@@ -170,6 +165,16 @@ pub fn find(name: &str) -> Answer<&'static Definition> {
 pub fn items(list: &str) -> impl Iterator<Item = &str> {
     let mut seen = BTreeSet::new();
     list.split(',').map(str::trim).filter(move |item| !list.trim().is_empty() && seen.insert(*item))
+}
+
+impl Class {
+    pub fn documentation(self) -> &'static str {
+        match self {
+            Honoured => "stonelogd acts on this config.",
+            AlreadyTrue => "stonelogd stores this config, but needs no change of its behaviour for it.",
+            Limited(_) => "stonelogd stores the values that hold already, and refuses the others.",
+        }
+    }
 }
 
 impl Kind {
@@ -280,7 +285,6 @@ mod tests {
             ("cleanup.policy", " delete", "delete,compact"),
             ("cleanup.policy", "delete", ""),
             ("remote.storage.enable", "false", "True"),
-            ("unclean.leader.election.enable", "false", "true"),
             ("errors.deadletterqueue.group.enable", "false", "true"),
             ("max.decompressed.message.bytes", "1000000000", "1000"),
         ] {
@@ -289,5 +293,32 @@ mod tests {
         let highest =
             |nodes| (1..=9).rfind(|it| accepted("min.insync.replicas", &it.to_string(), nodes).is_some());
         assert_eq!([1, 2, 3, 4, 5].map(highest), [9, 9, 2, 3, 3].map(Some));
+    }
+
+    /// The manual has one item for each class. A name there may have `*` for any text.
+    #[test]
+    fn the_manual_lists_each_config_in_its_class() {
+        let manual =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/SERVER.md")).unwrap();
+        let mut listed = Vec::new();
+        for heading in ["Honoured", "Stored", "Partly refused"] {
+            let item = manual.split_once(&format!("\n- **{heading}")).expect(heading).1;
+            let item = item.split("\n- ").next().unwrap().split("\n\n").next().unwrap();
+            for name in item.split('`').skip(1).step_by(2).map(|it| it.split('=').next().unwrap()) {
+                let fits = |it: &&Definition| match name.split_once('*') {
+                    Some((start, end)) => it.name.starts_with(start) && it.name.ends_with(end),
+                    None => it.name == name,
+                };
+                assert!(TABLE.iter().any(|it| fits(&it)), "the table lacks {name}");
+                listed.extend(TABLE.iter().filter(fits).map(|it| (it.name, heading)));
+            }
+        }
+        listed.sort_unstable();
+        let heading = |class| match class {
+            Honoured => "Honoured",
+            AlreadyTrue => "Stored",
+            Limited(_) => "Partly refused",
+        };
+        assert_eq!(listed, TABLE.iter().map(|it| (it.name, heading(it.class))).collect::<Vec<_>>());
     }
 }

@@ -63,7 +63,6 @@ class OneNode(AdminCase):
         self.cluster.start(1, "--retention-bytes", "5000000")
         self.node = self.cluster.nodes[0]
         self.admin = self.connect(self.node)
-        self.wait_for_level(self.admin)
 
     def test_new_topics_are_checked_in_kafkas_order(self):
         self.assertEqual(self.admin.create(new("old"), new("a.b")), {"old": 0, "a.b": 0})
@@ -156,7 +155,6 @@ class OneNode(AdminCase):
         age = admin.describe("t")["retention.ms"]
         synonyms = [tuple(it.values()) for it in age["Synonyms"]]
         self.assertEqual((age["ConfigType"], synonyms), (5, [("retention.ms", "7", 1), ("log.retention.ms", "-1", 5)]))
-        self.wait_for_level(admin)
         only = [{"ResourceType": TOPIC, "ResourceName": "t", "Configs": [{"Name": "flush.ms", "Value": "1"}]}]
         self.assertEqual(admin.ask("AlterConfigs", 2, Resources=only)["Responses"][0]["ErrorCode"], 0)
         self.assertEqual(admin.own("t"), {"flush.ms": "1"})
