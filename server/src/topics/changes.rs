@@ -103,8 +103,12 @@ impl Topics {
             let (NewTopic { name, configs, partitions }, id) = (&new[index], ids[index].clone()?);
             match plan.old.get(*name) {
                 Some(own) if own.topic.id == id => return Ok(own.clone()),
+                // Scripts look for Kafka's words.
                 Some(_) => {
-                    return Err(Refusal::new(TOPIC_ALREADY_EXISTS, format!("topic {name} exists already")));
+                    return Err(Refusal::new(
+                        TOPIC_ALREADY_EXISTS,
+                        format!("Topic '{name}' already exists."),
+                    ));
                 }
                 None => plan.check_new_name(name)?,
             }
