@@ -2,7 +2,6 @@
 #![cfg(unix)]
 
 mod certificates;
-mod consuming;
 mod groups;
 mod limits;
 mod members;
