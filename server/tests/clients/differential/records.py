@@ -11,7 +11,13 @@ from kafka.record.util import calc_crc32c
 from .wire import Malformed, Reader, varint
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
-PACK = [bytes, lambda data: gzip.compress(data, mtime=0), snappy_encode, lz4.frame.compress, zstandard.compress]
+PACK = [
+    bytes,
+    lambda data: gzip.compress(data, mtime=0),
+    snappy_encode,
+    lz4.frame.compress,
+    zstandard.compress,
+]
 UNPACK = [
     bytes,
     gzip.decompress,
@@ -48,10 +54,15 @@ def batch(records, codec=0, producer=(-1, -1, -1), **wrong):
     packed = wrong["packed"] if "packed" in wrong else PACK[codec](wrong.get("body", body))
     last_delta, count = wrong.get("last_delta", len(records) - 1), wrong.get("count", len(records))
     max_time = wrong.get("max_time", max((time for time, *_ in records), default=-1))
-    checked = struct.pack(">" + HEAD, codec | wrong.get("flags", 0), last_delta, first, max_time, *producer, count)
+    checked = struct.pack(
+        ">" + HEAD, codec | wrong.get("flags", 0), last_delta, first, max_time, *producer, count
+    )
     checked += packed
     crc = wrong.get("crc", calc_crc32c(checked))
-    return struct.pack(">qiibI", wrong.get("base", 0), len(checked) + 9, -1, wrong.get("magic", 2), crc) + checked
+    return (
+        struct.pack(">qiibI", wrong.get("base", 0), len(checked) + 9, -1, wrong.get("magic", 2), crc)
+        + checked
+    )
 
 
 def read_signed(reader):
@@ -76,7 +87,12 @@ def unpack(data):
         for _ in range(count):
             inner = Reader(read_sized(body))
             _, time_delta, delta = inner.take(1), read_signed(inner), read_signed(inner)
-            one = {"Offset": base + delta, "LeaderEpoch": epoch, "Codec": CODECS[flags & 7], "Flags": flags & ~7}
+            one = {
+                "Offset": base + delta,
+                "LeaderEpoch": epoch,
+                "Codec": CODECS[flags & 7],
+                "Flags": flags & ~7,
+            }
             one["Timestamp"] = max_time if flags & LOG_APPEND_TIME else first + time_delta
             one["Key"], one["Value"] = read_sized(inner), read_sized(inner)
             one["Headers"] = [(read_sized(inner), read_sized(inner)) for _ in range(read_signed(inner))]

@@ -9,6 +9,7 @@ import functools
 import io
 import json
 import re
+import select
 import socket
 import struct
 import uuid
@@ -28,10 +29,23 @@ class Malformed(Exception):
 
 
 @functools.cache
-def schema(name):
+def schemas():
     with zipfile.ZipFile(next(jvm.jars().glob("kafka-clients-*.jar"))) as jar:
-        text = jar.read(f"common/message/{name}.json").decode()
-    return json.loads(re.sub(r"(?m)^\s*//.*$", "", text))
+        texts = [
+            jar.read(name).decode() for name in jar.namelist() if re.fullmatch(r"common/message/.*json", name)
+        ]
+    return {
+        found["name"]: found for found in (json.loads(re.sub(r"(?m)^\s*//.*$", "", text)) for text in texts)
+    }
+
+
+def schema(name):
+    return schemas()[name]
+
+
+def api_names():
+    requests = [found for found in schemas().values() if found["type"] == "request"]
+    return {found["apiKey"]: found["name"].removesuffix("Request") for found in requests}
 
 
 @functools.cache
@@ -71,20 +85,36 @@ class Reader(io.BytesIO):
             raise Malformed(f"{len(rest)} bytes are left over")
 
 
+@functools.cache
 class Codec:
     """One version of one message."""
 
     def __init__(self, name, version):
-        self.schema, self.version = schema(name), version
+        self.schema, self.version, self.found = schema(name), version, {}
         self.flexible = version in span(self.schema["flexibleVersions"])
         self.common = {shared["name"]: shared for shared in self.schema.get("commonStructs", [])}
 
     def holds(self, field, key):
         return self.version in span(field.get(key, "none"))
 
+    def declared(self, parent):
+        return parent.get("fields") or self.common.get(parent["type"].lstrip("[]"), {}).get("fields", [])
+
     def fields(self, parent):
-        declared = parent.get("fields") or self.common.get(parent["type"].lstrip("[]"), {}).get("fields", [])
-        return [field for field in declared if self.holds(field, "versions")]
+        if id(parent) not in self.found:
+            self.found[id(parent)] = [
+                field for field in self.declared(parent) if self.holds(field, "versions")
+            ]
+        return self.found[id(parent)]
+
+    def check_names(self, value, parent):
+        """A misspelt field would be left out in silence, and the test would prove less."""
+        fields = {field["name"]: field for field in self.declared(parent)}
+        for name, inner in value.items():
+            assert name in fields or name == "UnknownTags", f"{parent['name']} has no field {name}"
+            for item in inner if isinstance(inner, list) else [inner]:
+                if isinstance(item, dict) and name in fields:
+                    self.check_names(item, fields[name])
 
     def is_compact(self, field):
         return self.holds(field, "flexibleVersions") if "flexibleVersions" in field else self.flexible
@@ -125,7 +155,11 @@ class Codec:
             return self.encode(value, field)
         value = value.encode() if isinstance(value, str) else value
         size = -1 if value is None else len(value)
-        head = varint(size + 1) if self.is_compact(field) else struct.pack(">h" if kind == "string" else ">i", size)
+        head = (
+            varint(size + 1)
+            if self.is_compact(field)
+            else struct.pack(">h" if kind == "string" else ">i", size)
+        )
         if kind.startswith("[]"):
             return head + b"".join(self.write(field, kind[2:], item) for item in value or [])
         return head + (value or b"")
@@ -153,7 +187,11 @@ class Codec:
         nullable = kind == field["type"] and self.holds(field, "nullableVersions")
         if kind[0].isupper():
             return None if nullable and reader.numbers("b")[0] < 0 else self.decode(reader, field)
-        size = reader.varint() - 1 if self.is_compact(field) else reader.numbers("h" if kind == "string" else "i")[0]
+        size = (
+            reader.varint() - 1
+            if self.is_compact(field)
+            else reader.numbers("h" if kind == "string" else "i")[0]
+        )
         if size < 0:
             if size < -1 or not nullable:
                 raise Malformed(f"{field['name']} must not have the length {size}")
@@ -161,17 +199,6 @@ class Codec:
         if kind.startswith("[]"):
             return [self.read(reader, field, kind[2:]) for _ in range(size)]
         return reader.take(size).decode() if kind == "string" else reader.take(size)
-
-
-def check_names(value, parent, common):
-    """A misspelt field would be left out in silence, and the test would prove less."""
-    declared = parent.get("fields") or common.get(parent["type"].lstrip("[]"), {}).get("fields", [])
-    fields = {field["name"]: field for field in declared}
-    for name, inner in value.items():
-        assert name in fields or name == "UnknownTags", f"{parent['name']} has no field {name}"
-        for item in inner if isinstance(inner, list) else [inner]:
-            if isinstance(item, dict) and name in fields:
-                check_names(item, fields[name], common)
 
 
 class Connection:
@@ -183,7 +210,7 @@ class Connection:
 
     def send(self, api, version, request, answered=True):
         codec = Codec(api + "Request", version)
-        check_names(request, codec.schema, codec.common)
+        codec.check_names(request, codec.schema)
         self.sent += 1
         header = {"RequestApiKey": codec.schema["apiKey"], "RequestApiVersion": version}
         header |= {"CorrelationId": self.sent, "ClientId": self.client}
@@ -205,6 +232,9 @@ class Connection:
                 raise ConnectionError
             data += more
         return data
+
+    def has_answer(self):
+        return bool(select.select([self.socket], [], [], 0)[0])
 
     def receive(self):
         api, version, number = self.open.pop(0)

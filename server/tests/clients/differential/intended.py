@@ -1,0 +1,222 @@
+"""The intended differences from Kafka. docs/SERVER.md shows the same texts, and a test checks that.
+
+A rule says whether it covers one `compare.Difference`. Keep it narrow: name the field and both values
+where you can. The test fails if a rule covers nothing.
+"""
+
+from .admin import BROKER, GROUP, OUR_DEFAULTS
+from .compare import MISSING
+from .logs import SPOIL_THE_REQUEST
+
+TOPIC_SOURCE = 1
+
+
+def answers(d, kafka, ours):
+    """Whether the difference is in an error code, and between these codes."""
+    return d.path[-1:] == ("ErrorCode",) and d.kafka in kafka and d.ours in ours
+
+
+def config(d):
+    """The name of the config in which the difference lies."""
+    return d.path[d.path.index("Configs") + 1][1:-1] if "Configs" in d.path[:-1] else None
+
+
+def is_repeated(d):
+    return " again " in d.path[-1]
+
+
+def missing_apis(d):
+    lists = "ApiVersions.ApiKeys", "ApiVersions.SupportedFeatures", "ApiVersions.FinalizedFeatures"
+    return (d.field in lists and d.ours == MISSING) or (d.path, d.ours) == (("FinalizedFeaturesEpoch",), -1)
+
+
+def transactions(d):
+    is_transactional = d.step.request.get("KeyType") == 1 or d.step.request.get("TransactionalId")
+    return is_transactional and answers(d, {0, 15, 16}, {53})
+
+
+def describe_configs_0(d):
+    return d.field == "ApiVersions.ApiKeys.MinVersion" and (d.near("ApiKey"), d.ours) == (32, 0)
+
+
+def defaults(d):
+    source = d.near("Source") or d.near("ConfigSource")
+    is_default = config(d) in OUR_DEFAULTS and source != TOPIC_SOURCE
+    return is_default and d.path[-1] == "Value" and d.ours == str(OUR_DEFAULTS[config(d)])
+
+
+def future_times(d):
+    return d.step.note == "a time in the future" and answers(d, {32}, {0})
+
+
+def refused_configs(d):
+    refused = ["cleanup.policy=compact", "cleanup.policy=compact,delete", "cleanup.policy="]
+    refused += ["errors.deadletterqueue.group.enable=true", "max.decompressed.message.bytes=1000000"]
+    return d.step.note in refused and answers(d, {0}, {40})
+
+
+def missing_configs(d):
+    is_group = d.near("ResourceType") == GROUP and answers(d, {0}, {42})
+    return is_group or (config(d) == "num.io.threads" and d.ours == MISSING)
+
+
+def broker_configs(d):
+    is_refused = d.step.api != "DescribeConfigs" and answers(d, {0}, {42})
+    return d.near("ResourceType") == BROKER and (is_refused or (d.path[-1], d.ours) == ("ReadOnly", True))
+
+
+def synonyms(d):
+    names = "log.retention.ms", "log.roll.ms", "log.roll.jitter.ms", "log.flush.interval.ms"
+    return d.field.endswith(".Synonyms") and d.kafka == MISSING and d.ours["Name"] in names
+
+
+def source_of_min_insync(d):
+    """Kafka stores its default for the whole cluster, when it formats its directory."""
+    is_source = d.path[-1] in ("ConfigSource", "Source") and (d.kafka, d.ours) == (3, 5)
+    return config(d) == "min.insync.replicas" and (is_source or (is_repeated(d) and d.ours == MISSING))
+
+
+def normal_values(d):
+    return d.field == "CreateTopics.Topics.Configs.Value" and d.ours == d.kafka.strip().lower()
+
+
+def internal_topics(d):
+    return d.step.api == "Metadata" and d.near("Name") == "__consumer_offsets" and answers(d, {0}, {3})
+
+
+def first_use(d):
+    return d.step.note == "the first use" and answers(d, {3}, {0, 5})
+
+
+def empty_partitions(d):
+    return d.field == "DescribeLogDirs.Results.Topics.Partitions.PartitionSize" and d.kafka == 0
+
+
+def unknown_producers(d):
+    return d.step.note.startswith("an unknown producer begins late") and answers(d, {0}, {19})
+
+
+def time_of_a_repeat(d):
+    return d.step.note == "repeat" and (d.path[-1], d.ours) == ("LogAppendTimeMs", -1)
+
+
+def neighbours(d):
+    if d.step.api != "Produce" or d.step.note not in SPOIL_THE_REQUEST:
+        return False
+    return (
+        answers(d, {-1, 2, 53}, {0})
+        if d.near("Index") >= 2
+        else (d.path[-1], d.kafka) == ("LogStartOffset", -1)
+    )
+
+
+def odd_batches(d):
+    return d.step.note in ("bytes after the batch", "a producer without an epoch") and answers(d, {0}, {87})
+
+
+def wrong_deltas(d):
+    return d.step.note == "deltas out of order, compressed" and answers(d, {-1}, {0})
+
+
+def sessions(d):
+    return d.field == "Fetch.SessionId" and d.ours == 0
+
+
+def last_fetched_epoch(d):
+    return d.step.note == "beyond the last epoch's end" and answers(d, {0}, {1})
+
+
+def old_zstd(d):
+    return (
+        d.step.api == "Fetch"
+        and d.step.version < 10
+        and (d.path[-1], d.kafka, d.ours) == ("Codec", "zstd", "none")
+    )
+
+
+def deleted_times(d):
+    return (
+        d.step.note == "the newest record is deleted"
+        and d.path[-1] in ("Offset", "Timestamp")
+        and d.near("Offset", 1) == 1
+    )
+
+
+def missing_times(d):
+    return (d.step.api, d.step.note, d.ours) == ("ListOffsets", "no time", -1)
+
+
+def untold_leader(d):
+    return d.step.note == "a follower has joined under an untold leader" and answers(d, {0}, {27})
+
+
+def repeated_groups(d):
+    return d.field in ("DescribeGroups.Groups", "OffsetFetch.Groups") and is_repeated(d) and d.ours == MISSING
+
+
+def repeated_partitions(d):
+    return d.field == "Produce.Responses.PartitionResponses" and is_repeated(d) and d.kafka == MISSING
+
+
+def more_messages(d):
+    return d.path[-1] == "ErrorMessage" and d.kafka is None and d.near("ErrorCode") != 0
+
+
+def named_causes(d):
+    return answers(d, {-1}, {42, 76, 87})
+
+
+# The text for the manual, and its rules. An item without rules needs more nodes or more time to be seen.
+INTENDED = {
+    "Records stay for ever by default. Their age counts from when the leader wrote them, not from their "
+    "timestamp. By default a batch may have 16 MiB, and a time in the future.": [defaults, future_times],
+    "Space is freed in whole segments, so a partition takes 1 to 1.5 times `retention.bytes`. "
+    "An empty partition has a size too.": [empty_partitions],
+    "Every node has every partition, whatever the replication factor or the list of replicas.": [],
+    "A node leaves the brokers and the in-sync replicas after about 6 seconds of silence. A replica also "
+    "leaves the in-sync replicas when it is 10 seconds behind.": [],
+    "APIs and feature flags that the server lacks are not offered, so clients report them as unsupported. A "
+    "transactional id gets `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`. DescribeConfigs 0 still works.": [
+        missing_apis,
+        transactions,
+        describe_configs_0,
+    ],
+    "Some topic configs are [refused](#topics), and groups have none. A broker has only some configs, all read-only. "
+    "A default can have other synonyms and another source. CreateTopics reports `TRUE` as `true`.": [
+        refused_configs,
+        missing_configs,
+        broker_configs,
+        synonyms,
+        source_of_min_insync,
+        normal_values,
+    ],
+    "There is no topic `__consumer_offsets`. The Metadata request that creates a topic already lists it.": [
+        internal_topics,
+        first_use,
+    ],
+    "An unknown producer that does not begin at sequence 0 gets `NOT_ENOUGH_REPLICAS` once, so that it "
+    "cannot overtake its own failed batch. A repeated batch gets an append time only if the topic keeps one.": [
+        unknown_producers,
+        time_of_a_repeat,
+    ],
+    "Each batch of a request is judged alone, also two for one partition. Stray bytes after a batch "
+    "and a producer without an epoch are refused. Wrong offset deltas are corrected.": [
+        neighbours,
+        repeated_partitions,
+        odd_batches,
+        wrong_deltas,
+    ],
+    "Fetch has no sessions, and ignores the last fetched epoch, which only Kafka's replicas send. Before "
+    "version 10, it sends zstd batches uncompressed.": [sessions, last_fetched_epoch, old_zstd],
+    "The search for the newest timestamp skips deleted records, and those without a time.": [
+        deleted_times,
+        missing_times,
+    ],
+    "After a static leader has restarted with JoinGroup 8 or older, any member's join starts a "
+    "rebalance. A request that names a group twice gets one answer for it.": [untold_leader, repeated_groups],
+    "More errors have a message, and a bad request never gets `UNKNOWN_SERVER_ERROR`.": [
+        more_messages,
+        named_causes,
+    ],
+}
+RULES = [rule for rules in INTENDED.values() for rule in rules]

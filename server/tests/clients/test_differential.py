@@ -1,0 +1,139 @@
+"""Sends the same seeded sequences of requests to Apache Kafka and to stonelogd, and compares the answers.
+
+STONELOG_FULL=1 runs many seeds, and STONELOG_SEED=N only that one.
+differential/intended.py lists the differences that are allowed.
+"""
+
+import collections
+import os
+import re
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import jvm
+from differential import admin, groups, logs
+from differential.compare import compare
+from differential.intended import INTENDED, RULES
+from differential.session import Session, codes, warm_up
+from differential.wire import CLOSED, Connection, api_names, schema, span
+from harness import Cluster
+
+REPLAY = os.environ.get("STONELOG_SEED")
+SEEDS = [int(REPLAY)] if REPLAY else range(1, 21 if os.environ.get("STONELOG_FULL") == "1" else 2)
+SEQUENCES = logs.SEQUENCES + admin.SEQUENCES + groups.SEQUENCES
+# On a port without SASL, these can only fail.
+SASL = {"SaslHandshake", "SaslAuthenticate"}
+KAFKA = {
+    # Nothing may expire during a run.
+    "offsets.retention.check.interval.ms": 2_000_000_000,
+    "log.initial.task.delay.ms": 2_000_000_000,
+    # These only save time.
+    "group.initial.rebalance.delay.ms": 0,
+    "controller.quorum.append.linger.ms": 0,
+    "transaction.state.log.num.partitions": 1,
+}
+
+
+def offered(address):
+    connection = Connection(address)
+    listed = connection.ask("ApiVersions", 0)["ApiKeys"]
+    connection.close()
+    return {api_names()[api["ApiKey"]]: range(api["MinVersion"], api["MaxVersion"] + 1) for api in listed}
+
+
+def has_worked(step):
+    return step.answer not in (None, CLOSED) and (codes(step.answer) == {0} or step.api in SASL)
+
+
+def short(value):
+    text = str(value)
+    return text if len(text) < 700 else text[:700] + "..."
+
+
+def report(seed, sequence, number, difference):
+    step = difference.step
+    return (
+        f"STONELOG_SEED={seed}, sequence {sequence.__name__}, step {number}: {step.note}\n"
+        f"  request:   {step.api} v{step.version} {short(step.request)}\n"
+        f"  path:      {' '.join(difference.path)}\n"
+        f"  Kafka:     {short(difference.kafka)}\n"
+        f"  stonelogd: {difference.ours if difference.path == ('the end',) else short(difference.ours)}"
+    )
+
+
+class Differential(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        kafka, cluster = jvm.Kafka(KAFKA), Cluster()
+        cls.addClassCleanup(kafka.close)
+        cls.addClassCleanup(cluster.close)
+        kafka.start()
+        cluster.start(1)
+        kafka.wait()
+        cls.addresses = kafka.address, cluster.servers
+        for address in cls.addresses:
+            warm_up(address)
+        cls.theirs, cls.ours = map(offered, cls.addresses)
+        # Kafka lists Produce 0 to 2 for the sake of old clients, but has no schema for them.
+        cls.versions = {
+            api: sorted({*versions} & {*cls.theirs[api]} & {*span(schema(api + "Request")["validVersions"])})
+            for api, versions in cls.ours.items()
+        }
+
+    def test_each_api_has_all_versions_of_kafka(self):
+        for api, versions in self.ours.items():
+            wanted = [
+                version
+                for version in self.theirs[api]
+                if version in span(schema(api + "Request")["validVersions"])
+            ]
+            self.assertEqual(self.versions[api], wanted, api)
+            self.assertEqual(versions[-1], wanted[-1], api)
+
+    def run_on_both(self, seed, sequence):
+        prefix, now = f"s{seed}-{sequence.__name__}", int(time.time() * 1000)
+
+        def run(address):
+            is_kafka = address == self.addresses[0]
+            return Session(address, self.versions, prefix, prefix, now, is_kafka).run(sequence)
+
+        with ThreadPoolExecutor() as pool:
+            kafka, ours = pool.map(run, self.addresses)
+        self.assertIsNone(kafka.failure, f"STONELOG_SEED={seed}: the sequence does not suit Kafka")
+        return kafka, ours
+
+    def test_the_answers_are_those_of_kafka(self):
+        faults, used, worked, count = collections.defaultdict(list), set(), set(), 0
+        for seed in SEEDS:
+            for sequence in SEQUENCES:
+                kafka, ours = self.run_on_both(seed, sequence)
+                for number, difference in compare(kafka, ours):
+                    rules = {rule for rule in RULES if rule(difference)}
+                    used |= rules
+                    if not rules:
+                        faults[difference.field].append(report(seed, sequence, number, difference))
+                good = [step for step in ours.steps if has_worked(step)]
+                if not [step for step in good if step.note or step.api != "CreateTopics"]:
+                    faults["errors"].append(f"STONELOG_SEED={seed}: {sequence.__name__} got only errors")
+                worked |= {(step.api, step.version) for step in good}
+                count += len(ours.steps)
+        if faults:
+            firsts = [f"{found[0]}\n  This field differs {len(found)} times." for found in faults.values()]
+            self.fail("\n\n".join(["the answers differ", *firsts]))
+        print(f"{count} answers compared ... ", end="", flush=True)
+        if not REPLAY:
+            wanted = {(api, version) for api, versions in self.versions.items() for version in versions}
+            self.assertEqual(wanted - worked, set(), "no request in these versions succeeded")
+            self.assertEqual(
+                [rule.__name__ for rule in RULES if rule not in used], [], "these no longer differ"
+            )
+
+
+class Manual(unittest.TestCase):
+    def test_the_manual_lists_the_intended_differences(self):
+        manual = (jvm.HERE.parents[2] / "docs/SERVER.md").read_text()
+        section = manual.split("\n## Differences from Kafka\n")[1].split("\n## ")[0]
+        listed = [" ".join(item.split()) for item in re.findall(r"(?m)^- (.*(?:\n  .*)*)", section)]
+        self.maxDiff = None
+        self.assertEqual(listed, list(INTENDED))
