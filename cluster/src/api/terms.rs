@@ -38,7 +38,7 @@ impl ReplicatedLog {
     /// records. If they are all deleted, returns `term` and the first offset. Returns `None` for a
     /// term that has not begun.
     ///
-    /// Terms only rise, also through a restore or a repair, if the clock is right.
+    /// Terms only rise, also through a restore, a repair or a deletion of the log, if the clock is right.
     ///
     /// # Errors
     /// See [`ReplicatedLog::read_latest`].

@@ -6,6 +6,7 @@
 use openraft::EmptyNode;
 
 use crate::format::codec::{Malformed, Put, Reader, length};
+use crate::format::names::split;
 
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
@@ -18,15 +19,19 @@ pub(crate) fn higher(one: Option<Vote>, other: Option<Vote>) -> Option<Vote> {
     if other > one { other } else { one }
 }
 
-/// The first term after a restore or a repair, if the files show terms up to `seen`.
+/// The term in which the log `key` begins after a restore, a repair or a deletion of its name. Its
+/// files show terms up to `seen`.
 ///
-/// The old cluster may have gone on, and Kafka's clients ignore a leader whose term is lower than one
-/// that they have seen. So this is at least the number of seconds since 2026: no log holds elections
-/// that often. Those clients count terms in 31 bits, so a clock beyond 2090 is ignored.
-pub(crate) fn term_after_recovery(seen: u64, now_millis: u64) -> u64 {
+/// The old log may have had higher terms, and Kafka's clients ignore a leader whose term is lower than
+/// one that they have seen. So this is at least the number of seconds since 2026: no log holds
+/// elections that often for long. Those clients count in 31 bits, so a clock beyond 2090 is ignored.
+pub(crate) fn unused_term(key: &str, seen: u64, now_millis: u64) -> u64 {
     const START_OF_2026: u64 = 1_767_225_600;
+    /// A log may be deleted in the second of its first elections.
+    const EACH_LIFE: u64 = 16;
     let seconds = Some((now_millis / 1000).saturating_sub(START_OF_2026));
-    seen.saturating_add(1).max(seconds.filter(|seconds| *seconds < 2_020_000_000).unwrap_or(0))
+    let seconds = seconds.filter(|seconds| *seconds < 2_020_000_000).unwrap_or(0);
+    seen.saturating_add(1).max(split(key).1.saturating_mul(EACH_LIFE).saturating_add(seconds))
 }
 
 pub(crate) fn put_leader(bytes: &mut Vec<u8>, leader: &LeaderId) {

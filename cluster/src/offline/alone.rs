@@ -19,7 +19,7 @@ use crate::files::logs::logs;
 use crate::files::recovered::Recovered;
 use crate::files::unfinished;
 use crate::format::entry::{Batch, Entry};
-use crate::format::ids::{LeaderId, LogId, Membership, Vote, term_after_recovery};
+use crate::format::ids::{LeaderId, LogId, Membership, Vote, unused_term};
 use crate::format::names;
 use crate::format::operation::Operation;
 use crate::format::payloads::Payloads;
@@ -203,8 +203,7 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> io::R
     // The new term must lie above everything that this node has seen.
     let terms = [last, seen.last].into_iter().flatten().map(|id| id.committed_leader_id().term);
     let term = terms.chain(store.vote()?.map(|vote| vote.leader_id().term)).max().unwrap_or_default();
-    let leader =
-        LeaderId { term: term_after_recovery(term, config.disk.now_millis()), node_id: identity.raft };
+    let leader = LeaderId { term: unused_term(log, term, config.disk.now_millis()), node_id: identity.raft };
     let mut next = last.next_index();
     let mut entry = |payload| {
         next = next.saturating_add(1);

@@ -22,11 +22,13 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::files::space::Space;
 use crate::format::ids::{LogId, Vote};
+use crate::format::names::split;
 use crate::format::state::State;
 use crate::format::types::Types;
 use crate::format::wire::{Answer, Proposed, Reply, Request};
 use crate::net::peers::{Lane, Peers};
 use crate::replica::admission::Proposal;
+use crate::replica::founding::Founding;
 use crate::replica::levels::FormerLevels;
 use crate::replica::machine::{Applied, Closer, Files, Machine, Raft};
 use crate::replica::network::Network;
@@ -103,9 +105,12 @@ impl Group {
             Network { log: name.clone(), peers: shared.peers.clone(), acknowledged: Arc::default() };
         let floor = shared.peers.ledger.standing(&name).floor.filter(|_| !broken(Rule::Floor));
         let config = openraft::Config { enable_elect: floor.is_none(), ..(*shared.raft).clone() };
+        let is_again = begin_again(shared, &name, &store, members.clone()).await?;
         let raft = Raft::new(shared.peers.raft(), Arc::new(config), network, store.clone(), machine);
         let raft = raft.await.map_err(other)?;
-        if let Some(members) = members {
+        if is_again {
+            raft.trigger().elect(false).await.map_err(other)?;
+        } else if let Some(members) = members {
             let members: BTreeMap<u64, EmptyNode> =
                 members.into_iter().map(|id| (id, EmptyNode {})).collect();
             // Every initial member must initialize the log with the same list of members. With
@@ -398,6 +403,18 @@ impl Group {
                 "the log was not closed cleanly, so the next start recovers the log");
         }
     }
+}
+
+async fn begin_again(
+    shared: &Shared,
+    key: &Arc<str>,
+    store: &Arc<Store>,
+    members: Option<BTreeSet<u64>>,
+) -> io::Result<bool> {
+    let Some(members) = members.filter(|_| split(key).1 > 0) else { return Ok(false) };
+    let (own, now_millis, store) = (shared.peers.raft(), shared.config.disk.now_millis(), store.clone());
+    let founding = Founding { key: key.clone(), own, members, now_millis };
+    store.io.run(move || founding.begin_again(&store).map_err(|error| store.failed(error))).await
 }
 
 fn start_tasks(

@@ -8,10 +8,12 @@
 //! entry of a record, with the help of `landmarks`. `admission` chooses what goes into an entry, and
 //! `handover` moves the leadership. `growth` chooses the size of segments. `levels` knows what the
 //! removed members can read. `times` finds the entry for a timestamp, with the help of `spans`.
+//! `founding` begins a log whose name was deleted before.
 
 pub(crate) mod admission;
 pub(crate) mod duties;
 pub(crate) mod expiry;
+pub(crate) mod founding;
 pub(crate) mod group;
 pub(crate) mod growth;
 pub(crate) mod handover;

@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::files::sidecar::Sidecar;
 use crate::files::witness::{Seen, Witness};
 use crate::format::entry::{Batch, Entry, MOST_RECORDS};
-use crate::format::ids::{LeaderId, LogId, Membership, StoredMembership, Vote, term_after_recovery};
+use crate::format::ids::{LeaderId, LogId, Membership, StoredMembership, Vote, unused_term};
 use crate::format::operation::Operation;
 use crate::format::payloads::Payloads;
 use crate::format::state::State;
@@ -181,7 +181,8 @@ impl Examined {
         let votes =
             [self.seen.vote, saved_vote(&self.log)?].into_iter().flatten().map(|vote| vote.leader_id().term);
         let terms = votes.chain(self.seen.last.map(|id| id.committed_leader_id().term));
-        let term = term_after_recovery(terms.fold(self.replay.term, u64::max), self.config.disk.now_millis());
+        let seen = terms.fold(self.replay.term, u64::max);
+        let term = unused_term(&self.finding.key, seen, self.config.disk.now_millis());
         let leader = LeaderId { term, node_id: own };
         let (index, offset) = self.replay.next.max((self.replay.state.end(), self.replay.state.next_offset));
         let lost = self.end.saturating_sub(index);

@@ -79,3 +79,21 @@ async fn a_restored_or_repaired_log_has_a_higher_term_than_it_had_after_the_back
     let node = Node::start(config(&repaired)).await.unwrap();
     assert!(orders(&node).await.leader().unwrap().1 > seen);
 }
+
+#[tokio::test]
+async fn a_log_that_is_created_again_has_a_higher_term_than_ever() {
+    let [_, sim] = filled(0).await;
+    sim.set_now_millis(NOW);
+    let mut seen = next_term(&sim, &[]).await;
+    sim.set_now_millis(NOW + 60_000);
+    sim.set_tick_millis(0);
+    let node = Node::start(config(&sim)).await.unwrap();
+    for _ in 0..3 {
+        node.delete_log("orders").await.unwrap();
+        let log = orders(&node).await;
+        assert_eq!(log.append(b"new").await.unwrap(), 0);
+        // A reader of the old log learns that all its records are gone.
+        assert_eq!(log.end_of_term(seen).await.unwrap(), Some((seen, 0)));
+        assert!(std::mem::replace(&mut seen, log.leader().unwrap().1) < seen);
+    }
+}
