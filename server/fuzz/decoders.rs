@@ -24,7 +24,7 @@ fn check(batch: &Bytes, rules: Rules) {
 }
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| match data {
-    [choice @ 0x80.., attributes, count, records @ ..] => {
+    [choice @ 0x80..=0xff, attributes, count, records @ ..] => {
         let mut covered = Writer::default();
         covered.i16((attributes % 16).into()).i32(i32::from(*count) - 1).i64(0).i64(0).i64(1).i16(0).i32(0);
         covered.i32((*count).into()).raw(records);
