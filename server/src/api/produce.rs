@@ -24,6 +24,9 @@ pub use retries::Retries as Setbacks;
 /// The first version of `Produce` with record batches, and the first with zstd.
 const BATCHES_VERSION: i16 = 3;
 const ZSTD_VERSION: i16 = 7;
+/// After these errors, Kafka does not name the start of the log.
+const WITHOUT_START: [codes::Code; 3] =
+    [codes::CORRUPT_MESSAGE, codes::MESSAGE_TOO_LARGE, codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED];
 
 /// A batch that is queued or refused.
 struct Begun {
@@ -107,9 +110,8 @@ impl Begun {
             Err(_) => metrics::counter!("stonelogd_refused_batches_total", "code" => error_code.to_string())
                 .increment(1),
         }
-        // Kafka leaves the start out after these errors. Nothing may delay the answer for it.
-        let log =
-            self.log.filter(|_| !matches!(error_code, codes::CORRUPT_MESSAGE | codes::MESSAGE_TOO_LARGE));
+        // The records are safe, so nothing may turn this answer into an error, or delay it.
+        let log = self.log.filter(|_| !WITHOUT_START.contains(&error_code));
         let offsets = log.and_then(|log| log.offsets().now_or_never()?.ok());
         PartitionProduceResponse {
             index: self.index,

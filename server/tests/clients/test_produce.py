@@ -3,7 +3,7 @@
 import time
 
 from confluent_kafka import TIMESTAMP_LOG_APPEND_TIME, Producer, TopicPartition
-from harness import PATIENCE, Case, refusal
+from harness import PATIENCE, Case, refusal, until
 
 
 class Produce(Case):
@@ -11,6 +11,7 @@ class Produce(Case):
         self.cluster.start(3)
         self.cluster.create("orders", 6)
         options = {"enable.idempotence": True, "message.timeout.ms": PATIENCE * 500}
+        options["allow.auto.create.topics"] = False
         producer, admin = Producer(self.cluster.config(options)), self.cluster.admin()
         values = [b"%02d" % number for number in range(60)]
 
@@ -24,6 +25,8 @@ class Produce(Case):
         send_all()
         self.assertIsNone(refusal(admin.delete_topics(["orders"])["orders"]))
         self.cluster.create("orders", 2)
+        # As with Kafka, the producer must have heard of the change. Until then it picks old partitions.
+        until("it has heard", lambda: len(producer.list_topics("orders").topics["orders"].partitions) == 2)
         send_all()
         found = [self.cluster.values("orders", partition) for partition in (0, 1)]
         self.assertEqual(sorted(found[0] + found[1]), values)

@@ -13,7 +13,7 @@ pub enum Codec {
     Zstd = 4,
 }
 
-pub(super) const NOT_BUILT: &str = "for this build: the batch is compressed. Build stonelog-cluster with \
+pub(super) const NOT_BUILT: &str = "batch for this build: it is compressed. Build stonelog-cluster with \
     its default feature `compression`";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

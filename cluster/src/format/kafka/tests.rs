@@ -4,12 +4,17 @@
 use std::io::Write;
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 
 use super::check::{Invalid, Rules, check};
 use super::codecs::Codec;
 use super::records::put_varint;
 use super::{HEADER_BYTES, Head, open, to_payloads};
+use crate::format::entry::{Batch, Entry};
+use crate::format::ids::{LeaderId, LogId};
+use crate::format::operation::Operation;
 use crate::format::payloads::{Payloads, put_record};
+use crate::format::state::State;
 
 fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     put_varint(out, bytes.map_or(-1, |bytes| bytes.len() as i64));
@@ -139,6 +144,41 @@ fn the_rules_limit_sizes_and_timestamps() {
     let rules = Rules { timestamps: 5..=8, ..Rules::default() };
     assert_eq!(check(&timed, &rules).err(), Some(Invalid::Timestamps(vec![(0, 4), (4, 9)])));
     assert!(check(&timed, &Rules { is_log_append_time: true, ..rules }).unwrap().head.is_log_append_time());
+}
+
+/// Bytes that a release has written. Never change them.
+#[test]
+fn stored_entries_and_states_of_level_5_stay_readable() {
+    let bytes = |hex: &str| -> Bytes {
+        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
+    };
+    let entry = bytes(concat!(
+        "0101010000000000000002000000000000000000000000000000020000000200000012060000000000000011",
+        "0200000001090000000000000001070000000000000000000000030000005000000065000000000000000000",
+        "000000000059ffffffff02c1474e300000000000010000000000000000000000000000000900000000000000",
+        "070000000000030000000226001200066b6579087061696402086e616d650126000a02066b65790873656e74",
+        "02086e616d6501",
+    ));
+    let state = bytes(concat!(
+        "0501010000000000000002000000000000000000000000000000000000000000000000000000000000000002",
+        "0000000000000000000000000000000000000000000000000000000000000000000000000000000000000000",
+        "0100000007000000000000000000000001000000030000000200000000000000000000000109000000000000",
+        "0000000000000000000000000006000000000000000600000000000000",
+    ));
+    let proposed =
+        check(&batch(Codec::Uncompressed, Some((7, 3)), &TWO), &Rules::default()).unwrap().propose();
+    let mut built = Batch::default();
+    built.push(&Operation::Clock { millis: 6 }, Payloads::default());
+    built.push(&proposed.operation, proposed.records);
+    let log_id = LogId::new(LeaderId { term: 1, node_id: 2 }, 0);
+    assert_eq!(
+        Entry { log_id, first_offset: 0, payload: EntryPayload::Normal(built.finish()) }.encode(),
+        entry
+    );
+    let mut applied = State::default();
+    applied.apply(&Entry::decode(0, entry).unwrap()).unwrap();
+    assert_eq!(applied.encode(), state);
+    assert_eq!(State::decode(state).unwrap(), applied);
 }
 
 #[test]
