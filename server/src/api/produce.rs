@@ -19,7 +19,7 @@ use crate::protocol::messages::*;
 use crate::registry::random_id;
 use checking::{Checker, Rejection, refusal_of};
 use retries::Arrival;
-pub use retries::Retries as Setbacks;
+pub use retries::Retries;
 
 /// The first version of `Produce` with record batches, and the first with zstd.
 const BATCHES_VERSION: i16 = 3;
@@ -40,7 +40,7 @@ struct Begun {
 /// Queues the batches. The returned future waits for them. It gives no reply for `acks=0`.
 pub async fn begin(
     caller: &Caller<'_>,
-    retries: &Setbacks,
+    retries: &Retries,
     request: ProduceRequest,
 ) -> impl Future<Output = Result<Option<ProduceResponse>, Hangup>> + Send + use<> {
     let (mut checker, mut topics) = (Checker::new(caller.broker), Vec::new());

@@ -16,7 +16,7 @@ use tokio::io::{AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 
 use super::frames::{self, Socket};
-use crate::api::produce::{self, Setbacks};
+use crate::api::produce::{self, Retries};
 use crate::api::{self, Caller, Hangup, Reply, offsets};
 use crate::broker::{Broker, Budget, Share};
 use crate::limits::{REQUEST_BYTES, SMALL_ANSWER_BYTES, STALLED_CLIENT};
@@ -95,7 +95,7 @@ async fn read_requests<'a>(
     listener: Arc<str>,
     queue: &mpsc::UnboundedSender<Pending<'a>>,
 ) -> Result<(), Hangup> {
-    let (open, setbacks) = (Budget::new(OPEN_BYTES), Setbacks::default());
+    let (open, retries) = (Budget::new(OPEN_BYTES), Retries::default());
     loop {
         let start = match start.take() {
             Some(start) => start,
@@ -112,7 +112,7 @@ async fn read_requests<'a>(
         let is_waiting = matches!(request, Request::Fetch(_) | Request::JoinGroup(_) | Request::SyncGroup(_));
         let work = match request {
             Request::Produce(request) => {
-                let answer = produce::begin(&caller, &setbacks, request).await;
+                let answer = produce::begin(&caller, &retries, request).await;
                 Work::Reply(
                     async move { Ok(answer.await?.map(|answer| caller.header.frame(&answer))) }.boxed(),
                 )
