@@ -1,26 +1,24 @@
 //! Reads the requests of one client, and answers them in their order.
 //!
 //! A `Produce` begins as soon as it is read, so that many share one sync. Any other request begins
-//! when all earlier ones are answered, except that commits in a row begin together. Invariant: every
+//! when all earlier ones are answered, or together with its like: see `line`. Invariant: every
 //! `Produce` that was read is seen through, even if the client is gone. With `acks=0`, a client may
 //! leave at once.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use tokio::io::{AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 
 use super::frames::{self, Socket};
+use super::line::{Line, Pending, Replying, Work};
 use crate::api::produce::{self, Retries};
 use crate::api::{self, Caller, Hangup, Reply, offsets};
 use crate::broker::{Broker, Budget, Share};
 use crate::limits::{REQUEST_BYTES, SMALL_ANSWER_BYTES, STALLED_CLIENT};
-use crate::protocol::messages::OffsetCommitRequest;
 use crate::protocol::requests::Request;
 
 /// The unanswered requests of one connection may have this many bytes.
@@ -32,32 +30,6 @@ const OPEN_COMMITS: usize = 1024;
 const SMALL_BYTES: usize = 16 << 10;
 /// How long a closing connection waits for the client.
 const LINGER: Duration = Duration::from_millis(200);
-
-enum Work<'a> {
-    Reply(BoxFuture<'a, Result<Option<Reply>, Hangup>>),
-    /// It has not begun.
-    Commit(Box<(Caller<'a>, OffsetCommitRequest)>),
-}
-
-impl<'a> Work<'a> {
-    async fn begin(self) -> BoxFuture<'a, Result<Option<Reply>, Hangup>> {
-        match self {
-            Work::Reply(reply) => reply,
-            Work::Commit(commit) => {
-                let (caller, request) = *commit;
-                let answer = offsets::begin_commit(&caller, request).await;
-                async move { Ok(Some(caller.header.frame(&answer.await))) }.boxed()
-            }
-        }
-    }
-}
-
-struct Pending<'a> {
-    work: Work<'a>,
-    /// Whether the request can take long, and loses nothing if it is dropped.
-    is_waiting: bool,
-    _shares: [Share; 2],
-}
 
 /// `start` is the beginning of the first request, if it has been read.
 pub async fn serve(
@@ -93,7 +65,7 @@ async fn read_requests<'a>(
     mut start: Option<[u8; 4]>,
     from: SocketAddr,
     listener: Arc<str>,
-    queue: &mpsc::UnboundedSender<Pending<'a>>,
+    queue: &mpsc::UnboundedSender<Pending<Work<'a>>>,
 ) -> Result<(), Hangup> {
     let (open, retries) = (Budget::new(OPEN_BYTES), Retries::default());
     loop {
@@ -113,38 +85,27 @@ async fn read_requests<'a>(
         let work = match request {
             Request::Produce(request) => {
                 let answer = produce::begin(&caller, &retries, request).await;
-                Work::Reply(
+                Work::Alone(
                     async move { Ok(answer.await?.map(|answer| caller.header.frame(&answer))) }.boxed(),
                 )
             }
             Request::OffsetCommit(request) => {
                 own.shrink_to((length * 32).max(OPEN_BYTES / OPEN_COMMITS));
-                Work::Commit(Box::new((caller, request)))
+                let begin = async move {
+                    let answer = offsets::begin_commit(&caller, request).await;
+                    async move { Ok(Some(caller.header.frame(&answer.await))) }.boxed()
+                };
+                Work::Commit(begin.boxed())
             }
-            request => Work::Reply(async move { api::answer(&caller, request).await.map(Some) }.boxed()),
+            request @ Request::Metadata(_) => Work::Metadata(answer(caller, request)),
+            request => Work::Alone(answer(caller, request)),
         };
         let _ = queue.send(Pending { work, is_waiting, _shares: [own, shared] });
     }
 }
 
-/// The requests of a connection, in their order.
-struct Line<'a> {
-    queue: mpsc::UnboundedReceiver<Pending<'a>>,
-    /// These are next. Their commits have begun.
-    taken: VecDeque<Pending<'a>>,
-}
-
-impl<'a> Line<'a> {
-    /// The next request. If it is a commit, it has begun, and so have the commits directly behind it.
-    async fn next(&mut self) -> Option<Pending<'a>> {
-        let mut next = if self.taken.is_empty() { self.queue.recv().await } else { None };
-        while let Some(Pending { work, is_waiting, _shares }) = next {
-            let is_commit = matches!(work, Work::Commit(_));
-            self.taken.push_back(Pending { work: Work::Reply(work.begin().await), is_waiting, _shares });
-            next = if is_commit { self.queue.try_recv().ok() } else { None };
-        }
-        self.taken.pop_front()
-    }
+fn answer(caller: Caller<'_>, request: Request) -> Replying<'_> {
+    async move { api::answer(&caller, request).await.map(Some) }.boxed()
 }
 
 /// A client that does not read must not keep the memory of its answer from other clients.
@@ -170,15 +131,14 @@ async fn write_replies(
     broker: &Broker,
     mut socket: WriteHalf<Socket>,
     from: SocketAddr,
-    queue: mpsc::UnboundedReceiver<Pending<'_>>,
+    queue: mpsc::UnboundedReceiver<Pending<Work<'_>>>,
     mut has_ended: watch::Receiver<()>,
 ) -> Result<(), Hangup> {
-    let (mut line, mut outcome) = (Line { queue, taken: VecDeque::new() }, Ok(()));
-    while let Some(Pending { work, is_waiting, _shares }) = line.next().await {
+    let (mut line, mut outcome) = (Line::new(queue), Ok(()));
+    while let Some(Pending { work: reply, is_waiting, _shares }) = line.next().await {
         if is_waiting && outcome.is_err() {
             continue;
         }
-        let reply = work.begin().await;
         let reply = tokio::select! {
             biased;
             reply = reply => reply,
@@ -191,7 +151,7 @@ async fn write_replies(
             (outcome, reply) => outcome.and(reply.map(drop)),
         };
         if outcome.is_err() {
-            line.queue.close();
+            line.close();
         }
     }
     let _ = tokio::time::timeout(LINGER, socket.shutdown()).await;

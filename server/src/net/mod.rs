@@ -1,6 +1,6 @@
 //! The connections of clients. `port` accepts them. `door` handles TLS and SASL, `connection` the
 //! Kafka requests after that, and `http` the pages. `frames` reads and writes within time limits.
-//! `shared` has what all of them use.
+//! `line` orders the requests of a connection. `shared` has what all of them use.
 //!
 //! Invariant: nothing reaches the module `api` before the client has authenticated.
 
@@ -8,5 +8,6 @@ mod connection;
 mod door;
 pub mod frames;
 mod http;
+mod line;
 pub mod port;
 pub mod shared;

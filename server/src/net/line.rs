@@ -1,0 +1,127 @@
+//! The requests of one connection that wait for their turn.
+//!
+//! Commits in a row begin together, so that they share a sync. `Metadata` requests in a row run
+//! together: each can wait for an election, and a client sends many when a leader has failed.
+//! Invariant: no request begins while an earlier one of another kind is open.
+
+use std::collections::VecDeque;
+use std::mem::discriminant;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all, ready};
+use tokio::sync::mpsc;
+
+use crate::api::{Hangup, Reply};
+use crate::broker::Share;
+
+/// Gives the answer to a request, if it has one.
+pub type Replying<'a> = BoxFuture<'a, Result<Option<Reply>, Hangup>>;
+
+pub enum Work<'a> {
+    Alone(Replying<'a>),
+    /// The outer future queues the commit.
+    Commit(BoxFuture<'a, Replying<'a>>),
+    Metadata(Replying<'a>),
+}
+
+pub struct Pending<W> {
+    pub work: W,
+    /// Whether the request can take long, and loses nothing if it is dropped.
+    pub is_waiting: bool,
+    pub _shares: [Share; 2],
+}
+
+impl<'a> Pending<Work<'a>> {
+    async fn begin(self) -> Pending<Replying<'a>> {
+        let work = match self.work {
+            Work::Alone(reply) => reply,
+            Work::Commit(begin) => begin.await,
+            Work::Metadata(reply) => ready(reply.await).boxed(),
+        };
+        Pending { work, is_waiting: self.is_waiting, _shares: self._shares }
+    }
+}
+
+pub struct Line<'a> {
+    begun: VecDeque<Pending<Replying<'a>>>,
+    /// The request after `begun`, if it was taken from the queue.
+    following: Option<Pending<Work<'a>>>,
+    queue: mpsc::UnboundedReceiver<Pending<Work<'a>>>,
+}
+
+impl<'a> Line<'a> {
+    pub fn new(queue: mpsc::UnboundedReceiver<Pending<Work<'a>>>) -> Line<'a> {
+        Line { begun: VecDeque::new(), following: None, queue }
+    }
+
+    /// Takes no further request. Those in the queue still come.
+    pub fn close(&mut self) {
+        self.queue.close();
+    }
+
+    /// Call this only when the last request is answered.
+    pub async fn next(&mut self) -> Option<Pending<Replying<'a>>> {
+        if self.begun.is_empty() {
+            let row = self.row().await?;
+            if row.iter().all(|pending| matches!(pending.work, Work::Metadata(_))) {
+                self.begun = join_all(row.into_iter().map(Pending::begin)).await.into();
+            } else {
+                for pending in row {
+                    self.begun.push_back(pending.begin().await);
+                }
+            }
+        }
+        self.begun.pop_front()
+    }
+
+    /// The next request, and those of its kind that wait directly behind it.
+    async fn row(&mut self) -> Option<Vec<Pending<Work<'a>>>> {
+        let first = match self.following.take() {
+            Some(first) => first,
+            None => self.queue.recv().await?,
+        };
+        let (kind, mut row) = (discriminant(&first.work), vec![first]);
+        while let Ok(next) = self.queue.try_recv() {
+            if discriminant(&next.work) != kind {
+                self.following = Some(next);
+                break;
+            }
+            row.push(next);
+        }
+        Some(row)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_commits_in_a_row_and_metadata_in_a_row_overlap() {
+        let events = &Mutex::new(String::new());
+        let note = move |event: char| events.lock().unwrap().push(event);
+        let end = move |kind: char| async move {
+            tokio::task::yield_now().await;
+            note(kind.to_ascii_uppercase());
+            Ok(None)
+        };
+        let whole = |kind| async move { (note(kind), end(kind).await).1 }.boxed();
+        let (queue, queued) = mpsc::unbounded_channel();
+        for kind in "aaccmmac".chars() {
+            let work = match kind {
+                'a' => Work::Alone(whole(kind)),
+                'm' => Work::Metadata(whole(kind)),
+                _ => Work::Commit(async move { (note(kind), end(kind).boxed()).1 }.boxed()),
+            };
+            assert!(queue.send(Pending { work, is_waiting: false, _shares: Default::default() }).is_ok());
+        }
+        let mut line = Line::new(queued);
+        line.close();
+        while let Some(pending) = line.next().await {
+            assert!(pending.work.await.is_ok());
+        }
+        assert_eq!(*events.lock().unwrap(), "aAaAccCCmmMMaAcC");
+    }
+}
