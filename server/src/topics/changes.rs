@@ -4,15 +4,28 @@
 //! entry. So a request costs few syncs, and its topics together stay within the limits.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
 
 use super::configs::{Configs, Defaults, Edit};
 use super::topic::{Phase, Stored, Topic, check_name, is_reserved, unified};
 use super::{Topics, swap, unknown};
 use crate::limits::PARTITIONS;
 use crate::protocol::codes::{
-    Answer, INVALID_PARTITIONS, INVALID_REQUEST, INVALID_TOPIC, Refusal, TOPIC_ALREADY_EXISTS,
+    Answer, INVALID_PARTITIONS, INVALID_REQUEST, INVALID_TOPIC, NOT_LEADER_OR_FOLLOWER, POLICY_VIOLATION,
+    REQUEST_TIMED_OUT, Refusal, TOPIC_ALREADY_EXISTS,
 };
 use crate::registry::random_id;
+
+/// A request waits this long for new partitions. On busy nodes, one attempt to start many can time out,
+/// and clients do not repeat the request.
+const PATIENCE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(200);
+
+fn is_slow(refusal: &Refusal) -> bool {
+    [REQUEST_TIMED_OUT, NOT_LEADER_OR_FOLLOWER].contains(&refusal.code)
+}
 
 /// A topic that a client wants. The errors come later than those for its name, as in Kafka.
 pub struct NewTopic<'a> {
@@ -191,14 +204,32 @@ impl Topics {
             Ok(answers) => answers,
             Err(refusal) => return vec![Err(refusal); names.len()],
         };
-        let (noted, answers_of_noted): (Vec<&str>, Vec<_>) =
-            names.iter().copied().zip(&mut answers).filter(|(_, answer)| answer.is_ok()).unzip();
-        for (answer, settled) in answers_of_noted.into_iter().zip(self.settle(&noted).await) {
-            if let Err(refusal) = settled {
-                *answer = Err(refusal);
+        let deadline = Instant::now() + PATIENCE;
+        let mut open: Vec<_> = names.iter().copied().zip(&mut answers).filter(|(_, it)| it.is_ok()).collect();
+        while !open.is_empty() {
+            let settled = self.settle(&open.iter().map(|(name, _)| *name).collect::<Vec<_>>()).await;
+            for ((name, answer), settled) in std::mem::take(&mut open).into_iter().zip(settled) {
+                let added = answer.as_ref().ok().map(|it| it.topic).filter(Topic::is_growing);
+                match settled.and_then(|()| added.map_or(Ok(()), |topic| self.confirm(name, topic))) {
+                    Ok(()) => {}
+                    Err(refusal) if added.is_some() && is_slow(&refusal) && Instant::now() < deadline => {
+                        open.push((name, answer));
+                    }
+                    Err(refusal) => *answer = Err(refusal),
+                }
+            }
+            if !open.is_empty() {
+                sleep(PAUSE).await;
             }
         }
         answers
+    }
+
+    /// Another node may have settled the topic first, and may have taken the change back.
+    fn confirm(&self, name: &str, noted: Topic) -> Answer<()> {
+        let why = "the cluster has refused the new partitions, or a client has deleted the topic meanwhile";
+        let now = self.known(name)?.filter(|now| now.id == noted.id && now.partitions >= noted.wanted);
+        now.map(drop).ok_or_else(|| Refusal::new(POLICY_VIOLATION, why))
     }
 
     async fn note(

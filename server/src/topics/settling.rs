@@ -58,7 +58,7 @@ impl Step<'_, '_> {
                 settling.built = Some((topic.id, topic.kept));
                 Some(Topic { phase: Phase::Settled, partitions: topic.wanted, ..topic })
             }
-            (Phase::Changing, Some(refusal)) if is_final(&refusal) && topic.wanted > topic.partitions => {
+            (Phase::Changing, Some(refusal)) if is_final(&refusal) && topic.is_growing() => {
                 settling.outcome = Err(refusal);
                 let phase = if topic.partitions == 0 { Phase::Deleting } else { Phase::Changing };
                 Some(Topic { phase, wanted: topic.partitions, ..topic })

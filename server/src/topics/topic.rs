@@ -49,6 +49,10 @@ impl Topic {
         self.phase == Phase::Deleting
     }
 
+    pub fn is_growing(&self) -> bool {
+        !self.is_going() && self.wanted > self.partitions
+    }
+
     pub fn has(&self, partition: i32) -> bool {
         !self.is_going() && u32::try_from(partition).is_ok_and(|partition| partition < self.partitions)
     }
