@@ -239,8 +239,8 @@ async fn change(
     wishes.iter().for_each(|wish| *counts.entry((wish.kind, &wish.name)).or_default() += 1);
     let (mut checked, mut topics) = (Vec::new(), Vec::new());
     for wish in &wishes {
-        let edits = match counts[&(wish.kind, wish.name.as_str())] {
-            1 => check(broker, wish),
+        let edits = match counts.get(&(wish.kind, wish.name.as_str())) {
+            Some(1) => check(broker, wish),
             _ => Err(wrong("the request names this resource more than once")),
         };
         if let Ok(Some(edits)) = edits {

@@ -139,7 +139,9 @@ pub async fn create_partitions(
     let nodes = caller.broker.topics.nodes();
     let (unique, repeated) = split_repeated(request.topics, |topic| topic.name.clone());
     let wanted: Vec<(&str, i32)> = unique.iter().map(|topic| (topic.name.as_str(), topic.count)).collect();
-    let check = |index: usize, added: u32| match &unique[index].assignments {
+    let placed: BTreeMap<&str, _> =
+        unique.iter().filter_map(|it| Some((it.name.as_str(), it.assignments.as_ref()?))).collect();
+    let check = |name: &str, added: u32| match placed.get(name) {
         Some(lists) if lists.len() == added as usize => {
             check_replicas(lists.iter().map(|it| &it.broker_ids), &nodes)
         }

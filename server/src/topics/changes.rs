@@ -107,14 +107,14 @@ impl Topics {
             return Vec::new();
         }
         let names: Vec<&str> = new.iter().map(|new| new.name).collect();
-        let ids: Vec<Answer<i64>> = new.iter().map(|_| random_id()).collect();
+        let wishes: Vec<_> = new.iter().map(|new| (new.name, (new, random_id()))).collect();
         if let Err(refusal) = self.finish_deletions(&names).await {
             return vec![Err(refusal); new.len()];
         }
         let defaults = self.defaults();
-        let create = |plan: &mut Plan, index: usize| {
-            let (NewTopic { name, configs, partitions }, id) = (&new[index], ids[index].clone()?);
-            match plan.old.get(*name) {
+        let create = |plan: &mut Plan, name: &str, (new, id): &(&NewTopic, Answer<i64>)| {
+            let (NewTopic { configs, partitions, .. }, id) = (new, id.clone()?);
+            match plan.old.get(name) {
                 Some(own) if own.topic.id == id => return Ok(own.clone()),
                 // Scripts look for Kafka's words.
                 Some(_) => {
@@ -130,7 +130,7 @@ impl Topics {
             let topic = Topic { id, phase: Phase::Changing, partitions: 0, wanted, kept: defaults.kept };
             Ok(configured(topic, configs, defaults))
         };
-        self.update(&names, is_trial, create).await
+        self.update(&wishes, is_trial, create).await
     }
 
     async fn finish_deletions(&self, names: &[&str]) -> Answer<()> {
@@ -140,21 +140,20 @@ impl Topics {
         self.settle(&going).await.into_iter().collect()
     }
 
-    /// `check` gets the place of a topic in the request, and the number of its new partitions.
+    /// `check` gets the name of a topic, and the number of its new partitions.
     pub async fn grow(
         &self,
         wanted: &[(&str, i32)],
-        check: impl Fn(usize, u32) -> Answer<()>,
+        check: impl Fn(&str, u32) -> Answer<()>,
         is_trial: bool,
     ) -> Vec<Answer<Stored>> {
-        let grow = |plan: &mut Plan, index: usize| {
-            let (name, partitions) = wanted[index];
+        let grow = |plan: &mut Plan, name: &str, &partitions: &i32| {
             let Stored { topic, configs } = plan.live(name)?;
-            check(index, above(partitions, topic.wanted)? - topic.wanted)?;
+            check(name, above(partitions, topic.wanted)? - topic.wanted)?;
             let wanted = plan.reserve(partitions, topic.wanted)?;
             Ok(Stored { topic: Topic { phase: Phase::Changing, wanted, ..topic }, configs })
         };
-        self.update(&wanted.iter().map(|(name, _)| *name).collect::<Vec<_>>(), is_trial, grow).await
+        self.update(wanted, is_trial, grow).await
     }
 
     /// Unless `is_incremental`, all configs without an edit go back to their defaults.
@@ -166,8 +165,8 @@ impl Topics {
     ) -> Vec<Answer<Stored>> {
         self.learn_level().await;
         let defaults = self.defaults();
-        let configure = |plan: &mut Plan, index: usize| {
-            let ((name, edits), old) = (edits[index], plan.live(edits[index].0));
+        let configure = |plan: &mut Plan, name: &str, edits: &&[(String, Edit)]| {
+            let old = plan.live(name);
             check_name(name)?;
             let base = old.as_ref().ok().filter(|_| is_incremental).map(|old| old.own_configs(defaults.kept));
             let configs = base.unwrap_or_default().edited(edits, defaults)?;
@@ -176,36 +175,36 @@ impl Topics {
             let phase = if configs.kept(defaults.kept) == old.kept { old.phase } else { Phase::Changing };
             Ok(configured(Topic { phase, ..old }, configs, defaults))
         };
-        self.update(&edits.iter().map(|(name, _)| *name).collect::<Vec<_>>(), is_trial, configure).await
+        self.update(edits, is_trial, configure).await
     }
 
     /// With an id, this deletes no later topic of the same name.
     pub async fn delete(&self, topics: &[(&str, Option<i64>)]) -> Vec<Answer<Stored>> {
-        let delete = |plan: &mut Plan, index: usize| {
-            let (name, id) = topics[index];
+        let delete = |plan: &mut Plan, name: &str, id: &Option<i64>| {
             let old = plan.old.get(name).filter(|old| id.is_none_or(|id| id == old.topic.id));
             let Stored { topic, configs } = old.cloned().ok_or_else(unknown)?;
             Ok(Stored { topic: Topic { phase: Phase::Deleting, ..topic }, configs })
         };
-        self.update(&topics.iter().map(|(name, _)| *name).collect::<Vec<_>>(), false, delete).await
+        self.update(topics, false, delete).await
     }
 
-    async fn update(
+    async fn update<T>(
         &self,
-        names: &[&str],
+        wishes: &[(&str, T)],
         is_trial: bool,
-        decide: impl Fn(&mut Plan, usize) -> Answer<Stored>,
+        decide: impl Fn(&mut Plan, &str, &T) -> Answer<Stored>,
     ) -> Vec<Answer<Stored>> {
-        if names.is_empty() {
+        if wishes.is_empty() {
             return Vec::new();
         }
-        let mut answers = match self.note(names, is_trial, decide).await {
+        let mut answers = match self.note(wishes, is_trial, decide).await {
             Ok(answers) if is_trial => return answers,
             Ok(answers) => answers,
-            Err(refusal) => return vec![Err(refusal); names.len()],
+            Err(refusal) => return vec![Err(refusal); wishes.len()],
         };
         let deadline = Instant::now() + PATIENCE;
-        let mut open: Vec<_> = names.iter().copied().zip(&mut answers).filter(|(_, it)| it.is_ok()).collect();
+        let mut open: Vec<_> =
+            wishes.iter().map(|(name, _)| *name).zip(&mut answers).filter(|(_, it)| it.is_ok()).collect();
         while !open.is_empty() {
             let settled = self.settle(&open.iter().map(|(name, _)| *name).collect::<Vec<_>>()).await;
             for ((name, answer), settled) in std::mem::take(&mut open).into_iter().zip(settled) {
@@ -232,20 +231,20 @@ impl Topics {
         now.map(drop).ok_or_else(|| Refusal::new(POLICY_VIOLATION, why))
     }
 
-    async fn note(
+    async fn note<T>(
         &self,
-        names: &[&str],
+        wishes: &[(&str, T)],
         is_trial: bool,
-        decide: impl Fn(&mut Plan, usize) -> Answer<Stored>,
+        decide: impl Fn(&mut Plan, &str, &T) -> Answer<Stored>,
     ) -> Answer<Vec<Answer<Stored>>> {
         loop {
             self.registry.catch_up().await?;
             let old: BTreeMap<String, Stored> = self.all_stored()?.into_iter().collect();
             let partitions = old.values().map(|old| old.topic.wanted).sum();
             let mut plan = Plan { old, partitions, most_partitions: self.most_partitions };
-            let answers: Vec<_> = (0..names.len()).map(|index| decide(&mut plan, index)).collect();
+            let answers: Vec<_> = wishes.iter().map(|(name, wish)| decide(&mut plan, name, wish)).collect();
             let mut change = None;
-            for (name, new) in names.iter().zip(&answers) {
+            for ((name, _), new) in wishes.iter().zip(&answers) {
                 if let Some(new) = new.as_ref().ok().filter(|new| plan.old.get(*name) != Some(new)) {
                     change = Some(swap(change.unwrap_or_default(), name, plan.old.get(*name), Some(new)));
                 }

@@ -124,8 +124,9 @@ impl Topics {
         }
         for some in logs.chunks(AT_A_TIME) {
             let mut work = Vec::new();
-            for (index, log) in some.iter().filter(|(index, _)| steps[*index].failure.is_none()) {
-                let (name, topic) = (steps[*index].settling.name, steps[*index].old.topic);
+            for (index, log) in some {
+                let Some(step) = steps.get(*index).filter(|step| step.failure.is_none()) else { continue };
+                let (name, topic) = (step.settling.name, step.old.topic);
                 work.push(async move {
                     match topic.is_going() {
                         true => (*index, self.remove_log(log, name, &topic).await),
@@ -135,8 +136,8 @@ impl Topics {
             }
             let mut has_failed = false;
             for (index, done) in join_all(work).await {
-                if let Err(refusal) = done {
-                    steps[index].failure.get_or_insert(refusal);
+                if let (Err(refusal), Some(step)) = (done, steps.get_mut(index)) {
+                    step.failure.get_or_insert(refusal);
                     has_failed = true;
                 }
             }
