@@ -70,7 +70,7 @@ async fn a_deleted_record_from_the_future_does_not_make_each_search_read_the_log
 #[tokio::test(start_paused = true)]
 async fn searches_by_time_agree_with_a_list_while_the_log_grows_and_shrinks() {
     let (it, mut times, mut front) = (Counted::new().await, Vec::new(), 0);
-    let mut dice = (1_u64..).map(|number| (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40) as i64);
+    let mut dice = (1_u64..).map(|number| (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40).cast_signed());
     let mut roll = |sides: i64| dice.next().unwrap() % sides;
     assert!(it.log.find_newest().await.unwrap().is_none());
     for round in 0..120 {
@@ -82,7 +82,11 @@ async fn searches_by_time_agree_with_a_list_while_the_log_grows_and_shrinks() {
             times.push(None);
         }
         if round % 4 == 3 {
-            front = if round == 99 { times.len() } else { times.len().min(front + roll(20) as usize) };
+            front = if round == 99 {
+                times.len()
+            } else {
+                times.len().min(front + usize::try_from(roll(20)).unwrap())
+            };
             it.log.truncate_front(front as u64).await.unwrap();
         }
         let first = |time| (front..times.len()).find(|at| times[*at] >= Some(time)).map(|at| at as u64);

@@ -5,7 +5,6 @@
 mod reads;
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
@@ -82,12 +81,11 @@ async fn open<'a>(broker: &Broker, topics: &'a [FetchTopic]) -> Vec<Partition<'a
                 Ok(Source::new(log, wanted))
             };
             let partition = Partition { topic, wanted, source: source.await };
-            match places.entry((&topic.topic, topic.topic_id, wanted.partition)) {
-                Entry::Occupied(place) => partitions[*place.get()] = partition,
-                Entry::Vacant(place) => {
-                    place.insert(partitions.len());
-                    partitions.push(partition);
-                }
+            let key = (&topic.topic, topic.topic_id, wanted.partition);
+            let place = *places.entry(key).or_insert(partitions.len());
+            match partitions.get_mut(place) {
+                Some(earlier) => *earlier = partition,
+                None => partitions.push(partition),
             }
         }
     }
