@@ -113,6 +113,11 @@ impl Profile {
     }
 }
 
+/// A static member's id is its instance, and then two parts that begin with `-`.
+fn is_id_of(id: &str, instance: &str) -> bool {
+    id.rsplitn(3, '-').nth(2) == Some(instance)
+}
+
 fn millis(millis: i32) -> Duration {
     Duration::from_millis(millis.max(0).cast_unsigned().into())
 }
@@ -164,9 +169,15 @@ impl Group {
         self.members.iter().find(|(_, member)| holds(member)).map(|(id, _)| id)
     }
 
+    /// Whether `leader` is an id that this static member had before a restart.
+    fn is_former_leader(&self, member: &Member) -> bool {
+        let is_its = |instance: &String| is_id_of(&self.leader, instance);
+        !self.members.contains_key(&self.leader) && member.profile.instance.as_ref().is_some_and(is_its)
+    }
+
     /// The ids of one instance sort by age. A newer id than the holder's was lost in a failover.
     fn identify(&mut self, id: &str, instance: Option<&str>) -> Result<&mut Member, Code> {
-        let is_lost = |name, holder: &String| id.starts_with(name) && id > holder.as_str();
+        let is_lost = |name, holder: &String| is_id_of(id, name) && id > holder.as_str();
         match instance.map(|name| (name, self.holder(instance))) {
             Some((name, Some(holder))) if holder != id && !is_lost(name, holder) => {
                 return Err(codes::FENCED_INSTANCE_ID);
@@ -222,12 +233,12 @@ impl Group {
             );
             member.assignment = before.assignment;
             self.is_unstored |= stays && old != id;
-            // An older client would compute assignments that nobody gets. So it is not told that it
-            // leads: `leader` keeps its old id until the next rebalance.
-            skips_assignment = stays && old != id && old == self.leader && join.can_skip_assignment;
-        }
-        if skips_assignment {
-            self.leader.clone_from(&id);
+            if stays && old != id && (old == self.leader || self.is_former_leader(&member)) {
+                // An older client would compute assignments that nobody gets. So it is not told that
+                // it leads: `leader` has its old id until the next rebalance.
+                skips_assignment = join.can_skip_assignment;
+                self.leader = if skips_assignment { id.clone() } else { old };
+            }
         }
         if stays {
             self.members.insert(id.clone(), member);
@@ -333,10 +344,10 @@ impl Group {
         // A static member keeps its place until its session ends.
         self.members.retain(|_, member| member.joining.is_some() || member.profile.instance.is_some());
         let joined = self.members.iter().filter(|(_, member)| member.joining.is_some());
-        // A static leader that has restarted has a new id.
-        let has_led =
-            |member: &Member| member.profile.instance.as_ref().is_some_and(|it| self.leader.starts_with(it));
-        match joined.min_by_key(|(id, member)| (**id != self.leader, !has_led(member))).map(|(id, _)| id) {
+        match joined
+            .min_by_key(|(id, it)| (**id != self.leader, !self.is_former_leader(it)))
+            .map(|(id, _)| id)
+        {
             Some(leader) => self.leader = leader.clone(),
             None if self.members.is_empty() => {
                 (self.phase, self.is_unstored) = (Phase::Empty, true);

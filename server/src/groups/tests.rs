@@ -15,7 +15,7 @@ struct Scene {
 }
 
 fn claim(member: &str, generation: i32) -> Claim {
-    // The static member is called `s`, and its ids are `s1`, `s2` and so on.
+    // The static member is called `s`, and its ids begin with that.
     let instance = member.starts_with('s').then(|| "s".to_string());
     Claim { group: "g".to_string(), generation, member: member.to_string(), instance, protocol: None }
 }
@@ -129,39 +129,49 @@ fn members_that_are_silent_or_never_join_or_never_sync_are_removed() {
 
 #[test]
 fn a_static_member_restarts_without_a_rebalance_and_locks_its_old_self_out() {
-    let mut scene = Scene::stable(&["s1", "t"]);
-    let joined = scene.join("s2", true, "a").try_recv().unwrap();
-    assert_eq!((joined.generation, &joined.member[..], joined.members.len()), (1, "s2", 0));
-    assert_eq!(scene.sync("s2", 1).try_recv(), Ok(Ok(b"s1".to_vec())));
-    let codes = ["t", "s1", "s2", "s3"].map(|id| scene.heartbeat(id, 1));
+    let mut scene = Scene::stable(&["s-1-x", "t"]);
+    let joined = scene.join("s-2-x", true, "a").try_recv().unwrap();
+    assert_eq!((joined.generation, &joined.member[..], joined.members.len()), (1, "s-2-x", 0));
+    assert_eq!(scene.sync("s-2-x", 1).try_recv(), Ok(Ok(b"s-1-x".to_vec())));
+    let codes = ["t", "s-1-x", "s-2-x", "s-3-x"].map(|id| scene.heartbeat(id, 1));
     assert_eq!(codes, [codes::NONE, codes::FENCED_INSTANCE_ID, codes::NONE, codes::UNKNOWN_MEMBER_ID]);
 
-    let _other_topic = scene.join("s4", true, "b");
+    let _other_topic = scene.join("s-4-x", true, "b");
     assert_eq!(scene.heartbeat("t", 1), codes::REBALANCE_IN_PROGRESS);
     assert_eq!((scene.group.leave("", Some("s"), scene.now), scene.members()), (Ok(()), vec!["t"]));
 }
 
 #[test]
 fn a_restarted_static_leader_leads_on_if_it_can_skip_the_assignment() {
-    let mut scene = Scene { can_skip_assignment: true, ..Scene::stable(&["s1", "t"]) };
-    let joined = scene.join("s2", true, "a").try_recv().unwrap();
-    assert_eq!((joined.generation, &joined.leader[..], joined.members.len()), (1, "s2", 2));
+    let mut scene = Scene { can_skip_assignment: true, ..Scene::stable(&["s-1-x", "t"]) };
+    let joined = scene.join("s-2-x", true, "a").try_recv().unwrap();
+    assert_eq!((joined.generation, &joined.leader[..], joined.members.len()), (1, "s-2-x", 2));
     assert!(joined.skips_assignment);
-    let _sees_new_partitions = scene.join("s2", false, "a");
+    let _sees_new_partitions = scene.join("s-2-x", false, "a");
     assert_eq!(scene.heartbeat("t", 1), codes::REBALANCE_IN_PROGRESS);
 }
 
 #[test]
+fn a_static_leader_stays_the_leader_through_restarts_of_an_older_client() {
+    let mut scene = Scene::stable(&["s-1-x", "t"]);
+    let leaders = ["s-2-x", "s-3-x"].map(|id| scene.join(id, true, "a").try_recv().unwrap().leader);
+    assert_eq!(leaders, ["s-1-x", "s-2-x"]);
+    let _joins =
+        [("a", true), ("t", false), ("s-3-x", false)].map(|(id, is_new)| scene.join(id, is_new, "a"));
+    assert_eq!((scene.group.generation, &scene.group.leader[..]), (2, "s-3-x"));
+}
+
+#[test]
 fn the_coordinator_watches_the_topics_for_a_restarted_static_leader_that_cannot() {
-    let mut scene = Scene::stable(&["s1"]);
+    let mut scene = Scene::stable(&["s-1-x"]);
     let partition_0_of_a = b"\0\0\0\0\0\x01\0\x01a\0\0\0\x01\0\0\0\0";
-    scene.group.members.get_mut("s1").unwrap().assignment = partition_0_of_a.to_vec();
+    scene.group.members.get_mut("s-1-x").unwrap().assignment = partition_0_of_a.to_vec();
     scene.group.watch_topics(|_| 2, scene.now);
-    assert_eq!(scene.heartbeat("s1", 1), codes::NONE);
-    let _restarted = scene.join("s2", true, "a");
+    assert_eq!(scene.heartbeat("s-1-x", 1), codes::NONE);
+    let _restarted = scene.join("s-2-x", true, "a");
     let codes = [1, 2].map(|partitions| {
         scene.group.watch_topics(|_| partitions, scene.now);
-        scene.heartbeat("s2", 1)
+        scene.heartbeat("s-2-x", 1)
     });
     assert_eq!(codes, [codes::NONE, codes::REBALANCE_IN_PROGRESS]);
 }

@@ -53,8 +53,8 @@ class Extremes(Case):
         return {field["name"]: self.value(codec, field, field["type"]) for field in codec.fields(parent)}
 
     def test_no_request_stops_the_server(self):
-        seed = int(os.environ.get("SEED", random.randrange(2**32)))
-        print("SEED", seed, end=" ", flush=True)
+        seed = int(os.environ.get("STONELOG_SEED", random.randrange(2**32)))
+        print("seed", seed, end=" ", flush=True)
         self.random = random.Random(seed)
         self.cluster.start(1)
         server, names, answered = Connection(self.cluster.nodes[0].address), apis(), set()
