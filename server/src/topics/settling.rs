@@ -4,16 +4,22 @@
 //! they share entries and syncs. Invariant: a node deletes a log only if it has seen, after it got the
 //! handle, that the log's topic is still being deleted.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use stonelog_cluster::{Change, Error};
+use tokio::time::Instant;
 
 use super::topic::{Kept, Phase, Stored, Topic, log_prefix, partition_of};
 use super::{Topics, swap};
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, Refusal, STORAGE_ERROR};
 use crate::registry::soon;
 
-/// This many logs are created or deleted at a time. Many more elections would make each other fail.
-const AT_A_TIME: usize = 32;
+/// The fewest and the most logs that are created or deleted in one round. On busy nodes, many elections at
+/// once make each other fail, so the rounds grow only while they are quick.
+const FEWEST: usize = 4;
+const MOST: usize = 32;
+const QUICK: Duration = Duration::from_secs(2);
 
 /// One topic on its way to the phase `Settled`, or out of the registry.
 struct Settling<'a> {
@@ -122,7 +128,9 @@ impl Topics {
         for (index, step) in steps.iter().enumerate() {
             logs.extend(step.logs(&existing).into_iter().map(|log| (index, log)));
         }
-        for some in logs.chunks(AT_A_TIME) {
+        let (mut rest, mut size) = (&logs[..], FEWEST);
+        while !rest.is_empty() {
+            let (begun, (some, later)) = (Instant::now(), rest.split_at(size.min(rest.len())));
             let mut work = Vec::new();
             for (index, log) in some {
                 let Some(step) = steps.get(*index).filter(|step| step.failure.is_none()) else { continue };
@@ -141,6 +149,7 @@ impl Topics {
                     has_failed = true;
                 }
             }
+            (rest, size) = (later, if begun.elapsed() < QUICK { MOST.min(size * 2) } else { FEWEST });
             // One stopped log must not hold up other topics. But without a majority, all would wait in vain.
             if has_failed {
                 soon(self.node.logs()).await?;
