@@ -28,6 +28,8 @@ KAFKA = {
     # Nothing may expire during a run.
     "offsets.retention.check.interval.ms": 2_000_000_000,
     "log.initial.task.delay.ms": 2_000_000_000,
+    "offsets.commit.timeout.ms": 600_000,
+    "request.timeout.ms": 600_000,
     # These only save time.
     "group.initial.rebalance.delay.ms": 0,
     "controller.quorum.append.linger.ms": 0,
@@ -115,16 +117,16 @@ class Differential(unittest.TestCase):
                         faults[difference.field].append(report(seed, sequence, number, difference))
                 good = [step for step in ours.steps if has_worked(step)]
                 if not [step for step in good if step.note or step.api != "CreateTopics"]:
-                    faults["errors"].append(f"STONELOG_SEED={seed}: {sequence.__name__} got only errors")
+                    faults[sequence].append(f"STONELOG_SEED={seed}: {sequence.__name__} got only errors")
                 worked |= {(step.api, step.version) for step in good}
                 count += len(ours.steps)
         if faults:
-            firsts = [f"{found[0]}\n  This field differs {len(found)} times." for found in faults.values()]
+            firsts = [f"{found[0]}\n  Cases of this kind: {len(found)}" for found in faults.values()]
             self.fail("\n\n".join(["the answers differ", *firsts]))
         print(f"{count} answers compared ... ", end="", flush=True)
         if not REPLAY:
             wanted = {(api, version) for api, versions in self.versions.items() for version in versions}
-            self.assertEqual(wanted - worked, set(), "no request in these versions succeeded")
+            self.assertEqual(sorted(wanted - worked), [], "no request in these versions succeeded")
             self.assertEqual(
                 [rule.__name__ for rule in RULES if rule not in used], [], "these no longer differ"
             )

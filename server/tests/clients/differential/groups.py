@@ -386,13 +386,13 @@ def restarted_leader(s):
     group.add()
     group.add()
     leader, follower = group.members
-    for version in 9, 8:
+    for version in 9, 8, 8, 9, 8:
         leader.id = ""
         group.join(leader, "the leader restarts", version)()
         group.sync(leader, "after a restart")()
-        joined = group.join(follower, "a follower joins again")
         if group.is_leader_told:
-            joined()
+            group.join(follower, "a follower joins again")()
+    group.join(follower, "a follower joins again")
     until("the join has arrived", lambda: s.connection(follower.client).has_answer() or group.is_preparing())
     claim = {**group.claim(leader), "GenerationId": group.generation}
     s.ask(

@@ -158,6 +158,9 @@ class Session(random.Random):
             step.answer = self.connection(client).receive()
             while api == "InitProducerId" and step.answer.get("ErrorCode") == LOADING:
                 step.answer = self.connection(client).ask(api, step.version, **request)
+            if api == "JoinGroup" and self.is_kafka:
+                # Kafka can answer the first join before it lists the group.
+                assert commit_marker(self.connection("peek"))
             is_trial = request.get("ValidateOnly") or request.get("validateOnly")
             if api in CHANGES and not is_trial and 0 in codes(step.answer):
                 self.settle()
