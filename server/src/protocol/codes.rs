@@ -3,13 +3,10 @@
 //! Invariant: an unknown outcome is always `REQUEST_TIMED_OUT`. Clients take several other codes as
 //! proof that nothing was written.
 
-#![allow(dead_code, reason = "TEMPORARY")]
-
 use stonelog_cluster::Error;
 
 pub type Code = i16;
 
-pub const UNKNOWN_SERVER_ERROR: Code = -1;
 pub const NONE: Code = 0;
 pub const OFFSET_OUT_OF_RANGE: Code = 1;
 pub const CORRUPT_MESSAGE: Code = 2;
@@ -17,14 +14,11 @@ pub const UNKNOWN_TOPIC_OR_PARTITION: Code = 3;
 pub const LEADER_NOT_AVAILABLE: Code = 5;
 pub const NOT_LEADER_OR_FOLLOWER: Code = 6;
 pub const REQUEST_TIMED_OUT: Code = 7;
-pub const BROKER_NOT_AVAILABLE: Code = 8;
-pub const REPLICA_NOT_AVAILABLE: Code = 9;
 pub const MESSAGE_TOO_LARGE: Code = 10;
 pub const OFFSET_METADATA_TOO_LARGE: Code = 12;
 pub const COORDINATOR_NOT_AVAILABLE: Code = 15;
 pub const NOT_COORDINATOR: Code = 16;
 pub const INVALID_TOPIC: Code = 17;
-pub const RECORD_LIST_TOO_LARGE: Code = 18;
 pub const NOT_ENOUGH_REPLICAS: Code = 19;
 pub const INVALID_REQUIRED_ACKS: Code = 21;
 pub const ILLEGAL_GENERATION: Code = 22;
@@ -44,22 +38,18 @@ pub const INVALID_REPLICATION_FACTOR: Code = 38;
 pub const INVALID_REPLICA_ASSIGNMENT: Code = 39;
 pub const INVALID_CONFIG: Code = 40;
 pub const INVALID_REQUEST: Code = 42;
-pub const UNSUPPORTED_FOR_MESSAGE_FORMAT: Code = 43;
 pub const POLICY_VIOLATION: Code = 44;
 pub const OUT_OF_ORDER_SEQUENCE_NUMBER: Code = 45;
 pub const INVALID_PRODUCER_EPOCH: Code = 47;
 pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: Code = 53;
 pub const STORAGE_ERROR: Code = 56;
 pub const SASL_AUTHENTICATION_FAILED: Code = 58;
-pub const UNKNOWN_PRODUCER_ID: Code = 59;
 pub const NON_EMPTY_GROUP: Code = 68;
 pub const GROUP_ID_NOT_FOUND: Code = 69;
 pub const FETCH_SESSION_ID_NOT_FOUND: Code = 70;
-pub const INVALID_FETCH_SESSION_EPOCH: Code = 71;
 pub const FENCED_LEADER_EPOCH: Code = 74;
 pub const UNKNOWN_LEADER_EPOCH: Code = 75;
 pub const UNSUPPORTED_COMPRESSION_TYPE: Code = 76;
-pub const OFFSET_NOT_AVAILABLE: Code = 78;
 pub const MEMBER_ID_REQUIRED: Code = 79;
 pub const GROUP_MAX_SIZE_REACHED: Code = 81;
 pub const FENCED_INSTANCE_ID: Code = 82;
