@@ -15,7 +15,7 @@ use crate::listeners::{Listeners, advertised, resolve, security_protocol, split}
 use crate::security::renewal::{Certificates, Files};
 use crate::security::tls::{self, read};
 use crate::security::users::UsersFile;
-use crate::topics::topic::Kept;
+use crate::topics::configs::Kept;
 
 /// By default, the port for peers is this much above the port for clients.
 const PEER_PORT_ABOVE: u16 = 1000;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::format::names::{self, Deletions};
 use crate::format::state::{CATALOGUE, Catalogue};
 use crate::heal::ward::Ward;
-use crate::host::in_sync::InSync;
+use crate::host::paces::InSync;
 use crate::replica::group::{Group, Shared};
 use crate::replica::levels::FormerLevels;
 use crate::replica::machine::Progress;

@@ -4,7 +4,7 @@
 //! and each verdict changes slowly. A short pause, a parked log or a new leader changes none.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use openraft::LogIdOptionExt;
@@ -12,61 +12,12 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::format::wire::{Reply, Request};
 use crate::host::core::Host;
+use crate::host::paces::{Pace, Paces, Rounds};
 use crate::net::peers::Lane;
 use crate::replica::group::Group;
 
 /// A node is dead when it has answered no ping for this many rounds. A round takes a second.
 const SILENT_ROUNDS: u32 = 5;
-/// A follower is out of sync when it lacks an entry that was committed this many rounds ago.
-const LAGGING_ROUNDS: u32 = 10;
-/// A new leader waits only this long, because the follower may have lagged under the old one.
-const FIRST_ROUNDS: u32 = 3;
-
-/// How one follower keeps up.
-#[derive(Debug, Clone, Copy)]
-struct Pace {
-    /// The end of the committed entries, `age` rounds ago.
-    goal: u64,
-    age: u32,
-    is_in_sync: bool,
-}
-
-impl Pace {
-    fn new(committed: u64) -> Pace {
-        Pace { goal: committed, age: LAGGING_ROUNDS - FIRST_ROUNDS, is_in_sync: true }
-    }
-
-    /// `end` is the end of the follower's entries, or `None` if it does not answer.
-    fn next(self, end: Option<u64>, committed: u64) -> Pace {
-        if end.is_some_and(|end| end >= self.goal) {
-            // To return, it is not enough to reach an old goal.
-            let is_in_sync = self.is_in_sync || self.age == 0 || end >= Some(committed);
-            return Pace { goal: committed, age: 0, is_in_sync };
-        }
-        let age = self.age.saturating_add(1);
-        Pace { age, is_in_sync: self.is_in_sync && age < LAGGING_ROUNDS, ..self }
-    }
-}
-
-/// The followers of one log, by their raft ids.
-type Paces = BTreeMap<u64, Pace>;
-
-#[derive(Debug, Default)]
-struct Rounds {
-    /// For how many rounds each node has been silent.
-    silent: BTreeMap<u64, u32>,
-    /// The logs that this node leads.
-    led: BTreeMap<Arc<str>, Paces>,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct InSync(Mutex<Rounds>);
-
-impl InSync {
-    fn rounds(&self) -> MutexGuard<'_, Rounds> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 fn next_paces(group: &Group, before: Option<&Paces>, dead: &BTreeSet<u64>) -> Paces {
     let metrics = group.raft.metrics();
@@ -159,32 +110,5 @@ impl Host {
             Ok(Reply::InSync(lists)) => lists,
             _ => Vec::new(),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The verdict after each round, for a leader that commits 100 entries in a round.
-    fn verdicts(end: impl Fn(u64) -> Option<u64>) -> String {
-        let rounds = (1..=30).scan(Pace::new(0), |pace, round| {
-            *pace = pace.next(end(round), round * 100);
-            Some(if pace.is_in_sync { '+' } else { '-' })
-        });
-        rounds.collect()
-    }
-
-    #[test]
-    fn a_follower_leaves_late_and_returns_only_when_it_has_caught_up() {
-        assert_eq!(verdicts(|round| Some((round * 100).saturating_sub(500))), "+".repeat(30));
-        assert_eq!(verdicts(|_| None), "++".to_string() + &"-".repeat(28));
-        // It pauses after round 1, and from round 15 on gains 200 entries in each round.
-        let paused = |round: u64| match round {
-            1 => Some(100),
-            2..15 => None,
-            _ => Some((100 + (round - 15) * 300).min(round * 100 - 1)),
-        };
-        assert_eq!(verdicts(paused), "+".repeat(10) + &"-".repeat(12) + &"+".repeat(8));
     }
 }

@@ -5,7 +5,7 @@
 //! member of a cluster, and `members` updates the members of each log. `lifecycle` heals and runs
 //! one log. `catalogue` creates and deletes logs, and `deletion` removes their files. `parking` lets
 //! idle logs rest, and `balance` spreads their leaders. `leading` makes single attempts on this node.
-//! `in_sync` tells which nodes are dead, and which replicas keep up.
+//! `in_sync` tells which nodes are dead, and which replicas keep up, from the state in `paces`.
 
 pub(crate) mod balance;
 pub(crate) mod catalogue;
@@ -16,6 +16,7 @@ pub(crate) mod joining;
 pub(crate) mod leading;
 pub(crate) mod lifecycle;
 pub(crate) mod members;
+pub(crate) mod paces;
 pub(crate) mod parking;
 pub(crate) mod router;
 pub(crate) mod service;

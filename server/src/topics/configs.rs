@@ -4,16 +4,35 @@
 //! of another config, even if the cluster has changed since.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use stonelog_cluster::Retention;
 use stonelog_cluster::kafka::Codec;
 
 use super::table::{Definition, Kind, find, invalid, items, majority};
-use super::topic::Kept;
 use crate::limits::REQUEST_BYTES;
 use crate::protocol::codes::Answer;
 
 const MILLIS: &str = "retention.ms";
 const BYTES: &str = "retention.bytes";
+
+/// The retention limits of each partition. -1 means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Kept {
+    pub millis: i64,
+    pub bytes: i64,
+}
+
+impl Kept {
+    pub const ALL: Kept = Kept { millis: -1, bytes: -1 };
+
+    pub fn retention(self) -> Retention {
+        let all = Retention::new();
+        let aged =
+            u64::try_from(self.millis).map_or(all, |millis| all.max_age(Duration::from_millis(millis)));
+        u64::try_from(self.bytes).map_or(aged, |bytes| aged.max_bytes(bytes))
+    }
+}
 
 /// What the releases accept beside the retention limits. It is the default, so it need not be stored.
 const RELEASED: [(&str, &str); 3] = [

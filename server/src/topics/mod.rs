@@ -23,8 +23,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, Refusal, UNKNOWN_TOPIC_OR_PARTITION};
 use crate::registry::{Registry, soon, unreadable};
-use configs::{BatchRules, Defaults};
-use topic::{Kept, Stored, Topic, log_prefix};
+use configs::{BatchRules, Defaults, Kept};
+use topic::{Stored, Topic, log_prefix};
 
 pub const TOPIC: &str = "topic/";
 /// From this format level on, every member reads the configs of topics, and acts on them.

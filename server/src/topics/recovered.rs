@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stonelog_cluster::Change;
 
-use super::topic::{Kept, Phase, Stored, Topic, check_name, log_prefix, partition_of};
+use super::configs::Kept;
+use super::topic::{Phase, Stored, Topic, check_name, log_prefix, partition_of};
 use super::{Topics, swap};
 use crate::protocol::codes::Answer;
 use crate::registry::{self, random_id, soon};

@@ -10,7 +10,8 @@ use futures_util::future::join_all;
 use stonelog_cluster::{Change, Error};
 use tokio::time::Instant;
 
-use super::topic::{Kept, Phase, Stored, Topic, log_prefix, partition_of};
+use super::configs::Kept;
+use super::topic::{Phase, Stored, Topic, log_prefix, partition_of};
 use super::{Topics, swap};
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, Refusal, STORAGE_ERROR};
 use crate::registry::soon;

@@ -2,11 +2,7 @@
 //!
 //! Invariant: two topics never share a log, and the name of a log never leaves the data directory.
 
-use std::time::Duration;
-
-use stonelog_cluster::Retention;
-
-use super::configs::Configs;
+use super::configs::{Configs, Kept};
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
 use crate::protocol::codes::{Answer, INVALID_TOPIC, Refusal};
 
@@ -25,13 +21,6 @@ pub enum Phase {
 }
 
 const PHASES: [Phase; 3] = [Phase::Settled, Phase::Changing, Phase::Deleting];
-
-/// The retention limits of each partition. -1 means no limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kept {
-    pub millis: i64,
-    pub bytes: i64,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Topic {
@@ -98,17 +87,6 @@ impl Stored {
         };
         let configs = Configs(configs.into_iter().collect());
         Ok(Stored { topic: Topic { id, phase, partitions, wanted, kept }, configs })
-    }
-}
-
-impl Kept {
-    pub const ALL: Kept = Kept { millis: -1, bytes: -1 };
-
-    pub fn retention(self) -> Retention {
-        let all = Retention::new();
-        let aged =
-            u64::try_from(self.millis).map_or(all, |millis| all.max_age(Duration::from_millis(millis)));
-        u64::try_from(self.bytes).map_or(aged, |bytes| aged.max_bytes(bytes))
     }
 }
 
