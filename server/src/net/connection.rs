@@ -19,6 +19,7 @@ use crate::api::produce::{self, Retries};
 use crate::api::{self, Caller, Hangup, Reply, offsets};
 use crate::broker::{Broker, Budget, Share};
 use crate::limits::{REQUEST_BYTES, SMALL_ANSWER_BYTES, STALLED_CLIENT};
+use crate::protocol::messages::OffsetCommitRequest;
 use crate::protocol::requests::Request;
 
 /// The unanswered requests of one connection may have this many bytes.
@@ -91,17 +92,18 @@ async fn read_requests<'a>(
             }
             Request::OffsetCommit(request) => {
                 own.shrink_to((length * 32).max(OPEN_BYTES / OPEN_COMMITS));
-                let begin = async move {
-                    let answer = offsets::begin_commit(&caller, request).await;
-                    async move { Ok(Some(caller.header.frame(&answer.await))) }.boxed()
-                };
-                Work::Commit(begin.boxed())
+                Work::Commit(begin_commit(caller, request).boxed())
             }
             request @ Request::Metadata(_) => Work::Metadata(answer(caller, request)),
             request => Work::Alone(answer(caller, request)),
         };
         let _ = queue.send(Pending { work, is_waiting, _shares: [own, shared] });
     }
+}
+
+async fn begin_commit(caller: Caller<'_>, request: OffsetCommitRequest) -> Replying<'_> {
+    let answer = offsets::begin_commit(&caller, request).await;
+    async move { Ok(Some(caller.header.frame(&answer.await))) }.boxed()
 }
 
 fn answer(caller: Caller<'_>, request: Request) -> Replying<'_> {

@@ -96,6 +96,8 @@ impl<'a> Line<'a> {
 mod tests {
     use std::sync::Mutex;
 
+    use futures_util::future::lazy;
+
     use super::*;
 
     #[tokio::test]
@@ -113,7 +115,7 @@ mod tests {
             let work = match kind {
                 'a' => Work::Alone(whole(kind)),
                 'm' => Work::Metadata(whole(kind)),
-                _ => Work::Commit(async move { (note(kind), end(kind).boxed()).1 }.boxed()),
+                _ => Work::Commit(lazy(move |_| (note(kind), end(kind).boxed()).1).boxed()),
             };
             assert!(queue.send(Pending { work, is_waiting: false, _shares: Default::default() }).is_ok());
         }
