@@ -145,10 +145,11 @@ pub async fn create_partitions(
         Some(lists) if lists.len() == added as usize => {
             check_replicas(lists.iter().map(|it| &it.broker_ids), &nodes)
         }
-        Some(lists) => {
+        // Kafka refuses an empty list, but programs for our releases may send one.
+        Some(lists) if !lists.is_empty() => {
             Err(misplaced(format!("{added} new partitions have {} lists of replicas", lists.len())))
         }
-        None => Ok(()),
+        _ => Ok(()),
     };
     let grown = caller.broker.topics.grow(&wanted, check, request.validate_only).await;
     let all = repeated.into_iter().map(|topic| (topic, named_twice())).chain(unique.into_iter().zip(grown));
