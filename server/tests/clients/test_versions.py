@@ -12,7 +12,8 @@ import socket
 import struct
 
 import kafka.protocol
-from kafka.record.default_records import DefaultRecordBatch, DefaultRecordBatchBuilder
+from kafka.record.default_records import DefaultRecordBatchBuilder
+from kafka.record.memory_records import MemoryRecords
 
 from harness import PATIENCE, Case
 
@@ -77,6 +78,7 @@ class Versions(Case):
         key = self.keys[name]
         request, response = self.schemas[key, "request"], self.schemas[key, "response"]
         topic = {"Name": "t", "Topic": "t", "TopicNames": "t", "ResourceName": "t", "ResourceType": 2}
+        topic["CurrentLeaderEpoch"] = -1
         body = struct.pack(">hhih", key, version, 7, 0) + encode(request, "", version, topic | values)
         self.socket.sendall(struct.pack(">i", len(body)) + body)
         length, correlation = struct.unpack(">ii", self.socket.recv(8, socket.MSG_WAITALL))
@@ -135,7 +137,8 @@ class Versions(Case):
             self.assertEqual((found["Timestamp"], found["Offset"]), ([77], [2]))
         for version in self.each("Fetch"):
             found = self.call("Fetch", version, FetchOffset=4, MaxBytes=999, PartitionMaxBytes=999)
-            records = [(it.offset, it.value) for it in DefaultRecordBatch(found["Records"][0])]
+            batches = iter(MemoryRecords(found["Records"][0]).next_batch, None)
+            records = [(it.offset, it.value) for batch in batches for it in batch]
             self.assertEqual((found["HighWatermark"], records), ([6], [(4, b"paid"), (5, b"paid")]))
 
     def groups(self):
