@@ -162,6 +162,22 @@ fn no_handle_is_free(place: &Path, durability: Durability) {
     }
 }
 
+/// Copies the files of a running log. It may prepare its next segment meanwhile, and then the copy
+/// could list a store that it lacks. So this repeats until the MANIFEST has stayed the same.
+fn copy_as_if_killed(log: &std::path::Path, copy: &std::path::Path) {
+    let manifest = || std::fs::read(log.join("MANIFEST")).unwrap();
+    loop {
+        let before = manifest();
+        std::fs::create_dir(copy).unwrap();
+        let mut entries = std::fs::read_dir(log).unwrap().map(Result::unwrap);
+        let is_whole = entries.all(|entry| std::fs::copy(entry.path(), copy.join(entry.file_name())).is_ok());
+        if is_whole && manifest() == before {
+            return;
+        }
+        std::fs::remove_dir_all(copy).unwrap();
+    }
+}
+
 /// If no handle is free, the log does not open, and the error contains the cause. A store that
 /// cannot be opened never counts as empty.
 #[test]
@@ -172,13 +188,8 @@ fn open_fails_cleanly_when_file_handles_run_out() {
             log.append(record(offset)).unwrap();
         }
         for free in 1..30 {
-            // Copy the files of the running log. A killed log would have the same files.
             let copy = place.join(format!("copy{free}"));
-            std::fs::create_dir(&copy).unwrap();
-            for entry in std::fs::read_dir(place.join("log")).unwrap() {
-                let entry = entry.unwrap();
-                std::fs::copy(entry.path(), copy.join(entry.file_name())).unwrap();
-            }
+            copy_as_if_killed(&place.join("log"), &copy);
             limit_handles(open_handles() as u64 - 1 + free);
             let opened = options().open(&copy);
             limit_handles(1024);
