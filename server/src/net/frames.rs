@@ -82,7 +82,7 @@ pub async fn write(to: &mut (impl AsyncWrite + Unpin), chunks: &[Bytes]) -> Resu
     write_unless(to, chunks, std::future::pending).await
 }
 
-/// Like [`write`], but fails if the future from `stalled` ends before the client takes another byte.
+/// Like [`write()`], but fails if the future from `stalled` ends before the client takes another byte.
 pub async fn write_unless<F: Future<Output = ()>>(
     to: &mut (impl AsyncWrite + Unpin),
     chunks: &[Bytes],
