@@ -16,6 +16,8 @@ const KEPT_MILLIS: u64 = 60 * 60 * 1000;
 pub(crate) const MOST_SENDERS: usize = 100_000;
 /// A sender may repeat any of this many newest batches.
 const BATCHES: usize = 5;
+/// A log remembers this many [`Overtaken`] batches, of all senders together.
+const MOST_OVERTAKEN: usize = 4096;
 /// The numbers begin again at 0 after this one.
 pub(crate) const LAST_NUMBER: u32 = i32::MAX.cast_unsigned();
 
@@ -66,6 +68,32 @@ impl Sender {
     }
 }
 
+/// The last batches that senders gave to an earlier leader. A Java producer goes on with the new leader
+/// while it still waits for the old one. So it can repeat such a batch long after the next five, and it
+/// would repeat it until its records expire.
+///
+/// This changes only answers, never an entry. So it is not saved, and replicas may differ in it.
+#[derive(Debug, Clone, Default)]
+struct Overtaken {
+    /// The first offset of the newest leader.
+    below: u64,
+    /// Each batch with its count and its first offset.
+    batches: VecDeque<(Sequence, u32, u64)>,
+}
+
+impl PartialEq for Overtaken {
+    fn eq(&self, _: &Overtaken) -> bool {
+        true
+    }
+}
+
+impl Eq for Overtaken {}
+
+/// Whether the number `first` is `next`, or comes after it.
+fn is_from(first: u32, next: u32) -> bool {
+    first.wrapping_sub(next) & LAST_NUMBER < 1 << 30
+}
+
 /// Checks whether a batch may be appended now. `known` is what the log remembers of its sender.
 pub(crate) fn misfit(known: Option<&Sender>, sequence: Sequence, records: u32) -> Option<Misfit> {
     let Some(known) = known else { return (sequence.first != 0).then_some(Misfit::Stranger) };
@@ -76,7 +104,7 @@ pub(crate) fn misfit(known: Option<&Sender>, sequence: Sequence, records: u32) -
     let next =
         batches.clone().next_back().map_or(0, |(first, count, _)| first.wrapping_add(*count) & LAST_NUMBER);
     let may_skip = known.batches.back().is_some_and(|(_, count, _)| *count == 0);
-    let is_ahead = sequence.epoch > known.epoch || sequence.first.wrapping_sub(next) & LAST_NUMBER < 1 << 30;
+    let is_ahead = sequence.epoch > known.epoch || is_from(sequence.first, next);
     match batches.clone().find(|(first, count, _)| (*first, *count) == (sequence.first, records)) {
         Some((.., offset)) => Some(Misfit::Repeated(*offset)),
         None => (sequence.first != next && !(may_skip && is_ahead)).then_some(Misfit::OutOfOrder),
@@ -90,6 +118,7 @@ pub(crate) struct Senders {
     by_age: BTreeSet<(u64, u64)>,
     /// The time of the last `Operation::Clock`.
     millis: Option<u64>,
+    overtaken: Overtaken,
 }
 
 impl Senders {
@@ -105,8 +134,30 @@ impl Senders {
         self.millis.is_some()
     }
 
+    /// Notes that another leader writes the records from `offset` on.
+    pub(crate) fn change_leader(&mut self, offset: u64) {
+        self.overtaken.below = offset;
+    }
+
+    /// The offset of a batch that is in the log, although it may not be among the last five.
+    pub(crate) fn find(&self, sequence: Sequence, records: u32) -> Option<u64> {
+        let known = self.get(sequence.sender).filter(|known| known.epoch == sequence.epoch)?;
+        if let Some(Misfit::Repeated(offset)) = misfit(Some(known), sequence, records) {
+            return Some(offset);
+        }
+        let is_old = known.batches.front().is_some_and(|(oldest, ..)| !is_from(sequence.first, *oldest));
+        let same = self.overtaken.batches.iter().rfind(|it| (it.0, it.1) == (sequence, records));
+        same.filter(|_| is_old).map(|(.., offset)| *offset)
+    }
+
     pub(crate) fn note(&mut self, sequence: Sequence, records: u32, offset: u64) {
         let sender = self.all.entry(sequence.sender).or_default();
+        let Overtaken { below, batches } = &mut self.overtaken;
+        let leaving = sender.batches.iter().take(sender.batches.len().saturating_sub(BATCHES - 1));
+        for (first, count, offset) in leaving.filter(|(.., offset)| offset < below) {
+            batches.drain(..batches.len().saturating_sub(MOST_OVERTAKEN - 1));
+            batches.push_back((Sequence { first: *first, epoch: sender.epoch, ..sequence }, *count, *offset));
+        }
         self.by_age.remove(&(sender.last_offset(), sequence.sender));
         self.by_age.insert((offset, sequence.sender));
         sender.note(sequence, records, offset);
@@ -214,6 +265,23 @@ mod tests {
         }
         senders.note(at(1, LAST_NUMBER - 1), 3, 200);
         assert_eq!(misfit(senders.get(7), at(1, 1), 1), None);
+    }
+
+    #[test]
+    fn the_last_batches_of_an_earlier_leader_stay_known() {
+        let (at, mut senders) = (|first| Sequence { sender: 7, epoch: 0, first }, Senders::default());
+        for first in 0..40 {
+            if first == 10 {
+                senders.change_leader(110);
+            }
+            senders.note(at(first), 1, 100 + u64::from(first));
+        }
+        let found: Vec<_> = (0..50).filter_map(|first| senders.find(at(first), 1)).collect();
+        assert_eq!(found, [105, 106, 107, 108, 109, 135, 136, 137, 138, 139]);
+        assert_eq!(senders.find(at(5), 2), None);
+        // The numbers have almost come round, so 5 is a gap.
+        (0..5).for_each(|step| senders.note(at(LAST_NUMBER - 9 + step), 1, 200));
+        assert_eq!(senders.find(at(5), 1), None);
     }
 
     #[test]

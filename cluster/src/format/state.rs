@@ -139,7 +139,10 @@ impl State {
             ));
         }
         let outcomes = match &entry.payload {
-            EntryPayload::Blank => Vec::new(),
+            EntryPayload::Blank => {
+                self.senders.change_leader(self.next_offset);
+                Vec::new()
+            }
             EntryPayload::Membership(membership) => {
                 self.membership = Stored::new(Some(entry.log_id()), membership.clone());
                 Vec::new()

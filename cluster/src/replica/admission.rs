@@ -198,7 +198,14 @@ impl Gathered {
         limits: Limits,
     ) -> Check {
         let known = self.senders.get(&sequence.sender).or_else(|| state.senders.get(sequence.sender));
-        match misfit(known, sequence, records).filter(|misfit| !(resumes && *misfit == Misfit::Stranger)) {
+        let misfit = match misfit(known, sequence, records) {
+            Some(Misfit::Stranger) if resumes => None,
+            Some(Misfit::OutOfOrder) => {
+                Some(state.senders.find(sequence, records).map_or(Misfit::OutOfOrder, Misfit::Repeated))
+            }
+            misfit => misfit,
+        };
+        match misfit {
             Some(Misfit::Repeated(first)) if first < state.next_offset => {
                 Check::Answer(Answer::Outcome(Outcome::Written(first)))
             }

@@ -1,9 +1,45 @@
 """Real producers whose topic changes under them, or decides how their batches are stored."""
 
+import json
+import socket
+import subprocess
+import threading
 import time
+from pathlib import Path
 
 from confluent_kafka import TIMESTAMP_LOG_APPEND_TIME, Producer, TopicPartition
-from harness import PATIENCE, Case, refusal, until
+
+import jvm
+from harness import PATIENCE, Case, address, refusal, until
+
+
+class Mute:
+    """Stands between the clients and one node. When it is on, clients get no answer and no hang-up."""
+
+    def __init__(self, node):
+        self.node, self.address, self.is_on, self.sockets = node, address(), False, []
+        self.start(self.accept, socket.create_server(("127.0.0.1", int(self.address.split(":")[1]))))
+
+    def start(self, work, *arguments):
+        def quietly():
+            try:
+                work(*arguments)
+            except OSError:
+                pass
+
+        threading.Thread(target=quietly, daemon=True).start()
+
+    def accept(self, listener):
+        while near := listener.accept()[0]:
+            self.sockets.append(near)
+            far = socket.create_connection(("127.0.0.1", int(self.node.address.split(":")[1])))
+            self.start(self.copy, near, far, lambda: True)
+            self.start(self.copy, far, near, lambda: not self.is_on)
+
+    def copy(self, source, sink, passes):
+        while data := source.recv(1 << 16):
+            if passes():
+                sink.sendall(data)
 
 
 class Produce(Case):
@@ -30,6 +66,33 @@ class Produce(Case):
         send_all()
         found = [self.cluster.values("orders", partition) for partition in (0, 1)]
         self.assertEqual(sorted(found[0] + found[1]), values)
+
+    def test_the_java_producer_repeats_a_batch_that_many_others_have_overtaken(self):
+        mutes = [Mute(self.cluster.add()) for _ in range(3)]
+        for mute in mutes:
+            peers = ",".join(node.peer for node in self.cluster.nodes)
+            mute.node.flags += ["--advertise", mute.address, "--peers", peers]
+            mute.node.start()
+        [node.wait() for node in self.cluster.nodes]
+        self.cluster.create("orders")
+        config = Path(self.cluster.home, "producer.properties")
+        config.write_text(
+            "enable.idempotence=true\nretries=99999\nmetadata.max.age.ms=200\n"
+            f"request.timeout.ms=6000\ndelivery.timeout.ms={PATIENCE * 500}\n"
+        )
+        flags = ["--bootstrap-server", ",".join(it.address for it in mutes), "--command-config", config]
+        flags += ["--topic", "orders", "--throughput", 50, "--max-messages", 400]
+        command = jvm.java("org.apache.kafka.tools.VerifiableProducer", *flags, log="error")
+        producer = subprocess.Popen(command, stdout=subprocess.PIPE)
+        self.addCleanup(lambda: (producer.kill(), producer.wait()))
+        events = (it for it in map(json.loads, producer.stdout) if it["name"].startswith("producer_send"))
+        first, admin = [next(events) for _ in range(10)], self.cluster.admin()
+        leader = mutes[admin.list_topics("orders").topics["orders"].partitions[0].leader - 1]
+        leader.is_on = True
+        time.sleep(0.5)
+        leader.node.stop()
+        offsets = {it["value"]: it.get("offset") for it in [*first, *events]}
+        self.assertEqual(offsets, {str(number): number for number in range(400)})
 
     def test_consumers_read_what_the_server_has_compressed_and_stamped(self):
         self.cluster.start(1)
