@@ -150,7 +150,8 @@ impl Config {
     }
 
     /// The election timeout (250 ms by default). A follower can start an election if the leader is
-    /// silent for this long. A failover can take about three times as long as this timeout.
+    /// silent for this long. A failover can take about three times as long as this timeout. While
+    /// the nodes answer each other slowly, they wait longer.
     pub fn election_timeout(mut self, timeout: Duration) -> Config {
         self.election = timeout;
         self
@@ -218,11 +219,18 @@ impl Config {
         let election = u64::try_from(self.election.as_millis()).unwrap_or(u64::MAX);
         let config = openraft::Config {
             cluster_name: "stonelog".to_string(),
-            election_timeout_min: election,
-            election_timeout_max: election.saturating_mul(3) / 2,
-            // openraft gives up on a heartbeat after one interval, so the interval must exceed the
-            // round trip. `replica::rest` sends heartbeats more often.
-            heartbeat_interval: election / 10 * 9,
+            // `replica::elections` has the timers. What remains are the time limits of requests and the
+            // leader's lease, which must hold on a busy machine too.
+            enable_tick: false,
+            heartbeat_interval: election.saturating_mul(6),
+            election_timeout_min: election.saturating_mul(8),
+            election_timeout_max: election.saturating_mul(12),
+            // A busy log needs no heartbeats.
+            heartbeat_min_interval: Some(election / 10),
+            // Each log would fill these tables, which nothing reads.
+            log_stage_capacity: Some(1),
+            // One entry is in flight at a time.
+            api_batch_capacity: 16,
             // `replica::network` reports a shrunken log only after its node has fenced itself.
             allow_log_reversion: Some(true),
             install_snapshot_timeout: 30_000,

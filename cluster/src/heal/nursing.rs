@@ -51,7 +51,7 @@ pub(crate) async fn announce_generations(peers: Arc<Peers>) {
     }
 }
 
-/// Lets the node campaign again when its log has reached the floor. Never returns.
+/// Ends the healing of a log when it has reached the floor. Never returns.
 pub(crate) async fn reach_floor(group: &Group, ward: &Ward) -> Remedy {
     let (peers, name) = (&group.shared.peers, &group.name);
     let floor = peers.ledger.standing(name).floor;
@@ -59,7 +59,6 @@ pub(crate) async fn reach_floor(group: &Group, ward: &Ward) -> Remedy {
         while group.is_below_floor() {
             sleep(PAUSE / 10).await;
         }
-        group.raft.runtime_config().elect(true);
         // Only the applied catalogue names all logs that this node may have started.
         while group.applied.state().applied < floor {
             sleep(PAUSE / 10).await;

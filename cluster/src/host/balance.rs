@@ -25,6 +25,7 @@ pub(crate) fn step(host: &Host) {
     let mut led: Vec<_> =
         groups.iter().filter(|it| &*it.name != CATALOGUE && it.leader() == Some(own)).collect();
     let count = led.len() as u64;
+    peers.pulses.set_awake(led.iter().filter(|group| group.rest.parked().is_none()).count());
     peers.pulses.set_leading((!is_unfit).then_some(count));
     let others =
         peers.others().into_iter().filter_map(|raft| Some((peers.pulses.heard(raft).leading?, raft)));

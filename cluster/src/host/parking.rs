@@ -3,15 +3,17 @@
 //! The leader of a log decides, and asks each follower that is up. Invariant: a follower stays parked
 //! only while its leader's node answers pings, and has not stopped that log since it asked.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use openraft::{LogIdOptionExt, ServerState};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::format::pulse::{Mark, Pulse};
 use crate::format::wire::{Reply, Request};
@@ -26,6 +28,8 @@ use crate::support::rules::{Rule, broken};
 
 /// The pause between two logs, when many have to wake. All at once would overload the node.
 const WAKE_PAUSE: Duration = Duration::from_millis(5);
+/// A node that needs more than this many election timeouts for a ping is down, not busy.
+const MOST_LAG: u32 = 8;
 
 /// Parks the log whenever this node leads it, and it is idle. Never returns.
 pub(crate) async fn park(host: &Host, group: &Group) {
@@ -39,7 +43,8 @@ pub(crate) async fn park(host: &Host, group: &Group) {
         group.rest.is_agreed.store(false, Ordering::Relaxed);
         group.rest.park(at);
         let request = Request::Park { log: group.name.to_string(), at, mark: peers.pulses.mark(peers.run()) };
-        let asked = followers.iter().map(|raft| peers.call(*raft, Lane::Control, &request, election * 2));
+        let patience = election * 2 + peers.pulses.slack();
+        let asked = followers.iter().map(|raft| peers.call(*raft, Lane::Control, &request, patience));
         let all_agree = join_all(asked).await.iter().all(|reply| matches!(reply, Ok(Reply::Parked)));
         group.rest.is_agreed.store(all_agree, Ordering::Relaxed);
         // A node may have come back meanwhile.
@@ -85,33 +90,49 @@ pub(crate) fn obey(group: &Group, at: Standstill, mark: Mark) -> Reply {
     Reply::Failed("the log is not idle on this node".to_string())
 }
 
-/// The pings to one peer that have failed in a row, and the time of the last answer before them.
-type Misses = BTreeMap<u64, (u32, Instant)>;
-
 /// Pings the other nodes, and wakes the logs that their answers or their silence concern.
 pub(crate) async fn ping(node: Weak<Host>) {
-    let mut misses = Misses::new();
+    let (mut pings, mut pinged) = (FuturesUnordered::new(), BTreeSet::new());
     while let Some(host) = node.upgrade() {
-        let (peers, election, begun) = (&host.shared.peers, host.shared.config.election, Instant::now());
-        let ask = async |raft: u64| {
-            let request = Request::Ping { since: peers.pulses.heard(raft).mark.unwrap_or_default() };
-            let reply = peers.call(raft, Lane::Control, &request, election * 2).await;
-            if let Ok(Reply::Pulse(pulse)) = &reply {
-                host.hear(raft, pulse, begun.elapsed());
+        let new = host.shared.peers.others().into_iter().filter(|raft| pinged.insert(*raft));
+        pings.extend(new.map(|raft| ping_peer(node.clone(), raft).map(move |()| raft)));
+        balance::step(&host);
+        let next = Instant::now() + host.shared.config.election / 2;
+        drop(host);
+        while let Ok(Some(former)) = timeout_at(next, pings.next()).await {
+            pinged.remove(&former);
+        }
+        sleep_until(next).await;
+    }
+}
+
+/// Pings one node while it is a peer. Each has its own pace, so that a silent one delays no other.
+async fn ping_peer(node: Weak<Host>, raft: u64) {
+    let (mut misses, mut since) = (0, Instant::now());
+    while let Some(host) = node.upgrade().filter(|host| host.shared.peers.others().contains(&raft)) {
+        let (peers, election, begun) =
+            (host.shared.peers.clone(), host.shared.config.election, Instant::now());
+        drop(host);
+        let heard = peers.pulses.heard(raft);
+        let request = Request::Ping { since: heard.mark.unwrap_or_default() };
+        // A node that has suddenly become very slow must not count as down for ever.
+        let patience = election * if misses > 2 && misses % 2 == 1 { MOST_LAG } else { 2 } + heard.lag * 2;
+        let reply = peers.call(raft, Lane::Control, &request, patience).await;
+        let Some(host) = node.upgrade() else { return };
+        match reply {
+            Ok(Reply::Pulse(pulse)) => {
+                (misses, since) = (0, begun);
+                host.hear(raft, &pulse, begun.elapsed());
             }
-            (raft, reply)
-        };
-        for (raft, reply) in join_all(peers.others().into_iter().map(ask)).await {
-            let (count, since) = misses.entry(raft).or_insert((0, begun));
-            match reply {
-                Ok(Reply::Pulse(_)) => (*count, *since) = (0, begun),
-                Err(error) if error.kind() == ErrorKind::Unsupported => host.hear_old_version(raft),
+            Err(error) if error.kind() == ErrorKind::Unsupported => host.hear_old_version(raft),
+            _ => {
                 // One miss proves nothing, because this node may have been paused.
-                _ if *count > 0 && since.elapsed() >= election * 3 / 2 => host.miss(raft),
-                _ => *count = 1,
+                if misses > 0 && since.elapsed() >= election * 3 / 2 {
+                    host.miss(raft);
+                }
+                misses = u32::saturating_add(misses, 1);
             }
         }
-        balance::step(&host);
         drop(host);
         sleep_until(begun + election / 2).await;
     }
@@ -121,16 +142,20 @@ impl Host {
     fn hear(&self, raft: u64, pulse: &Pulse, round_trip: Duration) {
         let peers = &self.shared.peers;
         let before = peers.pulses.heard(raft);
+        // One pause of a node must not delay the elections of the next seconds much.
+        let election = self.shared.config.election;
+        let lag = round_trip.min(before.lag * 4 + election).clamp(before.lag * 31 / 32, election * MOST_LAG);
         // A ping can wait in a busy node, so trust a slow one only little.
         let round_trip =
             round_trip.min(before.round_trip + before.round_trip / 8 + Duration::from_micros(500));
-        let heard = Heard { mark: Some(pulse.mark), leading: pulse.leading, round_trip, is_down: false };
-        peers.pulses.hear(raft, heard);
+        let (mark, leading, answered) = (Some(pulse.mark), pulse.leading, Some(Instant::now()));
+        peers.pulses.hear(raft, Heard { mark, leading, round_trip, lag, answered, is_down: false });
         if pulse.is_full || peers.is_full(raft) == Some(true) {
             peers.report_full(raft, pulse.is_full);
         }
         for log in pulse.changed.iter().filter(|_| !broken(Rule::StopsReported)) {
             if let Some(Serving::Running(group)) = self.state_of(log) {
+                group.note_restart(raft);
                 group.rest.wake();
                 group.retry_soon(raft);
             }
@@ -168,6 +193,7 @@ impl Host {
 
     fn wake_followers_of(&self, leader: u64) {
         for group in self.groups() {
+            group.note_restart(leader);
             if group.rest.parked().is_some_and(|(vote, _)| vote.leader_id().node_id == leader) {
                 group.rest.wake();
             }

@@ -236,7 +236,11 @@ impl Host {
             return group.read_index().await.map_err(|other| other.filter(|other| *other != leader));
         }
         let request = Request::ReadIndex { log: group.name.to_string() };
-        let asked: io::Result<Reply> = self.shared.peers.call(leader, Lane::Control, &request, ATTEMPT).await;
+        let asked: io::Result<Reply> = tokio::select! {
+            biased;
+            asked = self.shared.peers.call(leader, Lane::Control, &request, ATTEMPT) => asked,
+            () = group.replaced(leader) => return Err(None),
+        };
         match asked {
             Ok(Reply::ReadIndex(end)) => Ok(end),
             Ok(Reply::Answer(Answer::NotLeader(other))) => Err(other.filter(|other| *other != leader)),

@@ -65,7 +65,8 @@ impl Host {
             };
             let run = Run { host: &node, name: &name, ward: &ward, first: members.as_ref() };
             let settle = async {
-                let _ = tokio::time::timeout(node.shared.config.election * 4, node.has_leader(&name)).await;
+                let patience = node.shared.config.election * 4 + node.shared.peers.pulses.slack() * 2;
+                let _ = tokio::time::timeout(patience, node.has_leader(&name)).await;
                 drop(permit);
                 std::future::pending().await
             };

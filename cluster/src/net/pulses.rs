@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::format::pulse::{Mark, Pulse};
 
 /// The last news of a peer.
@@ -16,6 +18,9 @@ pub(crate) struct Heard {
     pub(crate) mark: Option<Mark>,
     pub(crate) leading: Option<u64>,
     pub(crate) round_trip: Duration,
+    /// The longest round trip of the last seconds. It includes the queues of both nodes.
+    pub(crate) lag: Duration,
+    pub(crate) answered: Option<Instant>,
     pub(crate) is_down: bool,
 }
 
@@ -26,6 +31,8 @@ struct State {
     /// The number of the last change of each log.
     changed: BTreeMap<String, u64>,
     leading: Option<u64>,
+    /// The number of logs that this node leads, and that are not parked.
+    awake: u32,
 }
 
 #[derive(Debug, Default)]
@@ -53,6 +60,31 @@ impl Pulses {
         let state = self.state();
         let up = state.heard.values().filter(|heard| heard.mark.is_some() && !heard.is_down);
         up.map(|heard| heard.round_trip).min().unwrap_or_default()
+    }
+
+    /// When a peer that is up has last answered.
+    pub(crate) fn answered(&self, raft: u64) -> Option<Instant> {
+        Some(self.heard(raft)).filter(|heard| !heard.is_down)?.answered
+    }
+
+    /// How much longer than usual to wait for other nodes, because they or this node are busy.
+    pub(crate) fn slack(&self) -> Duration {
+        let state = self.state();
+        state
+            .heard
+            .values()
+            .filter(|heard| !heard.is_down)
+            .map(|heard| heard.lag * 2)
+            .max()
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn awake(&self) -> u32 {
+        self.state().awake
+    }
+
+    pub(crate) fn set_awake(&self, logs: usize) {
+        self.state().awake = u32::try_from(logs).unwrap_or(u32::MAX);
     }
 
     pub(crate) fn hear(&self, raft: u64, heard: Heard) {

@@ -5,16 +5,15 @@
 //! reopened safely. Invariant: a fenced node answers no request, and a node below its floor helps
 //! no candidate that is below that floor.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{InitializeError, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
-use openraft::{EmptyNode, RaftMetrics, ReadPolicy, Snapshot, SnapshotMeta};
+use openraft::{RaftMetrics, ReadPolicy, Snapshot, SnapshotMeta};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -22,20 +21,21 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::files::space::Space;
 use crate::format::ids::{LogId, Vote};
-use crate::format::names::split;
 use crate::format::state::State;
 use crate::format::types::Types;
 use crate::format::wire::{Answer, Proposed, Reply, Request};
 use crate::net::peers::{Lane, Peers};
 use crate::replica::admission::Proposal;
-use crate::replica::founding::Founding;
+use crate::replica::elections::{Elections, Start};
+use crate::replica::founding::{Founding, first_candidate};
 use crate::replica::levels::FormerLevels;
 use crate::replica::machine::{Applied, Closer, Files, Machine, Raft};
 use crate::replica::network::Network;
 use crate::replica::proposer::{Proposer, QUEUE};
 use crate::replica::recent::Budget;
-use crate::replica::rest::{self, Rest};
+use crate::replica::rest::Rest;
 use crate::replica::store::Store;
+use crate::replica::trust::Trust;
 use crate::replica::{duties, expiry};
 use crate::support::io::{Io, damaged};
 use crate::support::rules::{Rule, broken};
@@ -59,6 +59,7 @@ pub(crate) struct Group {
     /// Whether this node's disk has stopped making progress.
     pub(crate) is_stalled: AtomicBool,
     pub(crate) rest: Arc<Rest>,
+    pub(super) elections: Arc<Elections>,
     /// The node that should lead this log, because this node leads too many.
     pub(crate) heir: watch::Sender<Option<u64>>,
     /// While the disk is full: the leader's commit position, and when it last changed.
@@ -104,22 +105,9 @@ impl Group {
         let network =
             Network { log: name.clone(), peers: shared.peers.clone(), acknowledged: Arc::default() };
         let floor = shared.peers.ledger.standing(&name).floor.filter(|_| !broken(Rule::Floor));
-        let config = openraft::Config { enable_elect: floor.is_none(), ..(*shared.raft).clone() };
-        let is_again = begin_again(shared, &name, &store, members.clone()).await?;
-        let raft = Raft::new(shared.peers.raft(), Arc::new(config), network, store.clone(), machine);
+        let start = begin(shared, &name, &store, members).await?;
+        let raft = Raft::new(shared.peers.raft(), shared.raft.clone(), network, store.clone(), machine);
         let raft = raft.await.map_err(other)?;
-        if is_again {
-            raft.trigger().elect(false).await.map_err(other)?;
-        } else if let Some(members) = members {
-            let members: BTreeMap<u64, EmptyNode> =
-                members.into_iter().map(|id| (id, EmptyNode {})).collect();
-            // Every initial member must initialize the log with the same list of members. With
-            // different lists, two leaders could be elected.
-            match raft.initialize(members).await {
-                Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
-                Err(error) => return Err(other(error)),
-            }
-        }
         let (proposals, queue) = mpsc::channel(QUEUE);
         let (expiring, expired) = mpsc::channel(1);
         let (rest, election) = (Arc::<Rest>::default(), shared.config.election);
@@ -134,7 +122,17 @@ impl Group {
             queue,
             expired,
         };
-        let tasks = start_tasks(shared, proposer, &store, expiring);
+        let elections = Arc::new(Elections {
+            raft: raft.clone(),
+            rest: rest.clone(),
+            store: store.clone(),
+            peers: shared.peers.clone(),
+            trust: Trust::default(),
+            election,
+            floor,
+        });
+        let mut tasks = start_tasks(shared, proposer, &store, expiring);
+        crate::support::runtime::spawn_in(&mut tasks, elections.clone().run(start));
         Ok(Group {
             name,
             raft,
@@ -146,6 +144,7 @@ impl Group {
             floor,
             is_stalled: AtomicBool::new(false),
             rest,
+            elections,
             heir: watch::Sender::default(),
             refusing: Mutex::default(),
             installing: tokio::sync::RwLock::default(),
@@ -243,7 +242,9 @@ impl Group {
     /// entry below that index. Only the leader knows the index. Other nodes return `Err`. The error
     /// contains the leader's id, if known.
     pub(crate) async fn read_index(&self) -> Result<u64, Option<u64>> {
-        let (read, _) = self.raft.get_read_log_id(ReadPolicy::ReadIndex).await.map_err(|_| self.leader())?;
+        let confirmed = self.raft.get_read_log_id(ReadPolicy::ReadIndex);
+        let confirmed = tokio::time::timeout(self.elections.timing().silence(), confirmed).await;
+        let (read, _) = confirmed.ok().and_then(Result::ok).ok_or_else(|| self.leader())?;
         // A new leader names its first entry. If that is never committed, the next leader's log can
         // be shorter, and the reader would wait for an index that an idle log never reaches.
         let (read, committed) = (read.log_id(), self.raft.metrics().borrow_watched().local_committed);
@@ -284,10 +285,15 @@ impl Group {
             return Err(io::Error::other("the candidate lacks entries that this node may have lost"));
         }
         self.wake_leader(&request);
-        // The lease of a parked log has expired, although its leader is probably well.
-        if self.rest.wake() && pre {
+        self.elections.trust.resign(&request.vote);
+        // The lease of a parked leader has expired, although its followers are probably well.
+        if self.rest.wake() && pre && self.elections.leads() {
             return Err(io::Error::other("the log was parked. Its leader will send a heartbeat"));
         }
+        if !request.leadership_transfer && self.elections.trusts_until().is_some() {
+            return Err(io::Error::other("the log has a leader"));
+        }
+        self.elections.end_lease().await;
         let response = if pre { self.raft.pre_vote(request).await } else { self.raft.vote(request).await };
         response.map(Reply::Vote).map_err(other)
     }
@@ -310,6 +316,7 @@ impl Group {
     }
 
     async fn append(&self, request: AppendEntriesRequest<Types>) -> io::Result<Reply> {
+        self.elections.trust.hear(request.vote);
         let _installing = if request.entries.is_empty() {
             None
         } else {
@@ -364,8 +371,14 @@ impl Group {
             return Err(io::Error::other("this node is still healing, so it cannot lead"));
         }
         self.rest.wake();
+        self.elections.trust.resign(request.from_leader());
         self.raft.handle_transfer_leader(request).await.map_err(other)?.map_err(other)?;
         Ok(Reply::Transferred)
+    }
+
+    /// Notes that the log has started or stopped on another node, or may have.
+    pub(crate) fn note_restart(&self, node: u64) {
+        self.elections.trust.doubt(node);
     }
 
     /// Lets a leader try at once to reach a node that was down.
@@ -405,16 +418,25 @@ impl Group {
     }
 }
 
-async fn begin_again(
+/// Every initial member must begin the log with the same list of members. With different lists, two
+/// leaders could be elected.
+async fn begin(
     shared: &Shared,
     key: &Arc<str>,
     store: &Arc<Store>,
     members: Option<BTreeSet<u64>>,
-) -> io::Result<bool> {
-    let Some(members) = members.filter(|_| split(key).1 > 0) else { return Ok(false) };
+) -> io::Result<Start> {
+    let Some(members) = members else { return Ok(Start::Again) };
     let (own, now_millis, store) = (shared.peers.raft(), shared.config.disk.now_millis(), store.clone());
+    let alive: Vec<u64> =
+        members.iter().copied().filter(|raft| !shared.peers.pulses.is_down(*raft)).collect();
     let founding = Founding { key: key.clone(), own, members, now_millis };
-    store.io.run(move || founding.begin_again(&store).map_err(|error| store.failed(error))).await
+    let is_new = store.io.run(move || founding.begin(&store).map_err(|error| store.failed(error))).await?;
+    Ok(match is_new {
+        true if first_candidate(key, &alive) == Some(own) => Start::AsCandidate,
+        true => Start::AsVoter,
+        false => Start::Again,
+    })
 }
 
 fn start_tasks(
@@ -427,7 +449,6 @@ fn start_tasks(
     let (Proposer { raft, applied, rest, .. }, mut tasks) = (&proposer, JoinSet::new());
     let (config, ledger) = (shared.config.clone(), shared.peers.ledger.clone());
     spawn_in(&mut tasks, duties::purge(raft.clone(), applied.clone(), store.clone()));
-    spawn_in(&mut tasks, rest::keep_time(raft.clone(), rest.clone(), store.clone(), config.election));
     spawn_in(&mut tasks, duties::keep_witness(store.clone(), ledger, rest.clone()));
     spawn_in(&mut tasks, expiry::watch(config, raft.clone(), applied.clone(), store.clone(), expiring));
     spawn_in(&mut tasks, proposer.run());

@@ -19,7 +19,8 @@ impl Group {
     /// Whether the node `id` has answered this leader just now.
     pub(crate) fn has_answered(&self, metrics: &RaftMetrics<Types>, id: u64) -> bool {
         let heard = metrics.heartbeat.as_ref().and_then(|heard| *heard.get(&id)?);
-        heard.is_some_and(|heard| openraft::Instant::elapsed(&*heard) < self.shared.config.election * 2)
+        let limit = self.shared.config.election * 2 + self.elections.timing().slack * 2;
+        heard.is_some_and(|heard| openraft::Instant::elapsed(&*heard) < limit)
     }
 
     /// The other voters that have answered this leader just now, each with the index after its last

@@ -8,10 +8,11 @@
 //! entry of a record, with the help of `landmarks`. `admission` chooses what goes into an entry, and
 //! `handover` moves the leadership. `growth` chooses the size of segments. `levels` knows what the
 //! removed members can read. `times` finds the entry for a timestamp, with the help of `spans`.
-//! `founding` begins a log whose name was deleted before.
+//! `founding` begins a new log. `elections` runs the timers, by the rules of `trust`.
 
 pub(crate) mod admission;
 pub(crate) mod duties;
+pub(crate) mod elections;
 pub(crate) mod expiry;
 pub(crate) mod founding;
 pub(crate) mod group;
@@ -30,3 +31,4 @@ pub(crate) mod spans;
 pub(crate) mod storage;
 pub(crate) mod store;
 pub(crate) mod times;
+pub(crate) mod trust;

@@ -4,15 +4,14 @@
 //! log parks. Invariant: a parked log wakes as soon as its vote or its last entry changes.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::format::ids::Vote;
 use crate::replica::machine::Raft;
-use crate::replica::store::Store;
 use crate::support::runtime::watch;
 
 /// The vote of a log, and the index of its last entry.
@@ -69,6 +68,17 @@ impl Rest {
         self.changed.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < time)
     }
 
+    /// The last moment at which the log was parked.
+    pub(crate) fn last_parked(&self) -> Option<Instant> {
+        let changed = *self.changed.lock().unwrap_or_else(PoisonError::into_inner);
+        self.parked().map(|_| Instant::now()).or(changed)
+    }
+
+    /// Waits until the log is parked.
+    pub(crate) async fn asleep(&self) {
+        self.until(true).await;
+    }
+
     /// Waits until the log is not parked.
     pub(crate) async fn awake(&self) {
         self.until(false).await;
@@ -79,31 +89,8 @@ impl Rest {
     }
 }
 
-/// Sends heartbeats while this node leads, and stops openraft's timer while the log is parked. See
-/// `heartbeat_interval` in `Config::raft`.
-pub(crate) async fn keep_time(raft: Raft, rest: Arc<Rest>, store: Arc<Store>, election: Duration) {
-    loop {
-        tokio::select! {
-            biased;
-            () = rest.until(true) => {
-                raft.runtime_config().tick(false);
-                store.free_memory();
-                stay_parked(&raft, &rest).await;
-                // A follower's lease has expired. Give the leader time to renew it.
-                if raft.as_leader().is_err() {
-                    sleep(election).await;
-                }
-                raft.runtime_config().tick(rest.parked().is_none());
-            }
-            () = sleep(election / 5) => {}
-        }
-        if raft.as_leader().is_ok() && raft.trigger().heartbeat().await.is_err() {
-            return;
-        }
-    }
-}
-
-async fn stay_parked(raft: &Raft, rest: &Rest) {
+/// Returns when the log has woken.
+pub(crate) async fn stay_parked(raft: &Raft, rest: &Rest) {
     let mut metrics = raft.metrics();
     while let Some(parked) = rest.parked() {
         let is_moving = standstill(raft) != parked

@@ -98,6 +98,57 @@ fn a_parked_log_notices_that_its_leader_is_gone() {
     }
 }
 
+#[test]
+fn slow_nodes_keep_their_leader_and_take_appends() {
+    seeded(1, async {
+        let scene = Scene::new(5).await;
+        let ([leader, follower, _], before) = (scene.ids, term(&scene));
+        for (step, millis) in (0..).zip([50, 100, 200, 300, 400, 400]) {
+            scene.world.network.set_distance(Duration::from_millis(millis));
+            scene.append(leader, 5 + step * 2..6 + step * 2).await;
+            sleep(2 * SECOND).await;
+            scene.append(follower, 6 + step * 2..7 + step * 2).await;
+        }
+        assert_eq!(term(&scene), before);
+        scene.finish(0..17).await;
+    });
+}
+
+#[test]
+fn a_new_log_needs_one_election_even_if_a_node_starts_it_late() {
+    seeded(1, async {
+        let mut scene = Scene::new(0).await;
+        let [leader, _, late] = scene.ids;
+        scene.world.machine(late).tasks.stop();
+        let names: Vec<String> = (0..6).map(|number| format!("new-{number}")).collect();
+        for name in &names {
+            node(&scene.world, leader).log(name).await.unwrap().append(b"first").await.unwrap();
+        }
+        scene.world.machine(late).tasks.go_on();
+        // Too soon for the balancer to have moved more than its first log.
+        let mut terms = Vec::new();
+        for name in &names {
+            let log = node(&scene.world, late).log(name).await.unwrap();
+            log.wait_for(1).await.unwrap();
+            terms.push(node(&scene.world, late).host.running(name).unwrap().metrics().current_term);
+        }
+        assert!(terms.iter().filter(|term| **term > 1).count() <= 1, "{terms:?}");
+        (1..=3).for_each(|id| scene.world.crash(id, false));
+    });
+}
+
+#[test]
+fn a_read_does_not_wait_for_a_leader_that_was_replaced() {
+    seeded(1, async {
+        let mut scene = Scene::new(5).await;
+        let [leader, follower, _] = scene.ids;
+        scene.world.machine(leader).tasks.stop();
+        assert_eq!(timeout(SECOND * 3 / 2, scene.logs[follower - 1].latest()).await.unwrap().unwrap(), 0..5);
+        scene.world.machine(leader).tasks.go_on();
+        scene.finish(0..5).await;
+    });
+}
+
 /// A parked log whose leader and first follower have just lost the link between them.
 async fn scene_with_a_broken_link() -> Scene {
     let scene = parked_scene().await;
@@ -124,11 +175,12 @@ fn a_parked_leader_stays_in_office_if_only_one_follower_loses_it() {
 fn a_parked_leader_learns_of_a_successor_that_it_cannot_reach() {
     needs(Rule::VotesWakeLeader, 1, async || {
         let scene = scene_with_a_broken_link().await;
-        let [leader, follower, _] = scene.ids;
-        // By now, the leases of both followers have expired.
+        let [leader, follower, other] = scene.ids;
         let candidate = scene.world.group(follower).unwrap();
         let is_alone = |_: &World| candidate.rest.parked().is_none();
         scene.until("the follower misses its leader", is_alone).await;
+        let voter = scene.world.group(other).unwrap();
+        voter.note_restart(voter.leader().unwrap());
         candidate.raft.trigger().elect(false).await.unwrap();
         sleep(2 * SECOND).await;
         assert_eq!(scene.world.leader(), Some(follower));
