@@ -6,7 +6,6 @@
 
 mod delay;
 mod etcd;
-mod kafka;
 mod life;
 mod many;
 mod nats;
@@ -26,9 +25,7 @@ const HELP: &str = "\
 --rounds N          the number of turns (default: 20)
 --etcd FILE         the etcd server (default: etcd)
 --nats FILE         the NATS server (default: nats-server)
---server FILE       stonelogd, for the part `kafka`
---other ADDRESS     another running Kafka server on loopback, for that part
---only PART         table: the comparison; life: failover and catching up; many: many logs; kafka
+--only PART         table: the comparison; life: failover and catching up; many: many logs
 ";
 
 struct Arguments {
@@ -37,8 +34,6 @@ struct Arguments {
     rounds: usize,
     etcd: PathBuf,
     nats: PathBuf,
-    server: Option<PathBuf>,
-    other: Option<String>,
     only: Option<String>,
 }
 
@@ -50,8 +45,6 @@ impl Arguments {
             rounds: 20,
             etcd: "etcd".into(),
             nats: "nats-server".into(),
-            server: None,
-            other: None,
             only: None,
         };
         for pair in words.chunks(2) {
@@ -61,9 +54,9 @@ impl Arguments {
                 [name, value] if name == "--rounds" => arguments.rounds = value.parse()?,
                 [name, value] if name == "--etcd" => arguments.etcd = value.into(),
                 [name, value] if name == "--nats" => arguments.nats = value.into(),
-                [name, value] if name == "--server" => arguments.server = Some(value.into()),
-                [name, value] if name == "--other" => arguments.other = Some(value.clone()),
-                [name, value] if name == "--only" => arguments.only = Some(value.clone()),
+                [name, value] if name == "--only" && ["table", "life", "many"].contains(&value.as_str()) => {
+                    arguments.only = Some(value.clone())
+                }
                 _ => anyhow::bail!("usage:\n{HELP}"),
             }
         }
@@ -105,7 +98,7 @@ async fn start(arguments: &Arguments) -> Result<Vec<(usize, Box<dyn Cluster>)>> 
         Ok(etcd) => clusters.push((2, Box::new(etcd))),
         Err(error) => eprintln!("etcd is left out: {error:#}"),
     }
-    match nats::Nats::start(&arguments.nats, &arguments.directory, 3).await {
+    match nats::Nats::start(&arguments.nats, &arguments.directory).await {
         Ok(nats) => clusters.push((3, Box::new(nats))),
         Err(error) => eprintln!("JetStream is left out: {error:#}"),
     }
@@ -171,11 +164,6 @@ async fn main() -> Result<()> {
     }
     if arguments.includes("many") {
         many::measure(&arguments.directory).await?;
-    }
-    match &arguments.server {
-        Some(program) if arguments.includes("kafka") => kafka::measure(&arguments, program).await?,
-        None if arguments.includes("kafka") => eprintln!("stonelogd is left out: set --server"),
-        _ => {}
     }
     Ok(())
 }

@@ -33,16 +33,12 @@ impl Client {
 
     /// Publishes a message, and waits for its answer.
     async fn ask(&mut self, subject: &str, message: &[u8]) -> Result<String> {
-        self.publish(subject, message, 1).await?;
-        self.answer().await
-    }
-
-    async fn publish(&mut self, subject: &str, message: &[u8], times: usize) -> Result<()> {
         let own = format!("{INBOX}.{}", self.0.get_ref().local_addr()?.port());
         let mut bytes = format!("PUB {subject} {own} {}\r\n", message.len()).into_bytes();
         bytes.extend_from_slice(message);
         bytes.extend_from_slice(b"\r\n");
-        Ok(self.0.write_all(&bytes.repeat(times)).await?)
+        self.0.write_all(&bytes).await?;
+        self.answer().await
     }
 
     async fn answer(&mut self) -> Result<String> {
@@ -70,11 +66,11 @@ pub struct Nats {
 }
 
 impl Nats {
-    pub async fn start(program: &Path, directory: &Path, nodes: usize) -> Result<Nats> {
+    pub async fn start(program: &Path, directory: &Path) -> Result<Nats> {
         let mut servers = Servers::new(directory)?;
         let ports = ports(6)?;
         let routes: Vec<String> = ports[3..].iter().map(|port| format!("nats://127.0.0.1:{port}")).collect();
-        for id in 0..nodes {
+        for id in 0..3 {
             let data = servers.directory.path().join(format!("n{id}"));
             let file = servers.directory.path().join(format!("n{id}.conf"));
             let configuration = format!(
@@ -85,20 +81,15 @@ impl Nats {
                 ports[3 + id],
                 routes.join(", "),
             );
-            // A single server has no line `cluster`.
-            std::fs::write(&file, configuration.lines().take(nodes + 2).collect::<Vec<_>>().join("\n"))?;
+            std::fs::write(&file, configuration)?;
             let log = servers.directory.path().join(format!("n{id}.log"));
             servers.spawn(Command::new(program).arg("-c").arg(file).arg("-l").arg(log))?;
         }
         let stream = br#"{"name":"orders","subjects":["orders"],"num_replicas":3,"storage":"file",
             "retention":"limits","discard":"old","max_consumers":-1,"max_msgs":-1,"max_bytes":-1}"#;
-        let stream = str::from_utf8(stream)?.replace(":3,", &format!(":{nodes},"));
         let leader = eventually("creating a stream", async || {
             let mut client = Client::connect(ports[0]).await?;
-            let answer = client.ask("$JS.API.STREAM.CREATE.orders", stream.as_bytes()).await?;
-            if nodes == 1 && answer.contains("created") {
-                return Ok(ports[0]);
-            }
+            let answer = client.ask("$JS.API.STREAM.CREATE.orders", stream).await?;
             let (_, leader) = answer.split_once("\"leader\":\"n").with_context(|| answer.clone())?;
             let leader: usize = leader.get(..1).context("no leader")?.parse()?;
             Ok(ports[leader])
@@ -107,23 +98,6 @@ impl Nats {
         // Wait, because new replicas need some time to become ready.
         tokio::time::sleep(Duration::from_secs(1)).await;
         Ok(Nats { _servers: servers, leader })
-    }
-
-    /// Keeps up to `open` records in flight on one connection. Returns the records per second.
-    pub async fn stream(&self, open: usize, time: Duration) -> Result<f64> {
-        let (mut client, record) = (Client::connect(self.leader).await?, [b'x'; crate::RECORD_BYTES]);
-        let (begun, step, mut sent, mut answered) = (std::time::Instant::now(), open.div_ceil(5), 0, 0);
-        while answered < sent || begun.elapsed() < time {
-            if sent - answered + step <= open && begun.elapsed() < time {
-                client.publish("orders", &record, step).await?;
-                sent += step;
-            } else {
-                let answer = client.answer().await?;
-                ensure!(answer.contains("\"seq\":") && !answer.contains("error"), "{answer}");
-                answered += 1;
-            }
-        }
-        Ok(answered as f64 / begun.elapsed().as_secs_f64())
     }
 }
 

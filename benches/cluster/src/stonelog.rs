@@ -48,11 +48,6 @@ impl Stonelog {
         Stonelog::start_at(directory, addresses.clone(), addresses, on_follower).await
     }
 
-    pub async fn start_some(directory: &Path, nodes: usize) -> Result<Stonelog> {
-        let addresses: Vec<_> = ports(nodes)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        Stonelog::start_at(directory, addresses.clone(), addresses, false).await
-    }
-
     /// Starts a cluster whose nodes talk through relays, with this round trip.
     pub async fn start_distant(directory: &Path, round_trip: Duration) -> Result<Stonelog> {
         let mut all: Vec<_> = ports(6)?.iter().map(|port| format!("127.0.0.1:{port}")).collect();

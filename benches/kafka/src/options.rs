@@ -1,0 +1,143 @@
+//! Reads the command line.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::rows::{DEFAULT_ROWS, Row};
+use crate::servers::output;
+
+pub const HELP: &str = "\
+Compares stonelogd with Apache Kafka. Kafka needs java and mvn.
+
+kafka-bench [run] [FLAGS]    measures, and prints the tables
+kafka-bench report [FLAGS]   prints the tables of an earlier run, from --results
+kafka-bench count [FLAGS]    counts the instructions of --stonelogd, for benches/counts
+
+--stonelogd FILE   the server (default: target/release/stonelogd)
+--directory DIR    a directory on the disk to measure, with 10 GB of free space (default: .)
+--servers LIST     some of stonelogd, kafka and kafka-sync (default: all)
+--nodes LIST       the sizes of the clusters (default: 1,3)
+--rows LIST        see below (default: a choice that takes about 15 minutes)
+--seconds N        how long producers run in a row; other times follow from it (default: 2)
+--megabytes N      the most data in a row; other sizes follow from it (default: 1000)
+--clients N        the number of producers, and of consumers (default: 4)
+--rounds N         how often each row runs; the tables show the median (default: 1)
+--warm-up N        seconds of load before Kafka is measured; twice that for a cluster (default: 40)
+--heap SIZE        the heap of each Kafka node (default: 1g, as in Kafka's start script)
+--jars DIR         Kafka's jars (default: target/jars, fetched with mvn)
+--perf DIR         runs `perf record -g` on the servers, with one file for each measurement
+--results FILE     appends each figure to this file; later runs add to the same tables
+--page FILE        replaces the tables in this Markdown file, and writes kafka.svg beside it
+
+Rows:
+RECORD-BATCH-PARTITIONS[-zstd][-cold]
+                   produces and consumes: 1k-16k-10 has records of 1 KiB, batches of 16 KiB and 10
+                   partitions; a batch of `one` has one record; `cold` also consumes from the disk
+latency            from producer to consumer, at 1,000 records a second
+disk               the speed of the disk alone
+On one node only:
+idle               memory after the start, and with 1,000 idle partitions
+wide               the cost of one record, with 500 idle partitions in the fetch
+tools              Kafka's own kafka-producer-perf-test and kafka-consumer-perf-test
+pass, keys, updates
+                   compaction: time and p99 of a pass; memory for many keys; disk space
+";
+
+pub const SERVERS: [&str; 3] = ["stonelogd", "kafka", "kafka-sync"];
+
+pub struct Options {
+    pub stonelogd: PathBuf,
+    pub directory: PathBuf,
+    pub servers: Vec<&'static str>,
+    pub nodes: Vec<usize>,
+    pub rows: Vec<Row>,
+    pub seconds: f64,
+    pub bytes: usize,
+    pub clients: usize,
+    pub rounds: usize,
+    pub warm_up: f64,
+    pub heap: String,
+    jars: Option<PathBuf>,
+    pub perf: Option<PathBuf>,
+    pub results: Option<PathBuf>,
+    pub page: Option<PathBuf>,
+}
+
+pub fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+impl Options {
+    pub fn parse(words: &[String]) -> Result<Options> {
+        let mut options = Options {
+            stonelogd: repository().join("target/release/stonelogd"),
+            directory: ".".into(),
+            servers: SERVERS.into(),
+            nodes: vec![1, 3],
+            rows: list(DEFAULT_ROWS, Row::parse)?,
+            seconds: 2.0,
+            bytes: 1_000_000_000,
+            clients: 4,
+            rounds: 1,
+            warm_up: 40.0,
+            heap: "1g".into(),
+            jars: None,
+            perf: None,
+            results: None,
+            page: None,
+        };
+        for pair in words.chunks(2) {
+            let [flag, value] = pair else { bail!("{} needs a value; see --help", pair[0]) };
+            options.set(flag, value).with_context(|| format!("{flag} {value}"))?;
+        }
+        ensure!(options.directory.is_dir(), "--directory {} is no directory", options.directory.display());
+        Ok(options)
+    }
+
+    fn set(&mut self, flag: &str, value: &str) -> Result<()> {
+        let server = |name: &str| SERVERS.into_iter().find(|known| *known == name).context("unknown server");
+        match flag {
+            "--stonelogd" => self.stonelogd = value.into(),
+            "--directory" => self.directory = value.into(),
+            "--servers" => self.servers = list(value, server)?,
+            "--nodes" => self.nodes = list(value, positive)?,
+            "--rows" => self.rows = list(value, Row::parse)?,
+            "--seconds" => self.seconds = seconds(value)?,
+            "--megabytes" => self.bytes = positive(value)? * 1_000_000,
+            "--clients" => self.clients = positive(value)?,
+            "--rounds" => self.rounds = positive(value)?,
+            "--warm-up" => self.warm_up = seconds(value)?,
+            "--heap" => self.heap = value.into(),
+            "--jars" => self.jars = Some(value.into()),
+            "--perf" => self.perf = Some(value.into()),
+            "--results" => self.results = Some(value.into()),
+            "--page" => self.page = Some(value.into()),
+            _ => bail!("unknown flag; see --help"),
+        }
+        Ok(())
+    }
+
+    /// The directory with Kafka's jars. By default it is the one that the client tests fetch and use.
+    pub fn jars(&self) -> Result<PathBuf> {
+        if let Some(jars) = &self.jars {
+            return Ok(jars.clone());
+        }
+        let mut fetch = Command::new("python3");
+        fetch.args(["-B", "-c", "import jvm; print(jvm.jars())"]);
+        Ok(output(fetch.current_dir(repository().join("server/tests/clients")))?.trim().into())
+    }
+}
+
+fn list<T>(text: &str, parse: impl Fn(&str) -> Result<T>) -> Result<Vec<T>> {
+    text.split(',').map(|word| parse(word.trim())).collect()
+}
+
+pub fn positive(text: &str) -> Result<usize> {
+    text.parse().ok().filter(|&number| number > 0).with_context(|| format!("`{text}` is no number above 0"))
+}
+
+fn seconds(text: &str) -> Result<f64> {
+    text.parse().ok().filter(|number| (0.0..1e6).contains(number)).context("expected a number of seconds")
+}

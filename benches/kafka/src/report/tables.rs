@@ -1,0 +1,158 @@
+//! The tables of figures. A ratio in bold is one that stonelogd loses.
+
+use super::{KAFKA, OWN, SYNCING, cell, ratio, table, words};
+use crate::results::Results;
+
+pub fn all(results: &Results) -> Vec<(&'static str, String)> {
+    vec![
+        ("setting", results.notes.iter().map(|note| format!("- {note}\n")).collect()),
+        ("producing", producing(results)),
+        ("consuming", consuming(results)),
+        ("other", other(results)),
+        ("bounds", bounds(results)),
+    ]
+}
+
+fn marked(ratio: Option<f64>) -> String {
+    if ratio.is_some_and(|ratio| ratio < 0.995) { format!("**{}**", cell(ratio)) } else { cell(ratio) }
+}
+
+fn producing(results: &Results) -> String {
+    let lines = results.rows_with("produce MB/s").into_iter().map(|(nodes, row)| {
+        let get = |server, name| cell(results.get(server, nodes, row, name));
+        let [syncing, kafka] =
+            [SYNCING, KAFKA].map(|other| marked(ratio(results, other, nodes, row, "produce MB/s")));
+        let (records, rate) = (get(OWN, "produce records/s"), get(OWN, "produce MB/s"));
+        let costs = [OWN, SYNCING, KAFKA].map(|server| get(server, "produce s/GB")).join(" / ");
+        format!("{nodes} | {} | {records} | {rate} | {syncing} | {kafka} | {costs}", words(row).join(" | "))
+    });
+    let head = "nodes | record | batch | partitions | records/s | MB/s | ÷ Kafka, syncing | ÷ Kafka, defaults \
+        | s/GB: ours / syncing / defaults";
+    table(head, lines)
+}
+
+fn consuming(results: &Results) -> String {
+    let mut lines = Vec::new();
+    for (phase, source) in [("consume", "cache"), ("cold", "disk")] {
+        let (rate, cost) = (format!("{phase} MB/s"), format!("{phase} s/GB"));
+        for (_, row) in results.rows_with(&rate) {
+            let cells = [1, 3].map(|nodes| {
+                let get = |server, name| cell(results.get(server, nodes, row, name));
+                let ratio = marked(ratio(results, KAFKA, nodes, row, &rate));
+                format!("{} | {ratio} | {} / {}", get(OWN, &rate), get(OWN, &cost), get(KAFKA, &cost))
+            });
+            let line = format!("{source} | {} | {}", words(row).join(" | "), cells.join(" | "));
+            if !lines.contains(&line) {
+                lines.push(line);
+            }
+        }
+    }
+    let rest = "MB/s | ÷ Kafka | s/GB: ours / Kafka";
+    table(&format!("from | record | batch | partitions | 1 node: {rest} | 3 nodes: {rest}"), lines)
+}
+
+/// The highest figure in all rows.
+pub fn highest(results: &Results, server: &str, names: &[&str]) -> Option<f64> {
+    let figures = |name| results.rows_with(name).into_iter().map(move |(nodes, row)| (nodes, row, name));
+    let figures = names.iter().copied().flat_map(figures);
+    figures.filter_map(|(nodes, row, name)| results.get(server, nodes, row, name)).reduce(f64::max)
+}
+
+pub const LOADED: [&str; 3] = ["produce MiB", "consume MiB", "cold MiB"];
+
+fn other(results: &Results) -> String {
+    let line = |title: &str, cell: &dyn Fn(&str) -> String| {
+        let cells = [OWN, SYNCING, KAFKA].map(cell);
+        cells.iter().any(|cell| cell != "-").then(|| format!("{title} | {}", cells.join(" | ")))
+    };
+    let figures = |title: &str, nodes, row, names: &[&str]| {
+        line(title, &|server| {
+            let values = names.iter().map(|name| results.get(server, nodes, row, name));
+            let cells: Vec<_> = values.filter(Option::is_some).map(cell).collect();
+            if cells.is_empty() { cell(None) } else { cells.join(" / ") }
+        })
+    };
+    let size =
+        |row, name| cell([OWN, KAFKA].into_iter().find_map(|server| results.get(server, 1, row, name)));
+    let (pass, keys, live) =
+        (size("pass", "pass MB"), size("keys", "keys count"), size("updates", "live MB"));
+    let lines = [
+        figures("end to end, one node: p50 / p99, ms", 1, "latency", &["p50 ms", "p99 ms"]),
+        figures("end to end, three nodes: p50 / p99, ms", 3, "latency", &["p50 ms", "p99 ms"]),
+        line("bytes to a consumer ÷ bytes produced, worst row", &|server| {
+            cell(highest(results, server, &["wire"]))
+        }),
+        figures(
+            "processor ms for a record: 0 / 500 idle partitions in the fetch",
+            1,
+            "wide",
+            &["0 idle ms", "500 idle ms"],
+        ),
+        figures("idle: private / resident MiB", 1, "idle", &["empty MiB", "empty RSS MiB"]),
+        figures(
+            "1,000 idle partitions: private / resident MiB",
+            1,
+            "idle",
+            &["1000 partitions MiB", "1000 partitions RSS MiB"],
+        ),
+        line("reconnects of the producers after a change of leader, worst row", &|server| {
+            highest(results, server, &["produce retries"]).map_or("-".into(), |count| count.to_string())
+        }),
+        line("under load, worst row: private MiB of a node", &|server| {
+            cell(highest(results, server, &LOADED))
+        }),
+        figures(
+            "`kafka-producer-perf-test`: MB/s / s/GB",
+            1,
+            "tools",
+            &["tool produce MB/s", "tool produce s/GB"],
+        ),
+        figures(
+            "`kafka-consumer-perf-test`: MB/s / s/GB",
+            1,
+            "tools",
+            &["tool consume MB/s", "tool consume s/GB"],
+        ),
+        figures(
+            &format!("compacting {pass} MB: seconds / processor seconds"),
+            1,
+            "pass",
+            &["pass s", "pass processor s"],
+        ),
+        figures(
+            "a producer's p99 before / during that pass, ms",
+            1,
+            "pass",
+            &["p99 ms before", "p99 ms during"],
+        ),
+        figures(
+            &format!("compacting {keys} keys: seconds / private MiB"),
+            1,
+            "keys",
+            &["keys s", "keys MiB"],
+        ),
+        figures(&format!("updates to {live} MB of live data: most MB on disk"), 1, "updates", &["disk MB"]),
+    ];
+    table("figure | stonelogd | Kafka, syncing | Kafka, defaults", lines.into_iter().flatten())
+}
+
+fn bounds(results: &Results) -> String {
+    let disk = |title: &str, name| {
+        Some(format!("{title} | {}", cell(Some(results.get("machine", 1, "disk", name)?))))
+    };
+    let client = |title: &str, row, phase| {
+        let cost = results.get(OWN, 1, row, &format!("{phase} client s/GB"))?;
+        Some(format!("the client on one core, {title}, MB/s | {}", cell(Some(1e3 / cost))))
+    };
+    let lines = [
+        disk("append 16 KiB and sync, per second", "syncs/s"),
+        disk("append 16 MiB and sync, MB/s", "write MB/s"),
+        disk("four threads append 4 MiB and sync, MB/s", "parallel write MB/s"),
+        disk("read from the disk, MB/s", "read MB/s"),
+        client("producing single records of 100 B", "100-one-1", "produce"),
+        client("producing batches of 16 KiB", "1k-16k-1", "produce"),
+        client("producing batches of 1 MiB", "1k-1m-1", "produce"),
+        client("consuming batches of 1 MiB", "1k-1m-1", "consume"),
+    ];
+    table("bound | rate", lines.into_iter().flatten())
+}
