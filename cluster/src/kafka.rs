@@ -19,6 +19,7 @@ use crate::support::io::damaged;
 pub use crate::format::kafka::MOST_UNPACKED;
 pub use crate::format::kafka::check::{Invalid, Rules};
 pub use crate::format::kafka::codecs::Codec;
+pub use crate::format::kept::COMPACTION_LEVEL;
 
 /// The format level from which a log stores batches as they are.
 pub const LEVEL: u32 = 5;

@@ -76,6 +76,7 @@ pub mod offline;
 mod replica;
 mod support;
 
+pub use api::compaction::CompactionStatus;
 pub use api::consumer::Consumer;
 pub use api::follower::Follower;
 pub use api::log::{AppendOptions, MAX_APPEND_BYTES, Position, ReplicatedLog};
@@ -87,6 +88,7 @@ pub use api::status::{FollowerStatus, Health, LogStatus, Role, Status};
 pub use api::stored::{Stored, Wanted};
 pub use api::values::Change;
 pub use config::Config;
+pub use support::compaction::Compaction;
 pub use support::error::{Error, Result, Unresolved};
 pub use support::retention::Retention;
 

@@ -1,6 +1,6 @@
 //! Reads the committed records of a log in order, and waits for new records.
 //!
-//! Invariant: the follower never skips a record silently.
+//! Invariant: the follower skips no record silently, except those that compaction has removed.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -13,11 +13,13 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::log::ReplicatedLog;
-use crate::api::reading::{failed, refuse_lost};
+use crate::api::reading::{failed, refuse_lost, survivors};
 use crate::api::record::{Record, each_record};
+use crate::format::entry::Entry;
 use crate::replica::group::Group;
 use crate::replica::machine::Progress;
 use crate::replica::store::Store;
+use crate::replica::view::View;
 use crate::support::error::{Error, Result};
 use crate::support::io::damaged;
 use crate::support::runtime::watch;
@@ -52,7 +54,7 @@ impl std::fmt::Debug for Follower {
 
 impl ReplicatedLog {
     /// Reads the committed records in order, starting at the offset `from`. After the last record,
-    /// waits for new records.
+    /// waits for new records. Skips the records that compaction has removed.
     pub fn follow(&self, from: u64) -> Follower {
         let position = Position { next: from, ..Position::default() };
         Follower { log: self.clone(), position, pending: None }
@@ -100,11 +102,17 @@ impl Position {
                 }
             };
             let next = self.next;
-            let wanted = |progress: &Progress| progress.next_offset > next || progress.stopped;
+            let wanted = |progress: &Progress| {
+                (progress.next_offset > next && !progress.is_partial) || progress.stopped
+            };
             let now = progress.wait_for(wanted).await.map(|now| *now).map_err(|_| Error::Closed)?;
             if now.stopped {
                 // The log has stopped, but may restart soon. Wait and try again.
                 tokio::time::sleep(Duration::from_millis(5)).await;
+                continue;
+            }
+            let now = group.applied.view(now);
+            if now.is_partial {
                 continue;
             }
             if next < now.first_offset {
@@ -114,8 +122,12 @@ impl Position {
                     next: now.next_offset,
                 });
             }
+            let (pass, front) = (now.pass, group.store.indexes().start);
             if let Err(error) = self.read(&group, now, log.deadline()).await {
-                if group.store.holes.is_stopped() {
+                // The purge after a pass may have removed an entry under the read.
+                let has_moved = progress.borrow().pass != pass || group.store.indexes().start != front;
+                if has_moved || group.store.holes.is_stopped() {
+                    self.entry = None;
                     tokio::time::sleep(Duration::from_millis(5)).await;
                     continue;
                 }
@@ -132,9 +144,13 @@ impl Position {
         }
     }
 
-    async fn read(&mut self, group: &Group, now: Progress, deadline: Instant) -> std::io::Result<()> {
+    async fn read(&mut self, group: &Group, now: View, deadline: Instant) -> std::io::Result<()> {
         let (entry, next) = (self.entry, self.next);
         let read = move |store: &Store| {
+            let (entry, next) = match survivors(store, &now, next, PIECE_BYTES)? {
+                Ok(records) => return Ok((None, records.into())),
+                Err(later) => (entry.filter(|_| later == next), later),
+            };
             let first = match entry {
                 Some(entry) => entry,
                 None => store.find(next, now.end)?,
@@ -162,10 +178,13 @@ impl Position {
             if ready.front().map_or(is_end, |record| record.offset != next) {
                 return Err(damaged(format!("the record at offset {next} is missing")));
             }
-            Ok((after, ready))
+            // Many more pieces may follow. A search gets past them sooner.
+            let is_at_piece =
+                entry.is_some() && ready.is_empty() && entries.last().is_some_and(Entry::is_keep);
+            Ok(((!is_at_piece).then_some(after), ready))
         };
         let (after, ready) = group.read(deadline, read).await?;
-        self.entry = Some(after);
+        self.entry = after;
         self.ready = ready;
         Ok(())
     }

@@ -466,6 +466,11 @@ impl ReplicatedLog {
         let version = self.up_to_date().await?.0.applied.state().retention_version;
         let retention = limits.await?;
         retention.as_ref().map_or(Ok(()), Retention::check)?;
+        Ok(self.retain_if(version, retention).await?)
+    }
+
+    /// Sets the limits, if they still have this `version`.
+    pub(super) async fn retain_if(&self, version: u64, retention: Option<Retention>) -> Result<bool> {
         let (checked, deadline) = (Operation::RetainIf { version, retention }, self.deadline());
         // An older leader cannot even refuse the operation. A newer one may know of an older member.
         let outcome = match checked.level() <= self.host().shared.peers.level() {
@@ -481,7 +486,7 @@ impl ReplicatedLog {
         match outcome? {
             Outcome::Done => Ok(true),
             Outcome::Moved(_) => Ok(false),
-            outcome => Err(unexpected(&outcome).into()),
+            outcome => Err(unexpected(&outcome)),
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Invariant: `lib.rs` exports each public name at the root, so these modules can move.
 
+pub(crate) mod compaction;
 pub(crate) mod consumer;
 pub(crate) mod follower;
 pub(crate) mod log;

@@ -12,6 +12,7 @@ use crate::format::kafka::records::Fields;
 use crate::format::kafka::{self, Head};
 use crate::format::operation::Operation;
 use crate::format::payloads::Attributes;
+use crate::format::runs::{Body, Run};
 
 /// A record of a replicated log. Only a record from [`ReplicatedLog::send`](crate::ReplicatedLog::send)
 /// or from a Kafka producer has a key, headers and a timestamp.
@@ -80,6 +81,16 @@ pub(crate) enum Part {
     Batch(StoredBatch),
 }
 
+impl Part {
+    #[inline]
+    fn each_record(self, from: u64, mut take: impl FnMut(Record) -> bool) -> Result<bool, Malformed> {
+        match self {
+            Part::Record(record) => Ok(take(record)),
+            Part::Batch(batch) => batch.each_record(from, take),
+        }
+    }
+}
+
 /// A Kafka batch. See `format::kafka`.
 #[derive(Debug, Clone)]
 pub(crate) struct StoredBatch {
@@ -100,8 +111,9 @@ impl StoredBatch {
     ) -> Result<bool, Malformed> {
         let (head, records) = kafka::open(&self.bytes, self.unpacked)?;
         let (mut rest, mut attributes) = (&records[..], Vec::new());
-        for offset in self.offsets.clone() {
+        for _ in 0..head.count {
             let fields = Fields::take(&mut rest)?;
+            let offset = self.offsets.start.saturating_add(fields.offset_delta.cast_unsigned().into());
             if offset < from {
                 continue;
             }
@@ -124,7 +136,7 @@ pub(crate) fn each_part(
     mut take: impl FnMut(Part) -> bool,
 ) -> Result<(), Malformed> {
     let EntryPayload::Normal(operations) = &entry.payload else { return Ok(()) };
-    if entry.is_lost() {
+    if entry.is_lost() || entry.is_keep() {
         return Ok(());
     }
     let (operations, payloads) = operations.unpack()?;
@@ -147,17 +159,61 @@ pub(crate) fn each_part(
             if offset < from {
                 continue;
             }
-            let (mut bytes, mut attributes) = (payloads.data.slice_ref(payload), Bytes::new());
-            if has_attributes {
-                let (_, value) = Attributes::decode(payload).ok_or(Malformed("attributes of a record"))?;
-                attributes = bytes.split_to(payload.len() - value.len());
-            }
-            if !take(Part::Record(Record { offset, bytes, attributes })) {
+            if !take(Part::Record(split(offset, payloads.data.slice_ref(payload), has_attributes)?)) {
                 return Ok(());
             }
         }
     }
     Ok(())
+}
+
+#[inline]
+fn split(offset: u64, mut bytes: Bytes, has_attributes: bool) -> Result<Record, Malformed> {
+    let mut attributes = Bytes::new();
+    if has_attributes {
+        let (_, value) = Attributes::decode(&bytes).ok_or(Malformed("attributes of a record"))?;
+        attributes = bytes.split_to(bytes.len() - value.len());
+    }
+    Ok(Record { offset, bytes, attributes })
+}
+
+/// Like [`each_part`], for survivors of compaction. Returns `false` as soon as `take` does.
+pub(crate) fn each_kept_part(
+    run: Run,
+    from: u64,
+    mut take: impl FnMut(Part) -> bool,
+) -> Result<bool, Malformed> {
+    match &run.body {
+        Body::Kafka { batch, unpacked } => {
+            let (highest, bytes) = (Head::split(batch)?.0.highest(), batch.clone());
+            Ok(take(Part::Batch(StoredBatch { offsets: run.offsets, highest, bytes, unpacked: *unpacked })))
+        }
+        Body::Records { has_attributes, records, .. } => {
+            let mut goes_on = true;
+            run.each(&records.data, |item| {
+                if goes_on && item.offset >= from {
+                    let record = split(item.offset, records.data.slice_ref(item.bytes), *has_attributes)?;
+                    goes_on = take(Part::Record(record));
+                }
+                Ok(())
+            })?;
+            Ok(goes_on)
+        }
+    }
+}
+
+/// Like [`each_kept_part`], but passes records.
+pub(crate) fn each_kept(
+    run: Run,
+    from: u64,
+    mut take: impl FnMut(Record) -> bool,
+) -> Result<bool, Malformed> {
+    let mut outcome = Ok(true);
+    each_kept_part(run, from, |part| {
+        outcome = part.each_record(from, &mut take);
+        outcome == Ok(true)
+    })?;
+    outcome
 }
 
 /// Passes the records of an entry to `take`, from the offset `from` on, until it returns `false`.
@@ -168,10 +224,7 @@ pub(crate) fn each_record(
 ) -> Result<(), Malformed> {
     let mut outcome = Ok(true);
     each_part(entry, from, |part| {
-        outcome = match part {
-            Part::Record(record) => Ok(take(record)),
-            Part::Batch(batch) => batch.each_record(from, &mut take),
-        };
+        outcome = part.each_record(from, &mut take);
         outcome == Ok(true)
     })?;
     outcome.map(drop)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use openraft::{LogIdOptionExt, RaftMetrics, ServerState};
 
+use crate::api::compaction::CompactionStatus;
 use crate::format::names::split;
 use crate::format::state::{CATALOGUE, Member};
 use crate::format::types::Types;
@@ -142,6 +143,8 @@ pub struct LogStatus {
     pub followers: Vec<FollowerStatus>,
     /// The ids of the members that are not yet full voters of this log, as far as this node knows.
     pub joining: Vec<u64>,
+    /// `None` if the log is not compacted and never was, or does not run here.
+    pub compaction: Option<CompactionStatus>,
 }
 
 /// How far a member is behind the leader.
@@ -242,6 +245,7 @@ fn stopped_status(node: &Host, name: String, serving: &Serving) -> LogStatus {
         next_offset: 0,
         followers: Vec::new(),
         joining: Vec::new(),
+        compaction: None,
     }
 }
 
@@ -277,6 +281,10 @@ fn log_status(node: &Host, members: &BTreeMap<u64, Member>, name: String, servin
     status.leader = metrics.current_leader.and_then(member);
     let progress = *group.applied.progress().borrow();
     (status.first_offset, status.next_offset) = (progress.first_offset, progress.next_offset);
+    status.compaction = CompactionStatus::of(&group, status.role == Role::Leader);
+    if progress.is_partial && status.health == Health::Intact {
+        status.health = Health::Healing;
+    }
     let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
     let last = metrics.last_log_index.map_or(0, |last| last + 1);
     for (raft, matched) in metrics.replication.unwrap_or_default() {
@@ -382,6 +390,7 @@ pub(crate) async fn report(node: Weak<Host>) {
             metrics::gauge!("stonelog_cluster_leader", &labels).set(log.leader.unwrap_or_default() as f64);
             metrics::gauge!("stonelog_cluster_term", &labels).set(log.term as f64);
             metrics::gauge!("stonelog_cluster_next_offset", &labels).set(log.next_offset as f64);
+            log.compaction.iter().for_each(|compaction| compaction.report(&labels));
             for follower in &log.followers {
                 let labels = [("log", log.name.clone()), ("member", follower.id.to_string())];
                 metrics::gauge!("stonelog_cluster_lag_entries", &labels).set(follower.lag as f64);

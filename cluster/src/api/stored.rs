@@ -10,12 +10,13 @@ use bytes::Bytes;
 
 use crate::api::log::ReplicatedLog;
 use crate::api::reading::{missing, refuse_lost};
-use crate::api::record::{Part, Record, each_part};
+use crate::api::record::{Part, Record, each_kept_part, each_part};
 use crate::api::terms::term_of;
 use crate::format::codec::Malformed;
 use crate::format::entry::Entry;
 use crate::replica::landmarks::Place;
 use crate::replica::store::Store;
+use crate::replica::view::View;
 use crate::support::error::{Error, Result};
 use crate::support::io::damaged;
 
@@ -24,7 +25,7 @@ const RUN_BYTES: usize = 64;
 /// After a part of this size, the next entry is read only if another such part would fit.
 const LARGE_BYTES: usize = 64 << 10;
 
-/// Consecutive records that were written in one term.
+/// Records that were written in one term. Compaction leaves gaps between them.
 #[derive(Debug)]
 pub enum Stored {
     /// A producer's batch. Its base offset and its leader epoch are not set.
@@ -76,19 +77,21 @@ impl ReplicatedLog {
     /// For other errors, see [`ReplicatedLog::read`].
     #[doc(hidden)]
     pub async fn read_stored(&self, wanted: Wanted) -> Result<Vec<Stored>> {
-        let (group, now) = self.caught_up().await?;
-        let store = group.store.clone();
-        if now.offsets().contains(&wanted.offset) && store.recent_with(wanted.offset).is_none() {
-            refuse_known(&store, wanted)?;
+        let (group, now) = self.readable().await?;
+        let (store, is_kept) = (group.store.clone(), wanted.offset < now.compacted);
+        if now.offsets().contains(&wanted.offset) && (is_kept || store.recent_with(wanted.offset).is_none()) {
+            if !is_kept {
+                refuse_known(&store, wanted)?;
+            }
             // The disk goes on reading if the caller leaves, so the turn travels with the work.
             let turn = group.shared.budget.turn_to_read().await;
-            let read = group.io.run(move || Ok((gather(&store, wanted, now.end)?, turn)));
+            let read = group.io.run(move || Ok((read(&store, &now, wanted)?, turn)));
             // After damage, the read waits for another node's copy. It must not keep a turn then.
             if let Ok((read, _turn)) = read.await {
                 return read;
             }
         }
-        self.read_with(Some(wanted.offset), move |store, now| gather(store, wanted, now.end)).await?
+        self.read_with(Some(wanted.offset), move |store, now| read(store, now, wanted)).await?
     }
 }
 
@@ -100,6 +103,25 @@ fn refuse_known(store: &Store, wanted: Wanted) -> Result<()> {
     }
 }
 
+/// Reads survivors of compaction, or else ordinary entries.
+fn read(store: &Store, now: &View, wanted: Wanted) -> io::Result<Result<Vec<Stored>>> {
+    let mut taken = Taken::new(wanted);
+    let next = now.read(store, wanted.offset, wanted.bytes, |run| {
+        let (term, mut outcome) = (run.term, Ok(true));
+        let take = |part| {
+            outcome = taken.take_part(term, part);
+            outcome == Ok(true)
+        };
+        each_kept_part(run, wanted.offset, take).and(outcome).map_err(damaged)
+    })?;
+    taken.detach(0);
+    match (next, taken.refused.filter(|_| taken.parts.is_empty())) {
+        (Some(offset), _) => gather(store, Wanted { offset, ..wanted }, now.end),
+        (None, Some(bytes)) => Ok(Err(Error::TooLarge { bytes, limit: wanted.first_limit() })),
+        (None, None) => Ok(Ok(taken.parts)),
+    }
+}
+
 /// Reads from the entries below the index `end`.
 fn gather(store: &Store, wanted: Wanted, end: u64) -> io::Result<Result<Vec<Stored>>> {
     if let Err(error) = refuse_known(store, wanted) {
@@ -107,8 +129,7 @@ fn gather(store: &Store, wanted: Wanted, end: u64) -> io::Result<Result<Vec<Stor
     }
     let mut entry = store.entry_with(wanted.offset, end)?;
     refuse_lost(store, &entry, wanted.offset, end)?;
-    let mut taken =
-        Taken { wanted, parts: Vec::new(), next: wanted.offset, bytes: 0, last: 0, refused: None };
+    let mut taken = Taken::new(wanted);
     loop {
         if entry.first_offset > taken.next {
             return Err(missing(taken.next));
@@ -117,6 +138,8 @@ fn gather(store: &Store, wanted: Wanted, end: u64) -> io::Result<Result<Vec<Stor
         let index = entry.log_id.index() + 1;
         // If the next entry is damaged or lost, the next read begins there.
         match (index < end && taken.may_take(store, index)).then(|| store.entry(index)) {
+            // Many more of these may follow. A search gets past them sooner.
+            Some(Ok(following)) if following.is_keep() && !taken.parts.is_empty() => break,
             Some(Ok(following)) if !following.is_lost() || following.records() == 0 => entry = following,
             _ => break,
         }
@@ -144,6 +167,10 @@ struct Taken {
 }
 
 impl Taken {
+    fn new(wanted: Wanted) -> Taken {
+        Taken { wanted, parts: Vec::new(), next: wanted.offset, bytes: 0, last: 0, refused: None }
+    }
+
     /// Whether the entry at `index` is worth reading.
     fn may_take(&self, store: &Store, index: u64) -> bool {
         let guess = || match self.last {
@@ -156,11 +183,22 @@ impl Taken {
 
     fn take_entry(&mut self, entry: &Entry) -> Result<(), Malformed> {
         let (term, before, mut outcome) = (term_of(entry), (self.parts.len(), self.bytes), Ok(true));
-        each_part(entry, self.next, |part| match part {
-            Part::Record(record) => self.take_record(term, record),
+        each_part(entry, self.next, |part| {
+            outcome = self.take_part(term, part);
+            outcome == Ok(true)
+        })?;
+        if self.bytes - before.1 < (entry.bytes() - entry.bytes() / 8).saturating_sub(256) {
+            self.detach(before.0);
+        }
+        outcome.map(drop)
+    }
+
+    /// Returns whether all of it has fit.
+    fn take_part(&mut self, term: u64, part: Part) -> Result<bool, Malformed> {
+        match part {
+            Part::Record(record) => Ok(self.take_record(term, record)),
             Part::Batch(batch) if !self.wanted.knows_zstd && is_zstd(&batch.bytes) => {
-                outcome = batch.each_record(self.next, |record| self.take_record(term, record));
-                matches!(outcome, Ok(true))
+                batch.each_record(self.next, |record| self.take_record(term, record))
             }
             Part::Batch(batch) => {
                 let fits = self.admit(batch.bytes.len(), batch.offsets.end);
@@ -169,22 +207,24 @@ impl Taken {
                     offsets: batch.offsets,
                     bytes: batch.bytes,
                 }));
-                fits
-            }
-        })?;
-        // A slice keeps its whole entry alive.
-        if self.bytes - before.1 < (entry.bytes() - entry.bytes() / 8).saturating_sub(256) {
-            for part in self.parts.iter_mut().skip(before.0) {
-                if let Stored::Batch { bytes, .. } = part {
-                    *bytes = Bytes::copy_from_slice(bytes);
-                }
+                Ok(fits)
             }
         }
-        outcome.map(drop)
+    }
+
+    /// Copies the batches after the first `count` parts. A slice keeps its whole entry alive.
+    fn detach(&mut self, count: usize) {
+        for part in self.parts.iter_mut().skip(count) {
+            if let Stored::Batch { bytes, .. } = part {
+                *bytes = Bytes::copy_from_slice(bytes);
+            }
+        }
     }
 
     fn take_record(&mut self, term: u64, record: Record) -> bool {
-        let goes_on = matches!(self.parts.last(), Some(Stored::Records { term: last, .. }) if *last == term);
+        let is_near = |first: &Record| record.offset - first.offset < i32::MAX as u64;
+        let goes_on = matches!(self.parts.last(),
+            Some(Stored::Records { term: last, records }) if *last == term && records.first().is_some_and(is_near));
         if !self.admit(record.size() + if goes_on { 0 } else { RUN_BYTES }, record.offset + 1) {
             // A read that begins with this record pays for a run.
             self.refused = Some(record.size() + RUN_BYTES);

@@ -25,11 +25,18 @@ impl ReplicatedLog {
             return Ok(last_term(now));
         }
         self.read_with(None, move |store, now| {
+            let mut kept = None;
+            // A piece that cannot be read only makes the term a later one.
+            let _ =
+                now.read(store, offset.max(now.first_offset), 0, |run| Ok(kept.replace(run.term).is_some()));
+            if let Some(term) = kept {
+                return Ok(term);
+            }
             let entry = match store.search(offset, now.end)? {
                 (index, None) => store.first_intact(index..now.end)?,
                 (_, entry) => entry,
             };
-            Ok(entry.as_ref().map_or(last_term(now), term_of))
+            Ok(entry.as_ref().map_or(last_term(**now), term_of))
         })
         .await
     }
@@ -47,7 +54,7 @@ impl ReplicatedLog {
         if term >= last_term(now) {
             return Ok((term == last_term(now)).then_some((term, now.next_offset)));
         }
-        self.read_with(None, move |store, now| end_of(store, now, term)).await.map(Some)
+        self.read_with(None, move |store, now| end_of(store, **now, term)).await.map(Some)
     }
 }
 

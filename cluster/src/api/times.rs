@@ -6,10 +6,12 @@ use std::io;
 use std::ops::ControlFlow;
 
 use crate::api::log::ReplicatedLog;
-use crate::api::record::{Part, Record, each_part, each_record};
+use crate::api::record::{Part, Record, each_kept, each_kept_part, each_part, each_record};
 use crate::format::entry::Entry;
-use crate::replica::machine::Progress;
+use crate::format::kept::Piece;
+use crate::format::runs::Run;
 use crate::replica::store::Store;
+use crate::replica::view::{View, entry_of};
 use crate::support::error::Result;
 use crate::support::io::damaged;
 
@@ -43,45 +45,83 @@ impl ReplicatedLog {
     }
 }
 
-fn by_time(store: &Store, now: Progress, time: i64) -> io::Result<Option<Record>> {
-    if now.offsets().is_empty() {
-        return Ok(None);
+/// The runs of a piece that have records from the offset `first` on.
+fn runs(store: &Store, piece: &Piece, first: u64) -> io::Result<impl Iterator<Item = Run>> {
+    let runs = entry_of(store, piece)?.as_ref().map(Run::all_of).transpose().map_err(damaged)?;
+    Ok(runs.into_iter().flatten().filter(move |run| run.offsets.end > first))
+}
+
+fn survivor_by_time(store: &Store, now: &View, time: i64) -> io::Result<Option<Record>> {
+    for piece in now.pieces(now.first_offset).iter().filter(|piece| piece.highest >= Some(time)) {
+        for run in runs(store, piece, now.first_offset)? {
+            let (is_early, mut found) = (|part| highest_of(part) < Some(time), None);
+            if each_kept_part(run.clone(), 0, is_early).map_err(damaged)? {
+                continue;
+            }
+            let look = |record: Record| {
+                found = Some(record).filter(|record| record.timestamp() >= Some(time));
+                found.is_none()
+            };
+            if !each_kept(run, now.first_offset, look).map_err(damaged)? {
+                return Ok(found);
+            }
+        }
     }
-    store.search_time(store.find(now.first_offset, now.end)?..now.end, time, |entry| {
+    Ok(None)
+}
+
+fn by_time(store: &Store, now: &View, time: i64) -> io::Result<Option<Record>> {
+    let survivor = survivor_by_time(store, now, time)?;
+    if survivor.is_some() || now.front() >= now.next_offset {
+        return Ok(survivor);
+    }
+    store.search_time(store.find(now.front(), now.end)?..now.end, time, |entry| {
         let (highest, mut found) = (highest(entry)?, None);
         if highest >= Some(time) {
             let look = |record: Record| {
                 found = Some(record).filter(|record| record.timestamp() >= Some(time));
                 found.is_none()
             };
-            each_record(entry, now.first_offset, look).map_err(damaged)?;
+            each_record(entry, now.front(), look).map_err(damaged)?;
         }
         Ok(found.map_or(ControlFlow::Continue(highest), ControlFlow::Break))
     })
 }
 
 /// The highest timestamp of the records that are not deleted.
-fn highest_kept(store: &Store, now: Progress) -> io::Result<Option<i64>> {
-    if now.offsets().is_empty() {
-        return Ok(None);
-    }
-    let (first, mut in_first) = (store.entry_with(now.first_offset, now.end)?, None);
-    let look = |record: Record| {
-        in_first = in_first.max(record.timestamp());
+fn highest_kept(store: &Store, now: &View) -> io::Result<Option<i64>> {
+    let (pieces, mut so_far) = (now.pieces(now.first_offset), None);
+    let mut look = |record: Record| {
+        so_far = so_far.max(record.timestamp());
         true
     };
-    each_record(&first, now.first_offset, look).map_err(damaged)?;
-    Ok(in_first.max(store.highest_time(first.log_id.index() + 1..now.end, highest)?))
+    // Only the first piece and the first entry can have deleted records.
+    if let Some(first) = pieces.first() {
+        for run in runs(store, first, now.first_offset)? {
+            each_kept(run, now.first_offset, &mut look).map_err(damaged)?;
+        }
+    }
+    let mut later = pieces.iter().skip(1).filter_map(|piece| piece.highest).max();
+    if now.front() < now.next_offset {
+        let first = store.entry_with(now.front(), now.end)?;
+        each_record(&first, now.front(), look).map_err(damaged)?;
+        later = later.max(store.highest_time(first.log_id.index() + 1..now.end, highest)?);
+    }
+    Ok(so_far.max(later))
+}
+
+fn highest_of(part: Part) -> Option<i64> {
+    match part {
+        Part::Record(record) => record.timestamp(),
+        Part::Batch(batch) => batch.highest,
+    }
 }
 
 /// The highest timestamp in an entry. This inflates no producer's batch.
 fn highest(entry: &Entry) -> io::Result<Option<i64>> {
     let mut highest = None;
     let look = |part| {
-        highest = highest.max(match part {
-            Part::Record(record) => record.timestamp(),
-            Part::Batch(batch) => batch.highest,
-        });
+        highest = highest.max(highest_of(part));
         true
     };
     each_part(entry, 0, look).map_err(damaged)?;

@@ -30,6 +30,8 @@ pub(crate) struct Space {
     held: AtomicBool,
     full: AtomicBool,
     low: AtomicBool,
+    /// One pass of compaction at a time may count on the free space, and use the memory for its keys.
+    pub(crate) passes: tokio::sync::Mutex<()>,
 }
 
 impl Space {
@@ -43,6 +45,7 @@ impl Space {
             held,
             full: AtomicBool::new(false),
             low: AtomicBool::new(false),
+            passes: tokio::sync::Mutex::default(),
         };
         let length =
             retry_interrupted(|| space.disk.open(&space.file(), OpenMode::Read)).and_then(|f| f.length());
@@ -67,6 +70,14 @@ impl Space {
     /// Whether only half of one reserve is left.
     pub(crate) fn is_low(&self) -> bool {
         self.low.load(Ordering::Relaxed)
+    }
+
+    /// How much must be freed, so that the node still takes records after writing `bytes`. Blocks.
+    pub(crate) fn missing_for(&self, bytes: u64) -> u64 {
+        let free = retry_interrupted(|| self.disk.free_space(&self.directory)).ok().flatten();
+        let reserves = self.bytes.saturating_mul(2 - u64::from(self.held.load(Ordering::Relaxed)));
+        let wanted = bytes.saturating_add(bytes / 8).saturating_add(reserves).saturating_add(self.bytes / 4);
+        wanted.saturating_sub(free.unwrap_or(u64::MAX))
     }
 
     /// Deletes the file `reserve` after a "disk full" error. This makes room for `TruncateFront`

@@ -25,7 +25,7 @@ use openraft::{EmptyNode, EntryPayload};
 
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::ids::{LeaderId, LogId, Membership, leader, membership, put_leader, put_membership};
-use crate::format::operation::Operation;
+use crate::format::operation::{KEEP, Operation};
 use crate::format::payloads::Payloads;
 
 /// The format version of entries. This build reads and writes only this version.
@@ -45,7 +45,7 @@ const MOST_UNPACKED: usize = 64 << 20;
 /// So no entry has more records. Each needs four bytes for its length.
 pub(crate) const MOST_RECORDS: u64 = MOST_UNPACKED as u64 / 4;
 
-type Payload = EntryPayload<Operations, u64, EmptyNode>;
+pub(crate) type Payload = EntryPayload<Operations, u64, EmptyNode>;
 
 /// One entry of a Raft log.
 #[derive(Clone)]
@@ -82,6 +82,11 @@ impl Entry {
         matches!(&self.payload, EntryPayload::Normal(it) if it.body.len() < 16 && *it == Operations::lost(it.records))
     }
 
+    /// Whether the entry holds survivors of compaction. See `format::kept`.
+    pub(crate) fn is_keep(&self) -> bool {
+        matches!(&self.payload, EntryPayload::Normal(it) if it.body.starts_with(&[1, 0, 0, 0, KEEP]))
+    }
+
     /// The approximate size of the entry in memory.
     pub(crate) fn bytes(&self) -> usize {
         match &self.payload {
@@ -95,6 +100,7 @@ impl Entry {
         let EntryPayload::Normal(operations) = &self.payload else { return Ok(None) };
         let latest = |operation| match operation {
             Operation::Send { latest, .. } | Operation::Kafka { latest, .. } => latest,
+            Operation::Keep(keep) => keep.latest,
             _ => None,
         };
         Ok(operations.operations()?.into_iter().filter_map(latest).max())

@@ -5,19 +5,23 @@
 //! machine. `wire` defines the messages between nodes. `types` declares the types for openraft, and
 //! `ids` encodes openraft's ids. `health` defines the messages that healing needs, and `pulse` those
 //! of parked logs. `names` defines the key of a log. `payloads` defines the bytes of records.
-//! `kafka` defines the batches of Kafka producers. `senders` and `values` are parts of the state.
+//! `kafka` defines the batches of Kafka producers. `senders`, `values` and `kept` are parts of the
+//! state. `runs` defines the records that survive compaction, and `survivors` packs them.
 
 pub(crate) mod codec;
 pub(crate) mod entry;
 pub(crate) mod health;
 pub(crate) mod ids;
 pub(crate) mod kafka;
+pub(crate) mod kept;
 pub(crate) mod names;
 pub(crate) mod operation;
 pub(crate) mod payloads;
 pub(crate) mod pulse;
+pub(crate) mod runs;
 pub(crate) mod senders;
 pub(crate) mod state;
+pub(crate) mod survivors;
 pub(crate) mod types;
 pub(crate) mod values;
 pub(crate) mod wire;

@@ -9,14 +9,16 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::format::codec::{Malformed, Put, Reader};
+use crate::format::kept::{COMPACTION_LEVEL, Keep, policy, put_policy};
 use crate::format::senders::Sequence;
 use crate::format::values::{Pair, pairs, put_pairs};
+use crate::support::compaction::Compaction;
 use crate::support::retention::{Limits, Retention};
 
 /// The highest encoding level (format version) that this build can read. Raise the level when you
 /// add a kind of operation or change the entry format. The catalogue stores each member's level, so
 /// that leaders write only what all members can read.
-pub(crate) const LEVEL: u32 = 5;
+pub(crate) const LEVEL: u32 = 6;
 
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,12 +66,21 @@ pub(crate) enum Operation {
     Kafka { sequence: Option<Sequence>, records: u32, latest: Option<i64>, unpacked: u32 },
     /// The leader's time, in milliseconds since the Unix epoch. It decides which senders are forgotten.
     Clock { millis: u64 },
+    /// Sets the log's compaction, or ends it. Raises the version of the limits by one.
+    Compact(Box<Cleanup>),
+    /// Appends survivors of compaction again. They have their old offsets, so it counts no records.
+    Keep(Box<Keep>),
 }
+
+/// A policy, and perhaps the fields of a `RetainIf`. Then both change, or neither.
+pub(crate) type Cleanup = (Option<Compaction>, Option<(u64, Option<Retention>)>);
 
 const LOST: u8 = 15;
 const RESTATE: u8 = 16;
 const KAFKA: u8 = 17;
 const CLOCK: u8 = 18;
+const COMPACT: u8 = 19;
+pub(crate) const KEEP: u8 = 20;
 
 const WRITE: u8 = 1;
 const REGISTER: u8 = 2;
@@ -100,7 +111,11 @@ impl Operation {
 
     /// The number of lengths that the operation has in its entry.
     pub(crate) fn payloads(&self) -> u32 {
-        if matches!(self, Operation::Kafka { .. }) { 1 } else { self.records() }
+        match self {
+            Operation::Kafka { .. } => 1,
+            Operation::Keep(keep) => keep.runs,
+            _ => self.records(),
+        }
     }
 
     /// The format version that a node must support to read this operation. See [`LEVEL`].
@@ -120,6 +135,7 @@ impl Operation {
             Operation::Send { .. } | Operation::Put { .. } => 3,
             Operation::RetainIf { .. } => 4,
             Operation::Kafka { .. } | Operation::Clock { .. } => 5,
+            Operation::Compact(_) | Operation::Keep(_) => COMPACTION_LEVEL,
         }
     }
 
@@ -141,6 +157,7 @@ impl Operation {
                 | Operation::Delete { .. }
                 | Operation::Retain { .. }
                 | Operation::RetainIf { .. }
+                | Operation::Compact(_)
         )
     }
 
@@ -162,10 +179,7 @@ impl Operation {
                 bytes.put_u32(*records);
             }
             Operation::Register => bytes.put_u8(REGISTER),
-            Operation::Lost { records } => {
-                bytes.put_u8(LOST);
-                bytes.put_u32(*records);
-            }
+            Operation::Lost { records } => tagged(bytes, LOST).put_u32(*records),
             Operation::Restate { state } => put_tagged(bytes, RESTATE, state),
             Operation::Commit { consumer, expected, position } => {
                 bytes.put_u8(COMMIT);
@@ -175,10 +189,7 @@ impl Operation {
             }
             Operation::Forget { consumer } => put_tagged(bytes, FORGET, consumer.as_bytes()),
             Operation::TruncateFront { offset } => put_number(bytes, TRUNCATE_FRONT, *offset),
-            Operation::Found { size } => {
-                bytes.put_u8(FOUND);
-                bytes.put_u32(*size);
-            }
+            Operation::Found { size } => tagged(bytes, FOUND).put_u32(*size),
             Operation::Join { member, raft, address, level, replaces } => {
                 bytes.put_u8(JOIN);
                 bytes.put_u64(*member);
@@ -207,6 +218,8 @@ impl Operation {
                 bytes.put_u32(*unpacked);
             }
             Operation::Clock { millis } => put_number(bytes, CLOCK, *millis),
+            Operation::Compact(cleanup) => put_cleanup(bytes, cleanup),
+            Operation::Keep(keep) => keep.encode(tagged(bytes, KEEP)),
             Operation::Put { conditions, changes } => {
                 bytes.put_u8(PUT);
                 for all in [conditions, changes] {
@@ -259,10 +272,28 @@ impl Operation {
                 unpacked: reader.u32()?,
             },
             CLOCK => Operation::Clock { millis: reader.u64()? },
+            COMPACT => Operation::Compact(Box::new(cleanup(reader)?)),
+            KEEP => Operation::Keep(Box::new(Keep::decode(reader)?)),
             PUT => Operation::Put { conditions: pairs(reader)?, changes: pairs(reader)? },
             _ => return Err(Malformed("operation: a newer version of Stonelog wrote it. Upgrade this node")),
         })
     }
+}
+
+fn tagged(bytes: &mut Vec<u8>, tag: u8) -> &mut Vec<u8> {
+    bytes.put_u8(tag);
+    bytes
+}
+
+fn put_cleanup(bytes: &mut Vec<u8>, (policy, limits): &Cleanup) {
+    put_policy(tagged(bytes, COMPACT), *policy);
+    bytes.put_option(limits.map(|(version, _)| version));
+    limits.iter().for_each(|(_, retention)| put_retention(bytes, *retention));
+}
+
+fn cleanup(reader: &mut Reader) -> Result<Cleanup, Malformed> {
+    let (policy, version) = (policy(reader)?, reader.option()?);
+    Ok((policy, version.map(|version| Ok((version, retention(reader)?))).transpose()?))
 }
 
 fn put_tagged(bytes: &mut Vec<u8>, tag: u8, field: &[u8]) {

@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 
-use crate::format::codec::{Put, length};
+use crate::format::codec::{Malformed, Put, length};
 
 const TIMESTAMP: u8 = 1;
 const KEY: u8 = 2;
@@ -47,6 +47,17 @@ impl Payloads {
 
     pub(crate) fn count(&self) -> u32 {
         length(self.lengths.len() / 4)
+    }
+
+    /// Takes the first `count` payloads.
+    pub(crate) fn split_to(&mut self, count: u32) -> Result<Payloads, Malformed> {
+        let lengths = self.lengths.get(..(count as usize).saturating_mul(4));
+        let size = |all: &[u8]| all.as_chunks().0.iter().map(|it| u32::from_le_bytes(*it) as usize).sum();
+        let size: usize = lengths.map_or(usize::MAX, size);
+        if size > self.data.len() {
+            return Err(Malformed("entry: it has too few records"));
+        }
+        Ok(Payloads { lengths: self.lengths.split_to(count as usize * 4), data: self.data.split_to(size) })
     }
 
     /// The size in an entry.

@@ -14,8 +14,9 @@ use openraft::{EntryPayload, StoredMembership as Stored};
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, StoredMembership, log_id, membership, put_log_id, put_membership};
+use crate::format::kept::{Floor, Kept};
 use crate::format::names::{self, Deletions};
-use crate::format::operation::{Operation, put_retention, retention};
+use crate::format::operation::{Cleanup, Operation, put_retention, retention};
 use crate::format::senders::{Senders, Sequence};
 use crate::format::values::{self, Pair, Values};
 use crate::support::retention::Retention;
@@ -32,9 +33,9 @@ pub(crate) const CATALOGUE: &str = "_catalogue";
 pub(crate) const MAX_LOGS: usize = 1024;
 /// The newest format version of an encoded `State`. Version 2 appends the retention and the
 /// deletions, and version 3 the senders, the latest timestamp and the values. Version 4 appends the
-/// version of the limits, and version 5 the times of the senders. A state has the lowest version that
-/// fits, because older members must read its snapshot.
-const VERSION: u8 = 5;
+/// version of the limits, version 5 the times of the senders, and version 6 the compaction. A state has
+/// the lowest version that fits, because older members must read its snapshot.
+const VERSION: u8 = 6;
 
 /// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,6 +108,7 @@ pub(crate) struct State {
     /// The highest timestamp that a record has ever had.
     pub(crate) latest: Option<i64>,
     pub(crate) values: Values,
+    pub(crate) kept: Kept,
     next_producer: u64,
     producers: BTreeMap<u64, Producer>,
 }
@@ -157,6 +159,10 @@ impl State {
             }
         };
         self.applied = Some(entry.log_id());
+        if self.kept.policy.is_some() && entry.records() > 0 && !entry.is_lost() {
+            self.kept.count(entry.bytes(), entry.records());
+        }
+        self.begin_at(None);
         Ok(outcomes)
     }
 
@@ -220,6 +226,9 @@ impl State {
                 self.senders.set_time(millis);
                 Outcome::Done
             }
+            Operation::Compact(cleanup) => self.compact(*cleanup),
+            Operation::Keep(keep) if self.kept.take(&keep, index, self.next_offset) => Outcome::Done,
+            Operation::Keep(_) => Outcome::Moved(None),
             Operation::Put { conditions, changes } => self.put(&conditions, changes),
             operation => self.catalogue.perform(operation),
         }
@@ -236,8 +245,33 @@ impl State {
     fn restate(&mut self, bytes: Bytes) -> Result<Outcome, Malformed> {
         let (new, membership) = (State::decode(bytes)?, self.membership.clone());
         let first_offset = self.first_offset.max(new.first_offset).min(self.next_offset);
-        *self = State { membership, first_offset, next_offset: self.next_offset, ..new };
+        let kept = Kept { floor: self.kept.floor, ..new.kept };
+        *self = State { membership, first_offset, next_offset: self.next_offset, kept, ..new };
         Ok(Outcome::Done)
+    }
+
+    fn compact(&mut self, (policy, limits): Cleanup) -> Outcome {
+        let (version, retention) = limits.unwrap_or((self.retention_version, self.retention));
+        if version != self.retention_version {
+            return Outcome::Moved(None);
+        }
+        (self.retention, self.retention_version) = (retention, version.saturating_add(1));
+        self.kept.set_policy(policy);
+        Outcome::Done
+    }
+
+    /// Notes that this replica has no entries below `floor`, for as long as the state needs some.
+    pub(crate) fn begin_at(&mut self, floor: Option<Floor>) {
+        self.kept.floor = self.kept.floor.max(floor).filter(|it| self.kept.lacks(self.first_offset, *it));
+    }
+
+    /// The newer one of a replica's saved states, with what the other knows about the log's front.
+    pub(crate) fn newer(snapshot: State, checkpoint: State) -> State {
+        let (first_offset, floor) = (checkpoint.first_offset.max(snapshot.first_offset), snapshot.kept.floor);
+        let mut state = if snapshot.end() > checkpoint.end() { snapshot } else { checkpoint };
+        state.first_offset = first_offset.min(state.next_offset);
+        state.begin_at(floor);
+        state
     }
 
     /// Moves past lost entries. The last of them is `last`, and their records end at `next_offset`.
@@ -293,8 +327,10 @@ impl State {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let version = if self.senders.has_times() {
+        let version = if self.kept.is_used() {
             VERSION
+        } else if self.senders.has_times() {
+            5
         } else if self.retention_version > 0 {
             4
         } else if !self.senders.is_empty() || self.latest.is_some() || !self.values.is_empty() {
@@ -342,7 +378,11 @@ impl State {
         if version > 3 {
             bytes.put_u64(self.retention_version);
         }
-        if version > 4 {
+        if version > 5 {
+            self.kept.encode(&mut bytes);
+            bytes.put_u8(self.senders.has_times().into());
+        }
+        if self.senders.has_times() {
             self.senders.encode_times(&mut bytes);
         }
         bytes
@@ -391,7 +431,10 @@ impl State {
         if version > 3 {
             state.retention_version = reader.u64()?;
         }
-        if version > 4 {
+        if version > 5 {
+            state.kept = Kept::decode(&mut reader)?;
+        }
+        if version == 5 || (version > 5 && reader.flag()?) {
             state.senders.decode_times(&mut reader)?;
         }
         reader.end()?;

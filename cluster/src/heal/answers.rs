@@ -15,6 +15,7 @@ use openraft::entry::RaftEntry;
 use crate::files::ledger::{Fence, Standing};
 use crate::format::health::{Question, Report, Told};
 use crate::format::ids::{LogId, Vote, higher};
+use crate::format::kept::COMPACTION_LEVEL;
 use crate::heal::inspect::Found;
 use crate::heal::remains;
 use crate::replica::group::Shared;
@@ -32,18 +33,19 @@ pub(crate) async fn answer(
     question: Question,
 ) -> io::Result<Told> {
     let (io, standing) = (Io::of(&*shared.config.disk), shared.peers.ledger.standing(&found.name));
+    let level = shared.peers.level();
     match question {
         Question::Report => Ok(Told::Report(Box::new(report(shared, &found).await?))),
         Question::Entries { start, end, anchor, committed } => {
             let config = shared.config.clone();
             io.run(move || {
-                entries(&found, &standing, start..end, anchor, committed).or_else(|error| {
+                entries(&found, &standing, start..end, anchor, committed, level).or_else(|error| {
                     remains::entries(&config, &found, start..end, anchor, error).map(Told::Entries)
                 })
             })
             .await
         }
-        Question::Snapshot { end } => io.run(move || snapshot(&found, end)).await,
+        Question::Snapshot { end } => io.run(move || snapshot(&found, end, level)).await,
         Question::Lost { vote, entry } => {
             if is_news(&found, &standing, vote, entry) {
                 // The witness did not notice, so the other logs may have gone back too.
@@ -129,10 +131,11 @@ fn entries(
     range: Range<u64>,
     anchor: LogId,
     committed: u64,
+    level: u32,
 ) -> io::Result<Told> {
     let store = open_store(found)?;
     if range.start < store.indexes().start {
-        return snapshot(found, store.indexes().start);
+        return snapshot(found, store.indexes().start, level);
     }
     // `None` if the entry is damaged here too.
     let has_anchor = || match anchor.index() < store.end().0.next_index() {
@@ -165,10 +168,15 @@ fn entries(
 }
 
 /// Returns this node's snapshot. If it ends below the index `end`, extends a copy of it.
-fn snapshot(found: &Found, end: u64) -> io::Result<Told> {
+fn snapshot(found: &Found, end: u64, level: u32) -> io::Result<Told> {
     let mut state = load(&found.files.snapshot)?;
     if state.end() < end && found.loss.is_none() && end <= found.witness.committed().next_index() {
-        replay(open_store(found)?, &mut state, end)?;
+        let truncated = found.applied.state().first_offset;
+        replay(open_store(found)?, &mut state, end, truncated)?;
+        // This node does not know yet why the records are gone, and an older one cannot be told that.
+        if state.kept.floor.is_some() && level < COMPACTION_LEVEL {
+            return Err(io::Error::other("it has not applied the truncation yet"));
+        }
     }
     match state.end() >= end {
         true => Ok(Told::Snapshot(state.encode().into())),

@@ -123,10 +123,8 @@ pub(crate) fn inspect(config: &Config, name: &str, must_exist: bool, usable: Usa
         Err(error) if is_damage(&error) => (None, Some(error.to_string())),
         Err(error) => return Err(error),
     };
-    let first_offset = checkpoint.first_offset.max(snapshot.first_offset);
     let covered = snapshot.applied.map(|applied| (applied, snapshot.next_offset));
-    let mut state = if snapshot.end() > checkpoint.end() { snapshot } else { checkpoint };
-    state.first_offset = first_offset.min(state.next_offset);
+    let state = State::newer(snapshot, checkpoint);
     let (name, applied, voters) = (name.to_string(), Arc::new(Applied::new(state)), Mutex::default());
     Ok(Found { name, store, witness, files, applied, snapshot: covered, loss, discarded, voters })
 }

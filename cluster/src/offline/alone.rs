@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::files::ledger::Ledger;
 use crate::files::logs::logs;
 use crate::files::recovered::Recovered;
 use crate::files::unfinished;
-use crate::format::entry::{Batch, Entry};
+use crate::format::entry::{Batch, Entry, Payload};
 use crate::format::ids::{LeaderId, LogId, Membership, Vote, unused_term};
 use crate::format::names;
 use crate::format::operation::Operation;
@@ -48,6 +49,9 @@ pub struct Position {
     pub committed_offset: u64,
     /// The offset after the log's last record.
     pub next_offset: u64,
+    /// The offsets whose survivors of compaction this node had not got yet. Only [`start_alone`] fills
+    /// this list, and gives them up.
+    pub given_up: Vec<Range<u64>>,
 }
 
 fn open(config: &Config, log: &str) -> io::Result<(Found, Arc<Store>)> {
@@ -79,7 +83,7 @@ pub fn positions(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Ve
         }
         store.close()?;
         let (term, entry) = last.map_or((0, 0), |last| (last.committed_leader_id().term, last.index()));
-        Ok(Position { log, term, entry, committed_offset, next_offset })
+        Ok(Position { log, term, entry, committed_offset, next_offset, given_up: Vec::new() })
     };
     let logs = logs(disk, directory)?;
     logs.into_iter().map(position).collect::<io::Result<_>>().map_err(Error::io("opening a log"))
@@ -152,10 +156,12 @@ pub(super) fn run_locked(
     // A log whose directory is lost begins anew.
     let mut all = rehearse(CATALOGUE)?.logs;
     all.extend(logs(disk, directory)?.into_iter().chain([CATALOGUE.to_string()]));
-    let mut cut = Vec::new();
+    let (mut cut, mut given_up) = (Vec::new(), BTreeMap::new());
     for (done, log) in all.iter().enumerate() {
         progress.begin("checking", log, done, all.len());
-        cut.extend(rehearse(log)?.was_cut.then(|| (names::split(log).0.to_string(), Vec::new())));
+        let Taken { was_cut, lost, .. } = rehearse(log)?;
+        cut.extend((was_cut || !lost.is_empty()).then(|| (names::split(log).0.to_string(), Vec::new())));
+        given_up.insert(log.clone(), lost);
     }
     let (config, marker) =
         (Config::new(directory).disk(disk.clone()), unfinished::start_alone(disk, directory));
@@ -176,7 +182,8 @@ pub(super) fn run_locked(
             format!("{error}. The node does not start until you repeat the command"),
         ))
     })?;
-    positions(disk, directory)
+    let complete = |it: Position| Position { given_up: given_up.remove(&it.log).unwrap_or_default(), ..it };
+    Ok(positions(disk, directory)?.into_iter().map(complete).collect())
 }
 
 /// What [`take_over`] has found in a log.
@@ -185,6 +192,8 @@ struct Taken {
     logs: BTreeSet<String>,
     /// Whether the log had lost its end.
     was_cut: bool,
+    /// See [`Position::given_up`].
+    lost: Vec<Range<u64>>,
 }
 
 /// Appends Raft entries to `log`, so that this node becomes the log's only member.
@@ -198,7 +207,8 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> io::R
         return Err(damage(format!("{} is missing or does not fit the log", file.display())));
     }
     // A log does not start without the entries after its checkpoint.
-    let catalogue = everything(&found, &store)?.catalogue;
+    let mut state = everything(&found, &store)?;
+    let catalogue = state.catalogue.clone();
     let (last, _) = store.end();
     // The new term must lie above everything that this node has seen.
     let terms = [last, seen.last].into_iter().flatten().map(|id| id.committed_leader_id().term);
@@ -235,9 +245,22 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> io::R
         }
         entries.push(entry(EntryPayload::Normal(batch.finish())));
     }
+    let mut given_up = Vec::new();
+    if let Some(floor) = state.kept.floor {
+        state.kept.salvage(floor, config.disk.now_millis());
+        given_up = state.kept.lost(state.first_offset);
+        entries.push(entry(restate(&state)));
+    }
     store.add(entries, &Vote::new_committed(leader.term, leader.node_id))?;
     store.close()?;
-    Ok(Taken { logs: catalogue.logs.keys().cloned().collect(), was_cut: lost.loss.is_some() })
+    Ok(Taken { logs: catalogue.logs.keys().cloned().collect(), was_cut: lost.loss.is_some(), lost: given_up })
+}
+
+/// The content of an entry that sets `state`.
+pub(super) fn restate(state: &State) -> Payload {
+    let mut batch = Batch::default();
+    batch.push(&Operation::Restate { state: state.encode().into() }, Payloads::default());
+    EntryPayload::Normal(batch.finish())
 }
 
 /// Returns a log's state with all entries applied, including uncommitted entries.

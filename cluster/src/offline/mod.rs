@@ -8,6 +8,7 @@
 
 mod alone;
 mod backup;
+mod kept;
 mod lock;
 mod overlay;
 mod progress;
@@ -21,14 +22,17 @@ use std::sync::Arc;
 
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
-use stonelog::Options;
 use stonelog::disk::Disk;
+use stonelog::{Log, Options};
 
-use crate::api::record::{Record, records};
+use crate::api::record::{Record, each_kept, records};
 use crate::files::sidecar::Sidecar;
 use crate::format::entry::Entry;
+use crate::format::kept::{Piece, from_offset};
 use crate::format::names;
+use crate::format::runs::Run;
 use crate::format::state::State;
+use crate::replica::store::read;
 use crate::support::error::{Error, Result};
 use crate::support::io::damaged;
 
@@ -49,18 +53,20 @@ pub struct DumpedRecord {
     pub committed: bool,
 }
 
-fn state(disk: &Arc<dyn Disk>, directory: &Path, log: &str) -> std::io::Result<State> {
-    let file = Sidecar::new(disk.clone(), &directory.join("state"), format!("{log}.checkpoint"));
+fn state(disk: &Arc<dyn Disk>, directory: &Path, log: &str, kind: &str) -> std::io::Result<State> {
+    let file = Sidecar::new(disk.clone(), &directory.join("state"), format!("{log}.{kind}"));
     match file.load()? {
         Some(bytes) => State::decode(bytes).map_err(damaged),
         None => Ok(State::default()),
     }
 }
 
-/// Reads the records of a log from a node's data directory. The node may be running.
+/// Reads the records of a log from a node's data directory. The node may be running. Skips the
+/// records that compaction has removed.
 ///
 /// # Errors
-/// Returns [`Error::Io`] if the log cannot be read.
+/// Returns [`Error::Io`] if the log cannot be read. If the node has not yet got all survivors of
+/// compaction, the first item is an error.
 pub fn dump(
     disk: Arc<dyn Disk>,
     directory: impl AsRef<Path>,
@@ -69,18 +75,48 @@ pub fn dump(
     let failed = Error::io("reading a log");
     let directory = directory.as_ref();
     let log = &names::newest(logs(&disk, directory)?, log).unwrap_or(log.to_string());
-    let state = state(&disk, directory, log).map_err(&failed)?;
-    let committed = state.applied.map_or(0, |applied| applied.index().saturating_add(1));
-    let files = Options::new().disk(disk).open_read_only(directory.join("logs").join(log));
+    let checkpoint = state(&disk, directory, log, "checkpoint").map_err(&failed)?;
+    let (committed, mut first) = (checkpoint.end(), checkpoint.first_offset);
+    let files = Options::new().disk(disk.clone()).open_read_only(directory.join("logs").join(log));
     let files = files.map_err(std::io::Error::from).map_err(&failed)?;
+    // The records of a log that was never compacted need no snapshot.
+    let snapshot = state(&disk, directory, log, "snapshot").unwrap_or_default();
+    let (mut newest, floor) = kept::newest(&files, snapshot, checkpoint).unwrap_or_default();
+    let mut lacking = None;
+    if newest.kept.is_used() {
+        first = newest.first_offset;
+        if newest.kept.lacks(first, floor) {
+            newest.kept.salvage(floor, 0);
+            let why =
+                format!("this node has not yet got the compacted records {:?}", newest.kept.lost(first));
+            lacking = Some(Err(failed(std::io::Error::other(why))));
+        }
+    }
     let entries = files.records(..).map(|record| {
         let record = record?;
         Entry::decode(record.offset(), bytes::Bytes::from_owner(record)).map_err(damaged)
     });
+    let (pieces, front) = (from_offset(&newest.kept.pieces, first).to_vec(), first.max(newest.kept.end()));
+    let survivors = pieces.into_iter().flat_map(move |piece| {
+        let records = survivors(&files, &piece, std::mem::replace(&mut first, piece.end));
+        records.map_or_else(|error| vec![Err(failed(error))], |all| all.into_iter().map(Ok).collect())
+    });
     let records = Dump { entries, committed, last: None, ready: VecDeque::new() };
-    Ok(records.filter(move |record| {
-        record.as_ref().map_or(true, |dumped| dumped.record.offset >= state.first_offset)
-    }))
+    let records = records.filter(move |record| record.as_ref().map_or(true, |it| it.record.offset >= front));
+    Ok(lacking.into_iter().chain(survivors).chain(records))
+}
+
+/// The records of a piece, from the offset `from` on.
+fn survivors(files: &Log, piece: &Piece, from: u64) -> std::io::Result<Vec<DumpedRecord>> {
+    let (entry, mut records) = (piece.index.map(|index| read(files, index)).transpose()?, Vec::new());
+    for run in entry.as_ref().map(Run::all_of).transpose().map_err(damaged)?.into_iter().flatten() {
+        let take = |record| {
+            records.push(DumpedRecord { record, committed: true });
+            true
+        };
+        each_kept(run, from, take).map_err(damaged)?;
+    }
+    Ok(records)
 }
 
 /// Returns the records of a log in order. The iterator reads one entry ahead: the next entry can

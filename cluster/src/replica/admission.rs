@@ -12,7 +12,7 @@ use crate::format::entry::Batch;
 use crate::format::kafka::codecs::Codec;
 use crate::format::kafka::{self, Head};
 use crate::format::operation::Operation;
-use crate::format::payloads::Payloads;
+use crate::format::payloads::{Attributes, Payloads};
 use crate::format::senders::{Misfit, Sender, Sequence, misfit};
 use crate::format::state::{Known, MAX_LOGS, Outcome, State};
 use crate::format::wire::{Answer, Proposed};
@@ -103,6 +103,11 @@ pub(crate) fn gather(state: &State, proposals: Vec<Proposal>, limits: Limits) ->
             Check::Answer(known) => drop(answer.send(known)),
             Check::Hold(known) => entry.held.push((known, answer)),
             Check::Same(operation) => entry.writers.push((operation, answer)),
+            // Only now is it certain that this is no repetition.
+            Check::Append if state.kept.policy.is_some() && lacks_key(&proposed) => {
+                let why = "the log is compacted, so each record needs a key. Use ReplicatedLog::send";
+                entry.held.push((Answer::Outcome(Outcome::Refused(why.to_string())), answer));
+            }
             Check::Append => {
                 let operation = entry.append(state, proposed, limits);
                 entry.writers.push((operation, answer));
@@ -135,6 +140,9 @@ impl Gathered {
                 self.senders.entry(sequence.sender).or_insert_with(known).note(sequence, *records, offset);
             }
         }
+        if let Operation::Keep(keep) = &mut proposed.operation {
+            keep.latest = self.latest;
+        }
         self.batch.compress |= proposed.compress;
         let index = self.batch.push(&proposed.operation, proposed.records);
         if let Operation::Write { producer, number, .. } = proposed.operation {
@@ -155,6 +163,7 @@ impl Gathered {
             ),
             Operation::Lost { .. } | Operation::Restate { .. } => refused("only a repair may write this"),
             Operation::Clock { .. } => refused("only the leader may write this"),
+            Operation::Keep(_) if proposed.term.is_none() => refused("only the leader may write this"),
             _ if proposed.operation.payloads() != proposed.records.count() => {
                 refused("the records do not fit the operation")
             }
@@ -221,6 +230,16 @@ impl Gathered {
     }
 }
 
+/// The server has checked the records of a Kafka batch.
+fn lacks_key(proposed: &Proposed) -> bool {
+    let has_key = |record| Attributes::decode(record).is_some_and(|(attributes, _)| attributes.key.is_some());
+    match proposed.operation {
+        Operation::Write { .. } => true,
+        Operation::Send { .. } => !proposed.records.iter().all(has_key),
+        _ => false,
+    }
+}
+
 /// Whether `operation` would create a log above the limit. `created` collects the new logs of this
 /// entry. The leader checks this, because older members would apply the entry without a limit.
 fn is_one_too_many(state: &State, created: &mut BTreeSet<String>, operation: &Operation) -> bool {
@@ -237,7 +256,6 @@ mod tests {
     use crate::format::entry::Entry;
     use crate::format::ids::{LeaderId, LogId};
     use crate::format::kafka::check::{Rules, check};
-    use crate::format::payloads::Attributes;
     use std::ops::Range;
     use std::sync::Arc;
 

@@ -60,12 +60,16 @@ pub(crate) async fn keep_witness(store: Arc<Store>, ledger: Arc<Ledger>, rest: A
     }
 }
 
-/// Purges entries that contain only truncated records. An entry can be purged only if a snapshot
+/// Purges entries whose records are truncated or copied. An entry can be purged only if a snapshot
 /// covers it. This function therefore requests a snapshot first. While openraft sends a snapshot to
 /// a follower, it purges nothing. So this function retries the purge.
 pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) {
     let mut progress = applied.progress();
-    let (mut done, mut compacted, mut compacted_bytes) = (0, store.indexes().start, 0);
+    let (mut done, mut compacted, mut compacted_bytes) = ((0, 0), store.indexes().start, 0);
+    // A pass can free entries without moving the front.
+    let mark = |now: &Progress| {
+        (now.front(), if now.compacted > 0 { now.first_offset.saturating_add(now.pass) } else { 0 })
+    };
     // The goal of a compaction must stand still, or a busy log would never reach it.
     let (mut goal, mut start) = (None, compacted);
     let mut pause = SHORTEST_PAUSE;
@@ -74,9 +78,9 @@ pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) 
         let is_large =
             |now: &Progress| now.end >= compacted + COMPACT_ENTRIES || store.growth.bytes() >= due_bytes;
         let is_due = |now: &Progress| now.offsets().is_empty() && (goal.is_some() || is_large(now));
-        let changed = progress.wait_for(|now| now.first_offset > done || is_due(now) || now.stopped);
+        let changed = progress.wait_for(|now| mark(now) > done || is_due(now) || now.stopped);
         let Some(mut now) = changed.await.ok().map(|now| *now).filter(|now| !now.stopped) else { return };
-        if now.first_offset <= done {
+        if mark(&now) <= done {
             if goal.is_none() {
                 compacted_bytes = store.growth.bytes();
             }
@@ -86,9 +90,9 @@ pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) 
             }
             now.end = *goal.get_or_insert(now.end);
         }
-        let reading = store.clone();
-        let cut = match store.io.run(move || reading.cut(now.first_offset, now.end)).await {
-            Ok(cut) => cut,
+        let (reading, needed) = (store.clone(), applied.state().kept.needed(now.first_offset));
+        let cut = match store.io.run(move || reading.cut(now.front(), now.end)).await {
+            Ok(cut) => cut.min(needed),
             Err(error) => {
                 tracing::warn!(%error, "old entries could not be deleted, because they cannot be read");
                 tokio::time::sleep(Duration::from_secs(5)).await;
@@ -96,7 +100,7 @@ pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) 
             }
         };
         let Some(last) = cut.checked_sub(1).filter(|_| cut > store.indexes().start) else {
-            (done, compacted, goal) = (now.first_offset, now.end.max(store.indexes().start), None);
+            (done, compacted, goal) = (mark(&now), now.end.max(store.indexes().start), None);
             pause = SHORTEST_PAUSE;
             continue;
         };

@@ -11,16 +11,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::config::Config;
+use crate::format::kept::{Kept, Piece, bytes_of, from_offset};
+use crate::format::runs::Run;
 use crate::format::state::State;
+use crate::replica::compactor::{Compactor, dirty_bytes};
 use crate::replica::duties::compact_bytes;
 use crate::replica::growth::segment_for;
-use crate::replica::machine::{Applied, Progress, Raft};
-use crate::replica::store::{Store, intact};
-use crate::support::io::Io;
+use crate::replica::machine::{Applied, Progress};
+use crate::replica::store::Store;
+use crate::replica::view::entry_of;
+use crate::support::compaction::millis;
+use crate::support::io::{Io, damaged, is_damage};
 use crate::support::retention::{Limits, Retention};
+use crate::support::rules::{Rule, broken};
+use crate::support::runtime::spawn_in;
 
 /// The pause between two retention checks.
 const PAUSE: Duration = if cfg!(test) { Duration::from_millis(100) } else { Duration::from_secs(5) };
@@ -89,49 +97,89 @@ fn first_keeping(least: u64, segments: &[Segment]) -> u64 {
 }
 
 /// The offset of the oldest record that has not expired.
-fn first_to_keep(limits: &Limits, store: &Store, config: &Config, now: Progress) -> io::Result<u64> {
-    let clock = Duration::from_nanos(config.disk.now_nanos());
-    let by_bytes = match limits.bytes {
-        Some(most) => {
-            let segments = store.segments().into_iter().map(|segment| Segment {
-                end: segment.end,
-                bytes: segment.length,
-                complete: segment.sealed,
-            });
-            let first = if config.keeps_max_bytes { first_keeping } else { first_within };
-            first(most, &segments.collect::<Vec<_>>())
+fn first_to_keep(
+    limits: &Limits,
+    store: &Store,
+    config: &Config,
+    kept: &Kept,
+    now: Progress,
+) -> io::Result<u64> {
+    let (clock, pieces) =
+        (Duration::from_nanos(config.disk.now_nanos()), from_offset(&kept.pieces, now.first_offset));
+    let first = if config.keeps_max_bytes { first_keeping } else { first_within };
+    let (mut index, mut offset) = (0, limits.records.map_or(0, |most| now.next_offset.saturating_sub(most)));
+    if let Some(most) = limits.bytes {
+        // The survivors are the oldest records, wherever their entries are.
+        if !pieces.is_empty() {
+            let piece = |piece: &Piece| Segment { end: piece.end, bytes: piece.bytes.into(), complete: true };
+            let stored = ordinary(store, kept).iter().map(|segment| segment.bytes).sum();
+            let bytes = dirty_bytes(store, kept, now.next_offset - now.front()).min(stored);
+            let all = pieces.iter().map(piece).chain([Segment { end: 0, bytes, complete: false }]);
+            offset = offset.max(first(most, &all.collect::<Vec<_>>()));
         }
-        None => 0,
-    };
-    let by_age = match limits.age {
-        Some(age) => store.written_since(clock.saturating_sub(age))?,
-        None => 0,
-    };
-    let by_records = limits.records.map_or(0, |most| now.next_offset.saturating_sub(most));
-    // `by_bytes` and `by_age` are Raft indexes, and may point to an uncommitted entry. In that
-    // case, use the offset after the last applied record.
-    let first = match by_bytes.max(by_age) {
-        index if index >= now.end => now.next_offset,
-        index if index <= store.indexes().start => now.first_offset,
-        // The records of a damaged entry stay, until the next intact entry expires too.
-        index => match intact(store.entry(index))? {
-            Some(entry) => entry.first_offset,
-            None => now.first_offset,
-        },
-    };
-    Ok(first.max(by_records))
+        if offset.max(now.first_offset) >= now.compacted {
+            index = first(most, &ordinary(store, kept));
+        }
+    }
+    if let Some(time) = limits.age.map(|age| clock.saturating_sub(age)) {
+        index = index.max(store.written_since(time)?);
+        offset = offset.max(first_written_since(store, pieces, millis(time))?);
+    }
+    // The records of a damaged entry stay, until the next intact entry expires too.
+    Ok(store.offset_at(index, now)?.max(offset))
+}
+
+/// The segments, without the pieces of compaction.
+fn ordinary(store: &Store, kept: &Kept) -> Vec<Segment> {
+    let segment = |it: stonelog::SegmentInfo| Segment { end: it.end, bytes: it.length, complete: it.sealed };
+    let (mut segments, start): (Vec<_>, _) =
+        (store.segments().into_iter().map(segment).collect(), store.indexes().start);
+    for piece in kept.pieces.iter().chain(&kept.pending).filter(|piece| piece.index >= Some(start)) {
+        let place = segments.partition_point(|segment| Some(segment.end) <= piece.index);
+        segments
+            .get_mut(place)
+            .into_iter()
+            .for_each(|it| it.bytes = it.bytes.saturating_sub(piece.bytes.into()));
+    }
+    segments
+}
+
+/// The offset below which all survivors in `pieces` were first appended before `time`.
+fn first_written_since(store: &Store, pieces: &[Piece], time: u64) -> io::Result<u64> {
+    let mut offset = 0;
+    for piece in pieces.iter().filter(|_| !broken(Rule::SurvivorsExpire)) {
+        if piece.written.1 < time {
+            offset = piece.end;
+            continue;
+        }
+        let entry = match (piece.written.0 < time).then(|| entry_of(store, piece)) {
+            Some(Err(error)) if is_damage(&error) => None,
+            entry => entry.transpose()?.flatten(),
+        };
+        let runs = entry.as_ref().map(Run::all_of).transpose().map_err(damaged)?.unwrap_or_default();
+        return Ok(runs
+            .iter()
+            .take_while(|run| run.written.1 < time)
+            .last()
+            .map_or(offset, |run| run.offsets.end));
+    }
+    Ok(offset)
 }
 
 /// The size to which retention or compaction limits a log.
 fn size_limit(state: &State, config: &Config) -> Option<u64> {
-    let has_only_values = state.next_offset == 0 && !state.values.is_empty();
+    let (has_only_values, kept) = (state.next_offset == 0 && !state.values.is_empty(), &state.kept);
     let retained = state.retention.unwrap_or(config.retention).usual.bytes;
-    has_only_values.then(|| compact_bytes(state)).or(retained)
+    let compacted =
+        kept.policy.map(|_| (bytes_of(&kept.pieces) + bytes_of(&kept.pending)).saturating_add(kept.dirty.0));
+    has_only_values.then(|| compact_bytes(state)).or(retained.into_iter().chain(compacted).min())
 }
 
 /// Waits for the next check, and keeps the size of segments in step with the limits.
 async fn pause(config: &Config, applied: &Applied, store: &Store) {
-    let (end, before) = (Instant::now() + PAUSE, store.growth.bytes());
+    let lag =
+        applied.state().kept.policy.map_or(PAUSE, |policy| Duration::from_millis(policy.max_lag_millis));
+    let (end, before) = (Instant::now() + lag.clamp(PAUSE / 10, PAUSE), store.growth.bytes());
     loop {
         let segment = size_limit(&applied.state(), config).map_or(u64::MAX, segment_for);
         store.growth.limit_segments(segment);
@@ -141,27 +189,33 @@ async fn pause(config: &Config, applied: &Applied, store: &Store) {
     }
 }
 
-/// Tells the proposer which records have expired. Only the leader does this work.
-pub(crate) async fn watch(
-    config: Arc<Config>,
-    raft: Raft,
-    applied: Arc<Applied>,
-    store: Arc<Store>,
-    proposer: mpsc::Sender<Expired>,
-) {
-    let io = Io::of(&*config.disk);
+/// Tells the proposer which records have expired, and starts the compactor. Only the leader does this
+/// work.
+pub(crate) async fn watch(compactor: Compactor, proposer: mpsc::Sender<Expired>) {
+    let Compactor { config, raft, applied, store, .. } = &compactor;
+    let (io, mut pass) = (Io::of(&*config.disk), JoinSet::new());
     loop {
-        pause(&config, &applied, &store).await;
-        let under = applied.state().retention;
+        pause(config, applied, store).await;
+        let (under, compacts) = {
+            let state = applied.state();
+            (state.retention, state.kept.policy.is_some())
+        };
+        pass.try_join_next();
+        if compacts && pass.is_empty() {
+            spawn_in(&mut pass, compactor.clone().tend());
+        }
         let Retention { usual, held } = under.unwrap_or(config.retention);
         if usual == Limits::default() || raft.as_leader().is_err() {
             continue;
         }
-        let now = *applied.progress().borrow();
+        let (now, kept) = {
+            let state = applied.state();
+            (Progress::of(&state), Box::new(state.kept.clone()))
+        };
         let (store, config) = (store.clone(), config.clone());
         let compared = io.run(move || {
-            let usual = first_to_keep(&usual, &store, &config, now)?;
-            Ok(Expired { usual, held: first_to_keep(&held, &store, &config, now)?, under })
+            let usual = first_to_keep(&usual, &store, &config, &kept, now)?;
+            Ok(Expired { usual, held: first_to_keep(&held, &store, &config, &kept, now)?, under })
         });
         match compared.await {
             Ok(expired) if expired.usual > now.first_offset => {

@@ -26,6 +26,7 @@ use crate::format::types::Types;
 use crate::format::wire::{Answer, Proposed, Reply, Request};
 use crate::net::peers::{Lane, Peers};
 use crate::replica::admission::Proposal;
+use crate::replica::compactor::Compactor;
 use crate::replica::elections::{Elections, Start};
 use crate::replica::founding::{Founding, first_candidate};
 use crate::replica::levels::FormerLevels;
@@ -109,7 +110,7 @@ impl Group {
         let raft = Raft::new(shared.peers.raft(), shared.raft.clone(), network, store.clone(), machine);
         let raft = raft.await.map_err(other)?;
         let (proposals, queue) = mpsc::channel(QUEUE);
-        let (expiring, expired) = mpsc::channel(1);
+        let ((expiring, expired), (keeping, pieces)) = (mpsc::channel(1), mpsc::channel(1));
         let (rest, election) = (Arc::<Rest>::default(), shared.config.election);
         let proposer = Proposer {
             rest: rest.clone(),
@@ -121,6 +122,7 @@ impl Group {
             former,
             queue,
             expired,
+            pieces,
         };
         let elections = Arc::new(Elections {
             raft: raft.clone(),
@@ -131,7 +133,7 @@ impl Group {
             election,
             floor,
         });
-        let mut tasks = start_tasks(shared, proposer, &store, expiring);
+        let mut tasks = start_tasks(shared, proposer, &store, expiring, keeping);
         crate::support::runtime::spawn_in(&mut tasks, elections.clone().run(start));
         Ok(Group {
             name,
@@ -334,7 +336,9 @@ impl Group {
     /// leader gets no further without this node. Otherwise, one refused entry could hold up the
     /// `TruncateFront` that frees the space.
     fn refuses(&self, request: &AppendEntriesRequest<Types>) -> bool {
-        let Some(last) = request.entries.iter().rfind(|entry| entry.records() > 0) else { return false };
+        let Some(last) = request.entries.iter().rfind(|entry| entry.records() > 0 || entry.is_keep()) else {
+            return false;
+        };
         let committed = request.leader_commit;
         let mut refusing = self.refusing.lock().unwrap_or_else(PoisonError::into_inner);
         let since =
@@ -444,13 +448,16 @@ fn start_tasks(
     proposer: Proposer,
     store: &Arc<Store>,
     expiring: mpsc::Sender<expiry::Expired>,
+    keeping: mpsc::Sender<Box<Proposal>>,
 ) -> JoinSet<()> {
     use crate::support::runtime::spawn_in;
     let (Proposer { raft, applied, rest, .. }, mut tasks) = (&proposer, JoinSet::new());
     let (config, ledger) = (shared.config.clone(), shared.peers.ledger.clone());
     spawn_in(&mut tasks, duties::purge(raft.clone(), applied.clone(), store.clone()));
     spawn_in(&mut tasks, duties::keep_witness(store.clone(), ledger, rest.clone()));
-    spawn_in(&mut tasks, expiry::watch(config, raft.clone(), applied.clone(), store.clone(), expiring));
+    let (raft, applied, store, space) = (raft.clone(), applied.clone(), store.clone(), shared.space.clone());
+    let compactor = Compactor { config, raft, applied, store, space, proposer: keeping };
+    spawn_in(&mut tasks, expiry::watch(compactor, expiring));
     spawn_in(&mut tasks, proposer.run());
     tasks
 }

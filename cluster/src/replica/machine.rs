@@ -3,8 +3,8 @@
 //! The *checkpoint* file holds a recent copy of the state, so a restarted node replays only newer
 //! entries. The *snapshot* file holds the state as it was before the oldest retained entry was
 //! applied. New members start from the snapshot. Invariant: a checkpoint covers only entries that
-//! are already on disk. Invariant: the snapshot covers only entries whose records were truncated,
-//! because openraft deletes all covered entries.
+//! are already on disk. Invariant: the snapshot covers only entries whose records were truncated or
+//! copied by compaction, because openraft deletes all covered entries.
 
 use std::io;
 use std::ops::Range;
@@ -44,6 +44,12 @@ pub(crate) struct Progress {
     pub(crate) first_offset: u64,
     /// The offset of the next record.
     pub(crate) next_offset: u64,
+    /// The records below this offset are in the pieces of compaction, not in ordinary entries.
+    pub(crate) compacted: u64,
+    /// See `Kept::pass`.
+    pub(crate) pass: u64,
+    /// Whether this node lacks records until it has applied more entries. See `Kept::floor`.
+    pub(crate) is_partial: bool,
     /// The index after the last applied entry.
     pub(crate) end: u64,
     /// The leader that proposed the last applied entry.
@@ -53,10 +59,40 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
+    pub(crate) fn of(state: &State) -> Progress {
+        Progress {
+            first_offset: state.first_offset,
+            next_offset: state.next_offset,
+            compacted: state.kept.end(),
+            pass: state.kept.pass,
+            is_partial: state.kept.floor.is_some() && !broken(Rule::PartialWaits),
+            end: state.end(),
+            leader: state.applied.map(|applied| *applied.committed_leader_id()),
+            stopped: false,
+        }
+    }
+
+    /// The first offset that is read from an ordinary entry.
+    pub(crate) fn front(&self) -> u64 {
+        self.first_offset.max(self.compacted)
+    }
+
     /// The offsets of the records that can be read.
     pub(crate) fn offsets(&self) -> Range<u64> {
         self.first_offset..self.next_offset
     }
+}
+
+/// What the leader's compaction does at the moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Activity {
+    #[default]
+    Unknown,
+    /// No pass is due, or it is not this log's turn.
+    Waits(&'static str),
+    /// A pass is due, but cannot go on.
+    Blocked(String),
+    Runs(u8),
 }
 
 /// The applied state of one log, shared by the state machine and the readers.
@@ -67,6 +103,7 @@ pub(crate) struct Applied {
     /// A state from after a damaged entry. Once its records are truncated, it can become the
     /// snapshot, so that nobody needs that entry any more.
     bypass: Mutex<Option<State>>,
+    pub(crate) activity: Mutex<Activity>,
 }
 
 impl Applied {
@@ -79,13 +116,7 @@ impl Applied {
     }
 
     fn publish(&self, state: &State) {
-        let _ = self.progress.send_replace(Progress {
-            first_offset: state.first_offset,
-            next_offset: state.next_offset,
-            end: state.applied.map_or(0, |applied| applied.index().saturating_add(1)),
-            leader: state.applied.map(|applied| *applied.committed_leader_id()),
-            stopped: false,
-        });
+        let _ = self.progress.send_replace(Progress::of(state));
     }
 
     /// Takes over a committed truncation whose entry this node cannot store, because its disk is
@@ -95,6 +126,7 @@ impl Applied {
         let offset = offset.min(state.next_offset);
         if offset > state.first_offset && !self.progress.borrow().stopped {
             state.first_offset = offset;
+            state.begin_at(None);
             self.publish(&state);
         }
     }
@@ -158,8 +190,9 @@ pub(crate) fn load(file: &Sidecar) -> io::Result<State> {
     file.load()?.map_or(Ok(State::default()), |bytes| State::decode(bytes).map_err(invalid))
 }
 
-/// Applies the entries below the index `end` to a snapshot. Stops at a damaged entry.
-pub(crate) fn replay(store: &Store, state: &mut State, end: u64) -> io::Result<()> {
+/// Applies the entries below the index `end` to a snapshot. Stops at a damaged entry. The records
+/// below the offset `truncated` are known to be truncated.
+pub(crate) fn replay(store: &Store, state: &mut State, end: u64, truncated: u64) -> io::Result<()> {
     while state.end() < end {
         let entries = match store.entries(state.end()..end, PIECE_BYTES) {
             Err(error) if is_damage(&error) => break,
@@ -172,15 +205,21 @@ pub(crate) fn replay(store: &Store, state: &mut State, end: u64) -> io::Result<(
             state.apply(&entry).map_err(damaged)?;
         }
     }
-    // A member that starts from this snapshot has no records below `next_offset`.
-    state.first_offset = state.first_offset.max(state.next_offset);
+    // A member that starts from this snapshot gets any other earlier records from a later pass.
+    let truncated = if broken(Rule::SurvivorsOutliveSnapshot) { u64::MAX } else { truncated };
+    state.first_offset = state.first_offset.max(truncated.min(state.next_offset));
+    state.begin_at(Some((state.end(), state.next_offset)));
     Ok(())
 }
 
 impl Applied {
     pub(crate) fn new(state: State) -> Applied {
-        let applied =
-            Applied { state: Mutex::default(), progress: watch::Sender::default(), bypass: Mutex::default() };
+        let applied = Applied {
+            state: Mutex::default(),
+            progress: watch::Sender::default(),
+            bypass: Mutex::default(),
+            activity: Mutex::default(),
+        };
         applied.publish(&state);
         *applied.state() = state;
         applied
@@ -340,14 +379,18 @@ impl Builder {
             // The old snapshot is gone, but the log keeps no record that needs it.
             newest
         } else if kept.start < newest.end() && !kept.is_empty() && !broken(Rule::SnapshotBeforeKept) {
-            let cut = self.store.cut(newest.first_offset, newest.end())?;
+            let (front, needed) = (Progress::of(&newest).front(), newest.kept.needed(newest.first_offset));
+            let cut = self.store.cut(front, newest.end())?.min(needed);
             let bypass = self.applied.bypass.lock().unwrap_or_else(PoisonError::into_inner).clone();
             let is_usable = |state: &State| {
-                state.next_offset <= newest.first_offset
-                    && (saved.end()..=newest.end()).contains(&state.end())
+                state.next_offset <= front && (saved.end()..=newest.end().min(needed)).contains(&state.end())
             };
             let mut state = bypass.filter(is_usable).unwrap_or(saved);
-            replay(&self.store, &mut state, cut)?;
+            replay(&self.store, &mut state, cut, newest.first_offset)?;
+            // This node can apply a pass before it has it on its own disk.
+            if state.kept.floor.is_some() {
+                self.store.sync()?;
+            }
             state
         } else {
             newest

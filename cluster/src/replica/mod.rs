@@ -9,8 +9,11 @@
 //! `handover` moves the leadership. `growth` chooses the size of segments. `levels` knows what the
 //! removed members can read. `times` finds the entry for a timestamp, with the help of `spans`.
 //! `founding` begins a new log. `elections` runs the timers, by the rules of `trust`.
+//!
+//! `compactor` drives a `pass` of compaction, which maps `keys`. `view` reads the survivors.
 
 pub(crate) mod admission;
+pub(crate) mod compactor;
 pub(crate) mod duties;
 pub(crate) mod elections;
 pub(crate) mod expiry;
@@ -19,10 +22,12 @@ pub(crate) mod group;
 pub(crate) mod growth;
 pub(crate) mod handover;
 pub(crate) mod holes;
+pub(crate) mod keys;
 pub(crate) mod landmarks;
 pub(crate) mod levels;
 pub(crate) mod machine;
 pub(crate) mod network;
+pub(crate) mod pass;
 pub(crate) mod proposer;
 pub(crate) mod recent;
 pub(crate) mod rest;
@@ -32,3 +37,4 @@ pub(crate) mod storage;
 pub(crate) mod store;
 pub(crate) mod times;
 pub(crate) mod trust;
+pub(crate) mod view;

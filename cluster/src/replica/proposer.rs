@@ -57,6 +57,8 @@ pub(crate) struct Proposer {
     pub(crate) queue: mpsc::Receiver<Proposal>,
     /// Receives reports about expired records from `expiry::watch`.
     pub(crate) expired: mpsc::Receiver<Expired>,
+    /// Receives the pieces of compaction. Each gets an entry of its own.
+    pub(crate) pieces: mpsc::Receiver<Box<Proposal>>,
 }
 
 impl Proposer {
@@ -67,6 +69,12 @@ impl Proposer {
                 biased;
                 Some(expired) = self.expired.recv() => {
                     self.delete(expired).await;
+                    continue;
+                }
+                Some(piece) = self.pieces.recv() => {
+                    if let Ok(leader) = self.lead().await {
+                        self.propose(leader, vec![*piece]).await;
+                    }
                     continue;
                 }
                 first = self.queue.recv() => first,

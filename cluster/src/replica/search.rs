@@ -7,7 +7,8 @@ use std::io;
 
 use crate::format::entry::Entry;
 use crate::replica::landmarks::Place;
-use crate::replica::store::Store;
+use crate::replica::machine::Progress;
+use crate::replica::store::{Store, intact};
 
 /// After this many guesses, every other step halves the range.
 const FREE_GUESSES: u32 = 4;
@@ -26,6 +27,16 @@ impl Store {
     pub(crate) fn entry_with(&self, offset: u64, end: u64) -> io::Result<Entry> {
         let (index, entry) = self.search(offset, end)?;
         entry.map_or_else(|| self.entry(index), Ok)
+    }
+
+    /// The offset at which the entry at `index` begins, within the records of `now`. For a damaged entry,
+    /// it is the first offset.
+    pub(crate) fn offset_at(&self, index: u64, now: Progress) -> io::Result<u64> {
+        Ok(match index {
+            _ if index >= now.end => now.next_offset,
+            _ if index <= self.indexes().start => now.first_offset,
+            _ => intact(self.entry(index))?.map_or(now.first_offset, |entry| entry.first_offset),
+        })
     }
 
     /// Speeds up a later search for a record in `entry`, or just after it.

@@ -24,6 +24,7 @@ use crate::replica::growth::Growth;
 use crate::replica::holes::Holes;
 use crate::replica::landmarks::Landmarks;
 use crate::replica::recent::{Budget, Recent};
+use crate::support::compaction::millis;
 use crate::support::io::{Io, damage, damaged, is_damage};
 use crate::support::rules::{Rule, broken};
 
@@ -198,6 +199,11 @@ impl Store {
     /// Unix timestamp.
     pub(crate) fn written_since(&self, time: Duration) -> io::Result<u64> {
         self.log.offset_at(UNIX_EPOCH + time).map_err(io::Error::from)
+    }
+
+    /// When this node wrote the entry at `index`, in milliseconds since the Unix epoch.
+    pub(crate) fn written_millis(&self, index: u64) -> Option<u64> {
+        Some(millis(self.log.written_at(index).ok()??.duration_since(UNIX_EPOCH).ok()?))
     }
 
     /// Every entry below this index is on disk.
@@ -380,7 +386,7 @@ impl Store {
     }
 
     /// The offsets of the user records in the stored entries.
-    pub(super) fn offsets(&self) -> Range<u64> {
+    pub(crate) fn offsets(&self) -> Range<u64> {
         let tail = self.tail();
         tail.purged.as_ref().map_or(0, |base| base.next_offset)..tail.next_offset
     }

@@ -88,6 +88,13 @@ pub enum Error {
         offsets: Range<u64>,
     },
 
+    /// Compaction has removed these records, because later ones have the same keys.
+    #[error("compaction has removed the records {offsets:?} of this log. Read on at offset {}", offsets.end)]
+    Compacted {
+        /// The offsets, from the requested one to the end of the gap.
+        offsets: Range<u64>,
+    },
+
     /// Another worker moved the consumer's position.
     #[error(
         "the consumer is at {}, not at the expected position. Read the position of the consumer again",

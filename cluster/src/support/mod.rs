@@ -2,6 +2,7 @@
 //!
 //! Invariant: nothing here imports another folder.
 
+pub(crate) mod compaction;
 pub(crate) mod error;
 pub(crate) mod io;
 pub(crate) mod retention;

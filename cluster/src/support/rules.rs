@@ -59,6 +59,26 @@ pub(crate) enum Rule {
     ReadIndexCommitted,
     /// Any work that fails on a full disk frees the reserve, not only a write to a log.
     ReserveReleased,
+    /// The purge passes no piece of compaction that is listed or pending.
+    PiecesStay,
+    /// A replica whose snapshot ends before the last pass serves no read until it has that pass.
+    PartialWaits,
+    /// A pass never skips a damaged entry.
+    DamageStopsPass,
+    /// A tombstone stays for its time after the pass that first kept it.
+    TombstonesStay,
+    /// A resumed pass ends no later than it would have.
+    GoalOnlyFalls,
+    /// A pass keeps the last record of the log, even an expired tombstone.
+    LastRecordStays,
+    /// A pass leaves the records alone that are younger than the least lag.
+    YoungRecordsStay,
+    /// A pass begins only if the disk has room for its copy.
+    RoomForCopy,
+    /// A snapshot calls only those records truncated that are, not those that a pass has replaced.
+    SurvivorsOutliveSnapshot,
+    /// Survivors expire by the time of their first append.
+    SurvivorsExpire,
 }
 
 #[cfg(not(test))]

@@ -97,6 +97,21 @@ impl Head {
         [&offset[..], &counted, &no_epoch, &[MAGIC], &checksum, &covered, body].concat().into()
     }
 
+    /// Like [`Head::join`], but compresses `records` as the attributes say.
+    pub(crate) fn pack(&self, records: &[u8]) -> Result<Bytes, Malformed> {
+        Ok(match self.codec().ok_or(Malformed("batch: its compression is unknown"))? {
+            Codec::Uncompressed => self.join(records),
+            codec => self.join(&codec.compress(records).map_err(|_| Malformed(codecs::NOT_BUILT))?),
+        })
+    }
+
+    /// What a record of this batch must have in common with those of others, to share a new one.
+    pub(crate) fn shared(&self) -> Head {
+        let max_timestamp = if self.is_log_append_time() { self.max_timestamp } else { NO_TIMESTAMP };
+        let attributes = self.attributes & (CODEC | LOG_APPEND_TIME);
+        Head { attributes, max_timestamp, producer: -1, epoch: -1, sequence: -1, ..Head::default() }
+    }
+
     pub(crate) fn codec(&self) -> Option<Codec> {
         Codec::ALL.into_iter().find(|codec| *codec as i16 == self.attributes & CODEC)
     }

@@ -63,11 +63,11 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, number: i64) {
 pub(crate) struct Fields<'a> {
     pub(crate) time_delta: i64,
     pub(crate) offset_delta: i32,
-    key: Option<&'a [u8]>,
+    pub(crate) key: Option<&'a [u8]>,
     pub(crate) value: Option<&'a [u8]>,
     headers: &'a [u8],
     /// The encoding from the key on.
-    content: &'a [u8],
+    pub(crate) content: &'a [u8],
     /// The size in an `Operation::Send`, if the record has a timestamp.
     pub(crate) size: usize,
 }
@@ -102,18 +102,23 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// Appends a record. `content` is its encoding from the key on.
+pub(crate) fn put_fields(out: &mut Vec<u8>, time_delta: i64, offset_delta: i64, content: &[u8]) {
+    let size =
+        |number: i64| ((((number << 1) ^ (number >> 63)) | 1).cast_unsigned().ilog2() / 7 + 1) as usize;
+    put_varint(out, length(1 + size(time_delta) + size(offset_delta) + content.len()).into());
+    out.push(0);
+    put_varint(out, time_delta);
+    put_varint(out, offset_delta);
+    out.extend_from_slice(content);
+}
+
 /// The same records, with the offset deltas 0, 1, 2 and so on.
 pub(super) fn renumber(mut rest: &[u8]) -> Result<Vec<u8>, Malformed> {
-    let (mut out, mut start, mut delta) = (Vec::with_capacity(rest.len()), Vec::new(), 0);
+    let (mut out, mut delta) = (Vec::with_capacity(rest.len()), 0);
     while !rest.is_empty() {
         let record = Fields::take(&mut rest)?;
-        start.clear();
-        start.push(0);
-        put_varint(&mut start, record.time_delta);
-        put_varint(&mut start, delta);
-        put_varint(&mut out, length(start.len() + record.content.len()).into());
-        out.extend_from_slice(&start);
-        out.extend_from_slice(record.content);
+        put_fields(&mut out, record.time_delta, delta, record.content);
         delta += 1;
     }
     Ok(out)

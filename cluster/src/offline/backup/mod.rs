@@ -25,6 +25,7 @@ use crate::files::sidecar::Sidecar;
 use crate::files::unfinished;
 use crate::format::operation::Operation;
 use crate::format::state::CATALOGUE;
+use crate::offline::kept::is_partial;
 use crate::offline::progress::Progress;
 use crate::replica::store::read;
 use crate::support::error::{Error, Result};
@@ -285,6 +286,11 @@ impl Copier<'_> {
         options.on_damage(DamagePolicy::Serve).open_read_only(directory.join("logs").join(log))
     }
 
+    fn is_partial(&self, log: &str) -> io::Result<bool> {
+        let load = |kind| state_file(self.disk, self.from, log, kind).load();
+        is_partial(load("snapshot")?, load("checkpoint")?, || Ok(self.open(self.from, log)?))
+    }
+
     /// Returns an error if the log's backup would be refused. The inner result says whether the
     /// backup starts anew, or why the log must be skipped.
     fn admit(&self, log: &str, is_known: bool, is_forced: bool) -> io::Result<Result<bool, String>> {
@@ -298,11 +304,13 @@ impl Copier<'_> {
             Ok(entries) => entries,
             Err(error) => return Ok(Err(error.to_string())),
         };
-        for kind in ["snapshot", "checkpoint"] {
-            match state_file(self.disk, self.from, log, kind).load() {
-                Err(error) if is_damage(&error) => return Ok(Err(error.to_string())),
-                loaded => drop(loaded?),
+        match self.is_partial(log) {
+            Err(error) if is_damage(&error) => return Ok(Err(error.to_string())),
+            Ok(true) => {
+                let why = "it has not yet got all its compacted records. Run the backup again later";
+                return Ok(Err(why.to_string()));
             }
+            loaded => drop(loaded?),
         }
         if !retry_interrupted(|| self.disk.exists(&self.history.directory.join("logs").join(log)))? {
             return Ok(Ok(false));
@@ -361,6 +369,10 @@ impl Copier<'_> {
             // Do not reorder the steps below. An interrupted backup must look like the data
             // directory of a crashed node.
             let (checkpoint, snapshot) = (source("checkpoint").load()?, source("snapshot").load()?);
+            // The node may have got a snapshot from its leader since the check.
+            if is_partial(snapshot.clone(), checkpoint.clone(), || Ok(self.open(self.from, log)?))? {
+                continue;
+            }
             put(&target("snapshot"), snapshot.as_ref())?;
             let (number, damage) = match backups.save(&self.open(self.from, log)?) {
                 Err(damage @ stonelog::Error::Damaged(_)) => {

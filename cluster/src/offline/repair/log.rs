@@ -21,12 +21,11 @@ use super::report::{End, Finding, Outdated};
 use crate::config::Config;
 use crate::files::sidecar::Sidecar;
 use crate::files::witness::{Seen, Witness};
-use crate::format::entry::{Batch, Entry, MOST_RECORDS};
+use crate::format::entry::{Entry, MOST_RECORDS};
 use crate::format::ids::{LeaderId, LogId, Membership, StoredMembership, Vote, unused_term};
-use crate::format::operation::Operation;
-use crate::format::payloads::Payloads;
 use crate::format::state::State;
 use crate::heal::inspect::{Need, Usable, directory, inspect, options, set_aside_states};
+use crate::offline::alone::restate;
 use crate::replica::machine::{Files, load};
 use crate::replica::store::{intact, read, saved_base, saved_vote, with_marks};
 use crate::support::io::{damaged, is_damage};
@@ -55,6 +54,8 @@ pub(super) struct Examined {
     base: State,
     /// Whether `base` lacks the changes of some entries.
     is_base_guessed: bool,
+    /// Whether the pieces of compaction differ from what a replay gives.
+    is_salvaged: bool,
     has_intact: bool,
     /// The index after the last entry that the log is known to have had.
     end: u64,
@@ -112,6 +113,7 @@ pub(super) fn examine(config: Config, key: &str, search: &[PathBuf], places: Pla
         seen,
         base,
         is_base_guessed,
+        is_salvaged: false,
         has_intact,
         end,
         is_blind,
@@ -167,6 +169,22 @@ fn walk(log: &Log, cure: &Cure, replay: &mut Replay, finding: &mut Finding) -> i
     Ok(())
 }
 
+/// Gives up the pieces of compaction that are lost, or that the log has never got. Returns whether that
+/// may have changed `state`.
+fn salvage(state: &mut State, base: &State, gaps: &[Gap], millis: u64) -> bool {
+    state.first_offset = state.first_offset.max(base.first_offset).min(state.next_offset);
+    let floor = (base.end(), base.next_offset);
+    let lacks = state.kept.lacks(state.first_offset, floor);
+    if lacks {
+        state.kept.salvage(floor, millis);
+    }
+    if !gaps.is_empty() {
+        state.kept.give_up(|index| gaps.iter().any(|gap| gap.indexes.contains(&index)));
+    }
+    state.kept.floor = None;
+    lacks || !gaps.is_empty()
+}
+
 fn join(ranges: &mut Vec<Range<u64>>, next: Range<u64>) {
     match ranges.last_mut() {
         _ if next.is_empty() => {}
@@ -196,10 +214,18 @@ impl Examined {
             // Only a log without readable offsets drops its old entries by itself.
             state.first_offset = next;
         }
-        for gap in gaps.iter() {
-            join(&mut finding.lost, gap.offsets.start.max(state.first_offset)..gap.offsets.end.min(offset));
+        finding.is_compacted = state.kept.is_used() || self.base.kept.is_used();
+        if finding.is_compacted {
+            self.is_salvaged = salvage(state, &self.base, gaps, self.config.disk.now_millis());
+            finding
+                .lost
+                .extend(self.is_salvaged.then(|| state.kept.lost(state.first_offset)).unwrap_or_default());
         }
-        if finding.damage.is_empty() && (!gaps.is_empty() || doubt.is_some()) {
+        let front = state.first_offset.max(state.kept.end());
+        for gap in gaps.iter() {
+            join(&mut finding.lost, gap.offsets.start.max(front)..gap.offsets.end.min(offset));
+        }
+        if finding.damage.is_empty() && (!gaps.is_empty() || doubt.is_some() || self.is_salvaged) {
             finding.damage.push("Some of its entries are missing.".to_string());
         }
         if let Some(doubt) = doubt {
@@ -212,6 +238,7 @@ impl Examined {
             });
             // A lost entry may have lifted the limits.
             state.retention = hints.has_records.then(Retention::new).or(state.retention);
+            state.kept.set_policy(None);
         }
         Ok(leader)
     }
@@ -246,7 +273,7 @@ impl Examined {
         let nodes = BTreeMap::from([(leader.node_id, EmptyNode {})]);
         let alone =
             Membership::new(vec![BTreeSet::from([leader.node_id])], nodes).map_err(io::Error::other)?;
-        let must_restate = self.is_base_guessed || !self.replay.gaps.is_empty();
+        let must_restate = self.is_base_guessed || self.is_salvaged || !self.replay.gaps.is_empty();
         self.cut_front(&alone);
         let Examined { config, log, files, base, replay: Replay { gaps, mut state, .. }, finding, .. } = self;
         let front =
@@ -260,7 +287,11 @@ impl Examined {
             .into_iter()
             .flatten()
             .partition(|it| it.log_id.index() < log.offsets().end);
-        state.first_offset = state.first_offset.max(base.next_offset);
+        if !finding.is_compacted {
+            state.first_offset = state.first_offset.max(base.next_offset);
+        } else if state.kept.lacks(state.first_offset, (base.end(), base.next_offset)) {
+            state.kept.salvage((base.end(), base.next_offset), state.kept.millis);
+        }
         let mut append = |state: &mut State, payload| {
             let entry =
                 Entry { log_id: LogId::new(leader, state.end()), first_offset: state.next_offset, payload };
@@ -268,9 +299,8 @@ impl Examined {
         };
         append(&mut state, EntryPayload::Membership(alone))?;
         if must_restate {
-            let mut batch = Batch::default();
-            batch.push(&Operation::Restate { state: state.encode().into() }, Payloads::default());
-            append(&mut state, EntryPayload::Normal(batch.finish()))?;
+            let payload = restate(&state);
+            append(&mut state, payload)?;
         }
         for entries in appended.chunks(4096) {
             let first = entries.first().map_or(0, |first| first.log_id.index());
@@ -302,7 +332,9 @@ impl Examined {
             self.is_base_guessed = true;
         }
         if self.is_base_guessed {
-            self.base.first_offset = self.base.next_offset;
+            let truncated = if self.finding.is_compacted { self.replay.state.first_offset } else { u64::MAX };
+            self.base.first_offset = self.base.next_offset.min(truncated);
+            self.base.begin_at(Some((self.base.end(), self.base.next_offset)));
             self.base.membership = StoredMembership::new(self.base.applied, alone.clone());
         }
     }

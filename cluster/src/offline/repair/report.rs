@@ -23,6 +23,7 @@ pub(crate) struct Finding {
     /// The offsets of the damaged records that are intact again.
     pub(crate) recovered: Vec<Range<u64>>,
     pub(crate) lost: Vec<Range<u64>>,
+    pub(crate) is_compacted: bool,
     /// Set if the last entries are lost, and may have had records.
     pub(crate) end: Option<End>,
     /// Set if lost entries may have changed more than records.

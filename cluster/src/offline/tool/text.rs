@@ -45,7 +45,7 @@ pub trait Terms {
     /// What it means that the lost entries of a log with records may have changed its state.
     fn after_doubt(&self) -> &str {
         "The lost entries may also have changed values, consumers or limits. So retention is off for this \
-         log, until you call set_retention."
+         log, until you call set_retention. So is compaction, until you call set_compaction."
     }
 }
 
@@ -92,11 +92,14 @@ fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn records(ranges: &[Range<u64>]) -> String {
-    let shown: Vec<_> = ranges.iter().take(MOST_SHOWN).map(|range| format!("{range:?}")).collect();
-    let more = if ranges.len() > MOST_SHOWN { ", and more" } else { "" };
-    let count = ranges.iter().map(|range| range.end - range.start).sum();
-    format!("{}, at the offsets {}{more}", counted(count, "record"), shown.join(", "))
+fn ranges(all: &[Range<u64>]) -> String {
+    let shown: Vec<_> = all.iter().take(MOST_SHOWN).map(|range| format!("{range:?}")).collect();
+    shown.join(", ") + if all.len() > MOST_SHOWN { ", and more" } else { "" }
+}
+
+fn records(all: &[Range<u64>]) -> String {
+    let count = all.iter().map(|range| range.end - range.start).sum();
+    format!("{}, at the offsets {}", counted(count, "record"), ranges(all))
 }
 
 fn list(heading: &str, items: Vec<String>) -> String {
@@ -129,6 +132,13 @@ fn finding(finding: &Finding, terms: &dyn Terms) -> String {
         (!finding.recovered.is_empty()).then(|| format!("Recovered: {}.", records(&finding.recovered))),
     );
     lines.extend((!finding.lost.is_empty()).then(|| format!("Lost: {}.", records(&finding.lost))));
+    if finding.is_compacted && (!finding.lost.is_empty() || finding.end.is_some()) {
+        lines.push(
+            "The log is compacted, so fewer records may be lost. But their keys can now be missing, or \
+             have an older value, even after a deletion."
+                .to_string(),
+        );
+    }
     lines.extend(finding.end.as_ref().map(|end| match end {
         End::Skipped(Range { start, end }) => format!(
             "Lost: the last entries, with any records from offset {start} on. So that no offset is used \
@@ -167,7 +177,7 @@ fn outdated(outdated: &Outdated, terms: &dyn Terms) -> String {
 /// What `start_alone` has done.
 pub(super) fn alone(positions: &[Position], terms: &dyn Terms) -> String {
     let mut text = "This node is now the only member. What may be missing:\n\n".to_string();
-    for Position { log, committed_offset, next_offset, .. } in positions {
+    for Position { log, committed_offset, next_offset, given_up, .. } in positions {
         if log.starts_with('_') {
             continue;
         }
@@ -178,6 +188,10 @@ pub(super) fn alone(positions: &[Position], terms: &dyn Terms) -> String {
             }
             false => wrap("", &format!("{title}: the newest changes")),
         };
+        if !given_up.is_empty() {
+            let lost = "Lost, because this node had not got them yet: the compacted records at the offsets";
+            text += &wrap("  ", &format!("{lost} {}", ranges(given_up)));
+        }
         if committed_offset < next_offset {
             text += &format!(
                 "  Records {committed_offset}..{next_offset} are kept, but may never have been acknowledged\n"

@@ -1,0 +1,48 @@
+//! Finds out from the files of a log where its survivors of compaction are. The node may be running.
+//!
+//! Invariant: a piece is valid even if its entry is not committed, because a pass reads only committed
+//! records. So the replay here may go to the end of the files.
+
+use std::io;
+
+use bytes::Bytes;
+use stonelog::Log;
+
+use crate::format::entry::Entry;
+use crate::format::ids::LogId;
+use crate::format::kept::Floor;
+use crate::format::state::State;
+use crate::replica::store::saved_base;
+use crate::support::io::damaged;
+
+/// The state after all intact entries, and the place where the entries begin.
+pub(super) fn newest(log: &Log, snapshot: State, checkpoint: State) -> io::Result<(State, Floor)> {
+    let purged = saved_base(log).ok().flatten().map(|(id, offset)| (id.index().saturating_add(1), offset));
+    let floor = purged.unwrap_or_default().max((snapshot.end(), snapshot.next_offset));
+    let mut state = State::newer(snapshot, checkpoint);
+    let (mut index, end) = (state.end().max(log.offsets().start), log.offsets().end);
+    while index < end {
+        for record in log.records(index..end).map_while(Result::ok) {
+            let entry = Entry::decode(index, Bytes::from_owner(record)).map_err(damaged)?;
+            if index > state.end() {
+                state.skip(LogId::new(*entry.log_id.committed_leader_id(), index - 1), entry.first_offset);
+            }
+            state.apply(&entry).map_err(damaged)?;
+            index += 1;
+        }
+        index = log.readable_from(index.saturating_add(1)).max(index.saturating_add(1));
+    }
+    Ok((state, floor))
+}
+
+/// Whether the log has dropped entries, but has not yet got the pass that replaces them.
+pub(super) fn is_partial(
+    snapshot: Option<Bytes>,
+    checkpoint: Option<Bytes>,
+    open: impl FnOnce() -> io::Result<Log>,
+) -> io::Result<bool> {
+    let decode = |bytes: Option<Bytes>| bytes.and_then(|bytes| State::decode(bytes).ok()).unwrap_or_default();
+    let snapshot = decode(snapshot);
+    Ok(snapshot.kept.floor.is_some()
+        && newest(&open()?, snapshot, decode(checkpoint))?.0.kept.floor.is_some())
+}
