@@ -13,6 +13,7 @@ use crate::api::record::{Part, each_part};
 use crate::format::kafka::check::{Checked, check, frame};
 use crate::format::wire::Proposed;
 use crate::replica::store::Store;
+use crate::support::compaction::{Compaction, WHOLE};
 use crate::support::error::Result;
 use crate::support::io::damaged;
 
@@ -23,6 +24,12 @@ pub use crate::format::kept::COMPACTION_LEVEL;
 
 /// The format level from which a log stores batches as they are.
 pub const LEVEL: u32 = 5;
+
+/// The time for tombstones, the least and the most lag in milliseconds, and the dirty ratio.
+pub fn options_of(compaction: &Compaction) -> ([u64; 3], f64) {
+    let Compaction { tombstone_millis, min_lag_millis, max_lag_millis, ratio } = *compaction;
+    ([tombstone_millis, min_lag_millis, max_lag_millis], f64::from(ratio) / f64::from(WHOLE))
+}
 
 /// What the head of a batch says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,6 @@
 //! limit that was committed before the truncation.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;

@@ -1,6 +1,7 @@
 //! Tests the repair of a node. This file has the nodes that the tests damage.
 
 mod chaos;
+mod compacted;
 mod crashes;
 mod losses;
 mod terms;

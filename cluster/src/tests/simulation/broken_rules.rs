@@ -9,7 +9,7 @@ use crate::support::rules::{Rule, break_rule};
 use crate::tests::sized;
 
 /// Runs the simulation with different seeds until a run fails.
-fn assert_caught(rule: Rule, plan: Plan) {
+pub(super) fn assert_caught(rule: Rule, plan: Plan) {
     for number in 0..200 {
         break_rule(Some(rule));
         let outcome = simulate(number, plan);

@@ -15,6 +15,8 @@
 //! | `members` | removals, and what removed members can read |
 //! | `catching_up` | nodes that meet late messages or outdated states |
 //! | `reserve` | a disk that another program has filled |
+//! | `compaction` | compaction under all faults, and its bad days |
+//! | `model` | the clients of a compacted log, and what judges them |
 //! | `panics` | notices a panic in any task |
 //! | `clients` | the clients |
 //! | `history` | records what the clients saw, and checks it |
@@ -24,6 +26,7 @@
 mod broken_rules;
 mod catching_up;
 mod clients;
+mod compaction;
 mod damage;
 mod faults;
 mod history;
@@ -31,6 +34,7 @@ mod in_sync;
 mod many_logs;
 mod members;
 mod messages;
+mod model;
 mod network;
 mod panics;
 mod reserve;
@@ -67,11 +71,21 @@ struct Plan {
     idle: bool,
     /// Whether the clients pause long enough for the log to park, and create and delete another log.
     is_quiet: bool,
+    /// Whether the log is compacted, and has the clients of `model`.
+    compacts: bool,
 }
 
 /// Three nodes with clients, and no faults.
-const PLAN: Plan =
-    Plan { nodes: 3, faults: &[], rounds: 5, truncate: false, beyond: false, idle: false, is_quiet: false };
+const PLAN: Plan = Plan {
+    nodes: 3,
+    faults: &[],
+    rounds: 5,
+    truncate: false,
+    beyond: false,
+    idle: false,
+    is_quiet: false,
+    compacts: false,
+};
 
 fn chance(one_in: u64) -> bool {
     random().is_multiple_of(one_in)
@@ -126,6 +140,11 @@ async fn finish(mut world: World) -> Result<Report, String> {
             return Err(format!("the nodes did not heal: {}", world.states()));
         }
         world.history.violation().map_or(Ok(()), Err)?;
+    } else if world.plan.compacts {
+        let judged = timeout(RECOVERY / 4, world.judge_compaction()).await;
+        world.history.violation().map_or(Ok(()), Err)?;
+        judged.map_err(|_| format!("the log is not compacted, or cannot be read: {}", world.states()))?;
+        world.check_equal()?;
     } else {
         let Ok(end) = timeout(RECOVERY, world.read_everything()).await else {
             return Err(format!("the cluster did not recover: {}", world.states()));
@@ -133,7 +152,7 @@ async fn finish(mut world: World) -> Result<Report, String> {
         world.history.verdict(end)?;
         world.check_equal()?;
     }
-    let (acknowledged, digest) = (world.history.acknowledged(), world.history.digest());
+    let (acknowledged, digest) = (world.history.acknowledged() + world.model.len(), world.history.digest());
     (1..=world.plan.nodes).for_each(|id| world.crash(id, false));
     Ok(Report { acknowledged, faults: world.faults, damages: world.damages, has_stopped, digest })
 }

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::faults::Fault;
 use super::history::History;
+use super::model::{self, Model};
 use super::network::{Cable, Network};
 use super::{Plan, chance, clients};
 use crate::api::status::Role;
@@ -28,6 +29,7 @@ pub(super) struct World {
     pub(super) plan: Plan,
     pub(super) network: Arc<Network>,
     pub(super) history: Arc<History>,
+    pub(super) model: Arc<Model>,
     pub(super) machines: Vec<Machine>,
     /// The faults injected so far. The `bool` is `true` if the leader lost power during that fault.
     pub(super) faults: Vec<(Fault, bool)>,
@@ -98,6 +100,20 @@ async fn open(node: Arc<Node>) -> ReplicatedLog {
     }
 }
 
+/// Only a node that `was_damaged` may ever be fenced.
+fn forbid_fences(node: &Node, id: usize, history: &Arc<History>, was_damaged: &Arc<AtomicBool>) {
+    for name in [LOG, CATALOGUE] {
+        let (ledger, history) = (node.host.shared.peers.ledger.clone(), history.clone());
+        let was_damaged = was_damaged.clone();
+        crate::support::runtime::spawn(async move {
+            ledger.fenced(name).await;
+            if !was_damaged.load(Ordering::Relaxed) {
+                history.fail(format!("node {id} is fenced without damage: {:?}", ledger.standing(name)));
+            }
+        });
+    }
+}
+
 impl World {
     pub(super) fn new(plan: Plan) -> World {
         let machine = |id| Machine {
@@ -112,8 +128,17 @@ impl World {
             was_damaged: Arc::default(),
         };
         let machines = (1..=plan.nodes).map(machine).collect();
-        let (network, history) = Default::default();
-        World { plan, network, history, machines, faults: Vec::new(), hurt: BTreeSet::new(), damages: 0 }
+        let (network, history, model) = Default::default();
+        World {
+            plan,
+            network,
+            history,
+            model,
+            machines,
+            faults: Vec::new(),
+            hurt: BTreeSet::new(),
+            damages: 0,
+        }
     }
 
     pub(super) fn machine(&mut self, id: usize) -> &mut Machine {
@@ -123,7 +148,7 @@ impl World {
     /// Starts a node and its clients.
     pub(super) fn boot(&mut self, id: usize) {
         let plan = self.plan;
-        let (network, history) = (self.network.clone(), self.history.clone());
+        let (network, history, model) = (self.network.clone(), self.history.clone(), self.model.clone());
         let machine = self.machine(id);
         machine.tasks = Arc::default();
         machine.node = Arc::default();
@@ -142,7 +167,7 @@ impl World {
         }
         config.transport = Some(Arc::new(Cable { network, node: id }));
         let (slot, last_error) = (machine.node.clone(), machine.error.clone());
-        let was_damaged = machine.was_damaged.clone();
+        let (was_damaged, disk) = (machine.was_damaged.clone(), machine.disk.clone());
         machine.tasks.run(async move {
             let node = loop {
                 match Node::start(config.clone()).await {
@@ -152,16 +177,10 @@ impl World {
                 sleep(PAUSE).await;
             };
             *slot.lock().unwrap() = Some(node.clone());
-            for name in [LOG, CATALOGUE] {
-                let (ledger, history) = (node.host.shared.peers.ledger.clone(), history.clone());
-                let was_damaged = was_damaged.clone();
-                crate::support::runtime::spawn(async move {
-                    ledger.fenced(name).await;
-                    if !was_damaged.load(Ordering::Relaxed) {
-                        history
-                            .fail(format!("node {id} is fenced without damage: {:?}", ledger.standing(name)));
-                    }
-                });
+            forbid_fences(&node, id, &history, &was_damaged);
+            if plan.compacts {
+                crate::support::runtime::spawn(model::observe(Arc::downgrade(&node), disk, model.clone()));
+                return model::start(&open(node).await, &model, &history, plan.truncate);
             }
             let log = open(node.clone()).await;
             if plan.idle {

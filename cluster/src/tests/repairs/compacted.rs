@@ -1,0 +1,117 @@
+//! The tools on a compacted log.
+
+use std::time::Duration;
+
+use super::*;
+use crate::Compaction;
+
+/// The second half of the records replaces the first one. A plain record from before stays.
+const SURVIVORS: Range<u64> = 21..41;
+
+/// Returns the disk after a kill and after a shutdown, and the start and the end offset of each piece.
+async fn compacted() -> ([SimDisk; 2], Vec<(Vec<u8>, u64)>) {
+    let sim = SimDisk::new(1);
+    let node = Node::start(config(&sim)).await.unwrap();
+    let log = orders(&node).await;
+    log.append(record(0)).await.unwrap();
+    for first in (1..SURVIVORS.end).step_by(BATCH as usize) {
+        let mut messages = Messages::default();
+        (first..first + BATCH)
+            .for_each(|at| messages.push(None, Some(&[(at % 20) as u8]), Some(&record(at)), &[]));
+        log.send(messages).await.unwrap();
+    }
+    log.set_compaction(Some(Compaction::new().max_lag(Duration::ZERO))).await.unwrap();
+    let group = log.group().await.unwrap();
+    until(async || group.store.offsets().is_empty()).await;
+    let pieces = group.applied.state().kept.pieces.clone();
+    let start = |index: Option<u64>| group.store.peek(index.unwrap()).unwrap().encode()[30..100].to_vec();
+    let pieces: Vec<_> = pieces.iter().map(|piece| (start(piece.index), piece.end)).collect();
+    assert!(pieces.len() >= 3);
+    // The last entry has its own story. See `losses`.
+    log.consumer("billing").commit(None, 0).await.unwrap();
+    let killed = sim.fork();
+    killed.process_crash();
+    node.shutdown().await.unwrap();
+    ([killed, sim], pieces)
+}
+
+fn dumped(sim: &SimDisk, directory: &str) -> Vec<u64> {
+    let records = offline::dump(disk(sim), directory, "orders").unwrap().map(|it| it.unwrap().record);
+    records.inspect(|it| assert_eq!(it.bytes, record(it.offset))).map(|it| it.offset).collect()
+}
+
+/// Checks what the node and `dump` show, also after one more pass.
+async fn check(sim: &SimDisk, directory: &str, lost: Range<u64>) {
+    let expected: Vec<u64> = [0].into_iter().chain(SURVIVORS).filter(|at| !lost.contains(at)).collect();
+    assert_eq!(dumped(sim, directory), expected);
+    let node = Node::start(Config { directory: directory.into(), ..config(sim) }).await.unwrap();
+    let (log, mut next, mut read) = (orders(&node).await, 0, Vec::new());
+    while next < SURVIVORS.end {
+        match log.read_many(next, 1 << 20).await {
+            Ok(records) => read.extend(records.iter().map(|record| record.offset)),
+            Err(Error::Lost { offsets }) if offsets.end <= lost.end => next = offsets.end,
+            Err(error) => panic!("at offset {next}: {error}"),
+        }
+        next = next.max(read.last().map_or(0, |last| last + 1));
+    }
+    assert_eq!(read, expected);
+    log.set_compaction(Some(Compaction::new().max_lag(Duration::ZERO))).await.unwrap();
+    let mut messages = Messages::default();
+    messages.push(None, Some(b"new"), Some(&record(next)), &[]);
+    log.send(messages).await.unwrap();
+    let group = log.group().await.unwrap();
+    until(async || group.store.offsets().start > next).await;
+    node.shutdown().await.unwrap();
+    assert_eq!(dumped(sim, directory), [expected, vec![next]].concat());
+}
+
+#[tokio::test]
+async fn a_compacted_log_is_dumped_and_restored() {
+    for sim in compacted().await.0 {
+        assert!(!repair(&sim, &plan()).is_damaged);
+        offline::backup(&disk(&sim), "/node", "/backup").unwrap();
+        offline::restore(&disk(&sim), "/backup", "/restored", None).unwrap();
+        assert!(
+            offline::start_alone(&disk(&sim), "/restored").unwrap().iter().all(|it| it.given_up.is_empty())
+        );
+        check(&sim, "/restored", 0..0).await;
+        // A backup goes on from an earlier pass.
+        check(&sim, "/node", 0..0).await;
+        offline::backup(&disk(&sim), "/node", "/backup").unwrap();
+        offline::restore(&disk(&sim), "/backup", "/newer", None).unwrap();
+        assert_eq!(dumped(&sim, "/newer"), dumped(&sim, "/node"));
+    }
+}
+
+#[tokio::test]
+async fn a_lost_piece_costs_only_its_survivors() {
+    let (disks, pieces) = compacted().await;
+    for (sim, place) in disks.iter().flat_map(|sim| [0, 1, pieces.len() - 1].map(|place| (sim.fork(), place)))
+    {
+        let lost = place.checked_sub(1).map_or(0, |before| pieces[before].1)..pieces[place].1;
+        offline::backup(&disk(&sim), "/node", "/backup").unwrap();
+        spoil(&sim, &pieces[place].0);
+        let (searched, search) = (sim.fork(), vec!["/backup".into()]);
+        assert!(repair(&searched, &RepairOptions { apply: true, search, ..plan() }).is_changed);
+        assert_eq!(dumped(&searched, "/node").len(), 21);
+
+        let report = repair(&sim, &accept()).to_string();
+        assert!(
+            report.contains(&format!("at the offsets {lost:?}.")) && report.contains("compacted"),
+            "{report}"
+        );
+        assert!(!repair(&sim, &plan()).is_damaged);
+        check(&sim, "/node", lost).await;
+    }
+}
+
+#[tokio::test]
+async fn lost_state_files_cost_no_survivor() {
+    let [_, stopped] = compacted().await.0;
+    for kinds in [&["snapshot"][..], &["snapshot", "checkpoint"]] {
+        let sim = stopped.fork();
+        kinds.iter().for_each(|kind| sim.remove_file(format!("/node/state/orders.{kind}")).unwrap());
+        assert!(repair(&sim, &accept()).is_changed);
+        check(&sim, "/node", 0..0).await;
+    }
+}
