@@ -9,7 +9,7 @@ use crate::support::rules::{Rule, break_rule};
 use crate::tests::sized;
 
 /// Runs the simulation with different seeds until a run fails.
-pub(super) fn assert_caught(rule: Rule, plan: Plan) {
+fn assert_caught(rule: Rule, plan: Plan) {
     for number in 0..200 {
         break_rule(Some(rule));
         let outcome = simulate(number, plan);
@@ -66,5 +66,12 @@ fn each_broken_rule_of_healing_is_caught() {
     ];
     for (rule, faults) in rules.into_iter().take(sized(1, usize::MAX)) {
         assert_caught(rule, Plan { faults, rounds: 1, beyond: rule == Rule::MajorityLossStops, ..PLAN });
+    }
+}
+
+#[test]
+fn the_model_of_compaction_catches_broken_rules() {
+    for rule in [Rule::SurvivorsOutliveSnapshot, Rule::PiecesStay].into_iter().take(sized(1, 2)) {
+        assert_caught(rule, Plan { faults: &[LostDisk], rounds: sized(1, 3), compacts: true, ..PLAN });
     }
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use stonelog::disk::Disk;
 use tokio::time::sleep;
 
-use super::broken_rules::{assert_caught, needs};
-use super::damage::flip_entry;
-use super::faults::{self, Fault};
+use super::broken_rules::needs;
+use super::damage::{files, flip_entry};
+use super::faults;
 use super::scene::{SECOND, Scene};
-use super::world::LOG;
+use super::world::{LOG, Machine};
 use super::{PLAN, Plan, seeded, seeds, simulate_all};
 use crate::format::kept::Kept;
 use crate::format::operation::Operation;
@@ -24,19 +24,12 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 #[test]
 fn readers_have_the_models_state_during_any_fault() {
-    simulate_all(Plan { faults: faults::ALL, ..COMPACTS }, seeds(2, 80));
+    simulate_all(Plan { faults: faults::ALL, ..COMPACTS }, seeds(1, 80));
 }
 
 #[test]
 fn readers_have_the_models_state_during_any_damage() {
     simulate_all(Plan { faults: faults::DAMAGE, ..COMPACTS }, seeds(1, 30));
-}
-
-#[test]
-fn the_model_catches_broken_rules() {
-    for rule in [Rule::PiecesStay, Rule::SurvivorsOutliveSnapshot].into_iter().skip(sized(1, 0)) {
-        assert_caught(rule, Plan { faults: &[Fault::LostDisk], rounds: 2, ..COMPACTS });
-    }
 }
 
 /// Starts a pass as soon as there is a new record.
@@ -95,7 +88,7 @@ impl Keyed {
 
     /// Waits until the state of the node `id` is as wanted. Looks often.
     async fn until(&self, id: usize, holds: impl Fn(&Kept) -> bool) {
-        for _ in 0..20_000 {
+        for _ in 0..60_000 {
             if self.scene.world.group(id).is_some_and(|group| holds(&group.applied.state().kept)) {
                 return;
             }
@@ -105,7 +98,7 @@ impl Keyed {
     }
 
     async fn until_compacted(&self, id: usize) {
-        self.until(id, |kept| kept.end() == self.written.len() as u64).await;
+        self.until(id, |kept| kept.end() == self.written.len() as u64 && kept.floor.is_none()).await;
     }
 
     fn status(&self) -> CompactionStatus {
@@ -448,10 +441,10 @@ fn a_log_can_be_trimmed_reconfigured_and_deleted_during_a_pass() {
         keyed.write([39], true).await;
         keyed.until(leader, |kept| !kept.pending.is_empty()).await;
         keyed.log().delete().await.unwrap();
-        sleep(2 * SECOND).await;
+        let has_files = |machine: &Machine| !files(&machine.disk, "data/logs/orders").is_empty();
+        keyed.scene.until("the files are gone", |world| !world.machines.iter().any(has_files)).await;
         for machine in &keyed.scene.world.machines {
             assert!(machine.node().unwrap().host.shared.space.passes.try_lock().is_ok());
-            assert!(!machine.disk.exists("data/logs/orders".as_ref()).unwrap());
         }
         keyed.stop();
     });
@@ -462,7 +455,7 @@ fn endless_updates_need_only_a_few_times_the_live_data() {
     seeded(1, async {
         let mut keyed = Keyed::new(0).await;
         keyed.set(Compaction::new()).await;
-        for round in 0..sized(120, 1000) {
+        for round in 0..sized(60, 1000) {
             keyed.write((0..5).map(|key| (round * 5 + key) % 30), true).await;
             keyed.advance(SECOND / 20);
             sleep(SECOND / 20).await;

@@ -2,8 +2,9 @@
 //!
 //! Invariant: each node is observed more often than it can purge, so the model has no gaps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use crate::format::kafka::{self, Head, MOST_UNPACKED};
 use crate::kafka::{Batch, Codec, Rules};
 use crate::replica::group::Group;
 use crate::support::runtime::{random, spawn};
+use crate::tests::sized;
 use crate::{Compaction, Error, Messages, Node, Record, ReplicatedLog, Stored, Wanted};
 
 /// More than the map of a test holds.
@@ -36,6 +38,9 @@ struct Committed {
 #[derive(Debug, Default)]
 pub(super) struct Model {
     records: Mutex<BTreeMap<u64, Committed>>,
+    /// The indexes of the entries that have been observed.
+    indexes: Mutex<BTreeSet<u64>>,
+    truncated: AtomicU64,
 }
 
 impl Model {
@@ -46,7 +51,12 @@ impl Model {
     /// Notes the applied entries from the index `from` on. Returns the next index.
     fn observe(&self, group: &Group, from: u64) -> u64 {
         let (end, mut all) = (group.applied.state().end(), self.records.lock().unwrap());
-        for entry in (from.max(group.store.indexes().start)..end).filter_map(|at| group.store.peek(at).ok()) {
+        let mut known = self.indexes.lock().unwrap();
+        for index in from.max(group.store.indexes().start)..end {
+            let Some(Ok(entry)) = (!known.contains(&index)).then(|| group.store.peek(index)) else {
+                continue;
+            };
+            known.insert(index);
             let (term, mut stamped) = (entry.log_id.committed_leader_id().term, Vec::new());
             let note = |part| {
                 let Part::Batch(batch) = part else { return true };
@@ -57,12 +67,19 @@ impl Model {
             };
             each_part(&entry, 0, note).unwrap();
             let note = |record: Record| {
-                let new = Committed { is_log_append_time: stamped.contains(&record.offset), record, term };
-                *all.entry(new.record.offset).or_insert(new.clone()) == new
+                let is_log_append_time = stamped.contains(&record.offset);
+                assert!(all.insert(record.offset, Committed { record, term, is_log_append_time }).is_none());
+                true
             };
             each_record(&entry, 0, note).unwrap();
         }
         end.max(from)
+    }
+
+    /// Checks that a node calls only those records truncated that a client has truncated.
+    fn judge_first(&self, first: u64) -> Result<(), String> {
+        let is_allowed = first <= self.truncated.load(Ordering::Relaxed);
+        is_allowed.then_some(()).ok_or(format!("nobody has truncated the records below offset {first}"))
     }
 
     /// Checks what a reader has got of `offsets`. It may lack tombstones, and records that one below the
@@ -90,6 +107,7 @@ impl Model {
             last.retain(|_, record| record.value().is_some());
             last
         }
+        self.judge_first(offsets.start)?;
         self.judge(offsets.clone(), offsets.end, seen)?;
         let all = self.records.lock().unwrap();
         let (ours, theirs) = (state(all.range(offsets).map(|(_, it)| &it.record)), state(seen.iter()));
@@ -206,12 +224,12 @@ pub(super) async fn observe(node: Weak<Node>, disk: SimDisk, model: Arc<Model>) 
 
 pub(super) fn start(log: &ReplicatedLog, model: &Arc<Model>, history: &Arc<History>, truncates: bool) {
     spawn(write(log.clone()));
-    spawn(configure(log.clone(), truncates));
+    spawn(configure(log.clone(), model.clone(), truncates));
     spawn(follow(log.clone(), model.clone(), history.clone()));
     let (log, model, history) = (log.clone(), model.clone(), history.clone());
     spawn(async move {
         loop {
-            sleep(between(50, 900)).await;
+            sleep(between(50, sized(2000, 900))).await;
             model.scan(&log, &history).await.map_or_else(|error| excuse(&error, &history), drop);
         }
     });
@@ -228,7 +246,7 @@ fn excuse(error: &Error, history: &History) {
 
 async fn write(log: ReplicatedLog) {
     loop {
-        sleep(between(5, 80)).await;
+        sleep(between(5, sized(160, 80))).await;
         let record = |_| {
             let value = (!chance(5)).then(|| format!("{:x}", random()));
             ((random() % 1000).cast_signed(), format!("key {}", random() % KEYS), value)
@@ -256,14 +274,16 @@ async fn write(log: ReplicatedLog) {
     }
 }
 
-async fn configure(log: ReplicatedLog, truncates: bool) {
+async fn configure(log: ReplicatedLog, model: Arc<Model>, truncates: bool) {
     loop {
         let policy = Compaction::new().delete_retention(between(0, 2000)).min_lag(between(0, 400));
         let policy = policy.min_dirty_ratio([0.0, 0.2, 0.5][random() as usize % 3]);
         drop(log.set_compaction((!chance(8)).then_some(policy)).await);
         sleep(between(500, 6000)).await;
         if let (true, Ok(offsets)) = (truncates, log.offsets().await) {
-            drop(log.truncate_front(offsets.end.saturating_sub(random() % 200)).await);
+            let offset = offsets.end.saturating_sub(random() % 200);
+            model.truncated.fetch_max(offset, Ordering::Relaxed);
+            drop(log.truncate_front(offset).await);
         }
     }
 }
@@ -285,7 +305,10 @@ async fn follow(log: ReplicatedLog, model: Arc<Model>, history: Arc<History>) {
                 }
                 next = if chance(300) { 0 } else { record.offset + 1 };
             }
-            Err(Error::OutOfRange { first, .. }) => next = first,
+            Err(Error::OutOfRange { first, .. }) => {
+                model.judge_first(first).unwrap_or_else(|why| history.fail(why));
+                next = first;
+            }
             Err(error) => {
                 excuse(&error, &history);
                 sleep(between(20, 100)).await;
