@@ -87,6 +87,12 @@ impl Entry {
         matches!(&self.payload, EntryPayload::Normal(it) if it.body.starts_with(&[1, 0, 0, 0, KEEP]))
     }
 
+    /// Whether the entry holds the first survivors of a pass.
+    pub(crate) fn begins_pass(&self) -> bool {
+        let (EntryPayload::Normal(operations), true) = (&self.payload, self.is_keep()) else { return false };
+        matches!(operations.operations().as_deref(), Ok([Operation::Keep(keep)]) if keep.from == 0)
+    }
+
     /// The approximate size of the entry in memory.
     pub(crate) fn bytes(&self) -> usize {
         match &self.payload {

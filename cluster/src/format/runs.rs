@@ -156,9 +156,8 @@ impl Run {
                         true => Attributes::decode(bytes).ok_or(Malformed("attributes of a record"))?.0,
                         false => Attributes::default(),
                     };
-                    let (offset, is_tombstone) =
-                        (place(deltas.next().unwrap_or(number))?, key.and(Some(is_null)));
-                    let is_tombstone = is_tombstone == Some(true);
+                    let offset = place(deltas.next().unwrap_or(number))?;
+                    let is_tombstone = key.is_some() && is_null;
                     take(Item { offset, key, is_tombstone, timestamp, own_time: 0, bytes })?;
                 }
             }

@@ -161,17 +161,15 @@ impl Survivors {
         now: u64,
         mut survives: impl FnMut(&Item<'_>) -> bool,
     ) -> Result<(), Malformed> {
-        let (opened, mut items, mut is_whole) = (source.open()?, Vec::new(), true);
+        let (opened, mut stays, mut summary) = (source.open()?, Vec::new(), Summary::default());
         source.each(&opened, |item| {
-            let stays = survives(&item);
-            is_whole &= stays;
-            items.extend(stays.then_some(item));
+            stays.push(survives(&item));
+            summary.add(&item);
             Ok(())
         })?;
         let form = match (source.head()?, &source.body) {
-            (Some(_), _) if is_whole && source.bytes() >= WHOLE_BYTES => {
-                let mut summary = Summary::default();
-                items.iter().for_each(|item| summary.add(item));
+            _ if !stays.contains(&true) => return Ok(()),
+            (Some(_), _) if !stays.contains(&false) && source.bytes() >= WHOLE_BYTES => {
                 self.close()?;
                 self.push(Packed { unpacked: opened.len(), run: source, summary });
                 return Ok(());
@@ -181,16 +179,19 @@ impl Survivors {
                 Form::Records { has_attributes: matches!(body, Body::Records { has_attributes: true, .. }) }
             }
         };
-        if !items.is_empty() && self.open.as_ref().is_some_and(|open| !open.is_like(form, &source, now)) {
+        if self.open.as_ref().is_some_and(|open| !open.is_like(form, &source, now)) {
             self.close()?;
         }
-        for item in &items {
-            if self.open.as_ref().is_some_and(|open| !open.has_room(&source, item)) {
-                self.close()?;
+        let mut stays = stays.into_iter();
+        source.each(&opened, |item| {
+            if stays.next() == Some(true) {
+                if self.open.as_ref().is_some_and(|open| !open.has_room(&source, &item)) {
+                    self.close()?;
+                }
+                self.open.get_or_insert_with(|| Open::new(form, &source, &item)).push(&source, &item);
             }
-            self.open.get_or_insert_with(|| Open::new(form, &source, item)).push(&source, item);
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Ends the open run.

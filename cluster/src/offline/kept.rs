@@ -13,26 +13,28 @@ use crate::format::ids::LogId;
 use crate::format::kept::Floor;
 use crate::format::state::State;
 use crate::replica::store::saved_base;
-use crate::support::io::damaged;
 
-/// The state after all intact entries, and the place where the entries begin.
-pub(super) fn newest(log: &Log, snapshot: State, checkpoint: State) -> io::Result<(State, Floor)> {
+/// The state after all intact entries, and the place where the entries begin. Skips an entry that
+/// it cannot apply, like a damaged one.
+pub(super) fn newest(log: &Log, snapshot: State, checkpoint: State) -> (State, Floor) {
     let purged = saved_base(log).ok().flatten().map(|(id, offset)| (id.index().saturating_add(1), offset));
     let floor = purged.unwrap_or_default().max((snapshot.end(), snapshot.next_offset));
     let mut state = State::newer(snapshot, checkpoint);
     let (mut index, end) = (state.end().max(log.offsets().start), log.offsets().end);
     while index < end {
         for record in log.records(index..end).map_while(Result::ok) {
-            let entry = Entry::decode(index, Bytes::from_owner(record)).map_err(damaged)?;
+            let Ok(entry) = Entry::decode(index, Bytes::from_owner(record)) else { break };
             if index > state.end() {
                 state.skip(LogId::new(*entry.log_id.committed_leader_id(), index - 1), entry.first_offset);
             }
-            state.apply(&entry).map_err(damaged)?;
+            if state.apply(&entry).is_err() {
+                break;
+            }
             index += 1;
         }
         index = log.readable_from(index.saturating_add(1)).max(index.saturating_add(1));
     }
-    Ok((state, floor))
+    (state, floor)
 }
 
 /// Whether the log has dropped entries, but has not yet got the pass that replaces them.
@@ -43,6 +45,5 @@ pub(super) fn is_partial(
 ) -> io::Result<bool> {
     let decode = |bytes: Option<Bytes>| bytes.and_then(|bytes| State::decode(bytes).ok()).unwrap_or_default();
     let snapshot = decode(snapshot);
-    Ok(snapshot.kept.floor.is_some()
-        && newest(&open()?, snapshot, decode(checkpoint))?.0.kept.floor.is_some())
+    Ok(snapshot.kept.floor.is_some() && newest(&open()?, snapshot, decode(checkpoint)).0.kept.floor.is_some())
 }

@@ -77,11 +77,11 @@ pub fn dump(
     let log = &names::newest(logs(&disk, directory)?, log).unwrap_or(log.to_string());
     let checkpoint = state(&disk, directory, log, "checkpoint").map_err(&failed)?;
     let (committed, mut first) = (checkpoint.end(), checkpoint.first_offset);
-    let files = Options::new().disk(disk.clone()).open_read_only(directory.join("logs").join(log));
-    let files = files.map_err(std::io::Error::from).map_err(&failed)?;
-    // The records of a log that was never compacted need no snapshot.
+    // Without a snapshot, the entries still show where the survivors are.
     let snapshot = state(&disk, directory, log, "snapshot").unwrap_or_default();
-    let (mut newest, floor) = kept::newest(&files, snapshot, checkpoint).unwrap_or_default();
+    let files = Options::new().disk(disk).open_read_only(directory.join("logs").join(log));
+    let files = files.map_err(std::io::Error::from).map_err(&failed)?;
+    let (mut newest, floor) = kept::newest(&files, snapshot, checkpoint);
     let mut lacking = None;
     if newest.kept.is_used() {
         first = newest.first_offset;

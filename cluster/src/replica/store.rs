@@ -20,7 +20,7 @@ use crate::files::witness::Witness;
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
-use crate::replica::growth::Growth;
+use crate::replica::growth::{Growth, SMALLEST_SEGMENT};
 use crate::replica::holes::Holes;
 use crate::replica::landmarks::Landmarks;
 use crate::replica::recent::{Budget, Recent};
@@ -251,6 +251,10 @@ impl Store {
         let entries = self.number(entries)?;
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(None) };
         let last = last.log_id;
+        // The purge after a pass frees the segment with the originals only if no survivor is in it.
+        if entries.iter().any(Entry::begins_pass) {
+            self.growth.limit_segments(SMALLEST_SEGMENT);
+        }
         self.growth.prepare(&self.log, self.offsets().start, &entries);
         // After a failed write, the log ends earlier than `Tail` says. Then this call must fail.
         let ticket = self.log.submit_at(first.index(), entries.iter().map(Entry::encode)).await?;

@@ -217,9 +217,7 @@ impl Examined {
         finding.is_compacted = state.kept.is_used() || self.base.kept.is_used();
         if finding.is_compacted {
             self.is_salvaged = salvage(state, &self.base, gaps, self.config.disk.now_millis());
-            finding
-                .lost
-                .extend(self.is_salvaged.then(|| state.kept.lost(state.first_offset)).unwrap_or_default());
+            finding.lost.extend(state.kept.lost(state.first_offset).into_iter().filter(|_| self.is_salvaged));
         }
         let front = state.first_offset.max(state.kept.end());
         for gap in gaps.iter() {

@@ -301,7 +301,9 @@ async fn follow(log: ReplicatedLog, model: Arc<Model>, history: Arc<History>) {
                 if record.offset > next || chance(8) {
                     sleep(between(25, 40)).await;
                     let offsets = next..record.offset + 1;
-                    model.judge(offsets, u64::MAX, &[record.clone()]).unwrap_or_else(|why| history.fail(why));
+                    model
+                        .judge(offsets, u64::MAX, std::slice::from_ref(&record))
+                        .unwrap_or_else(|why| history.fail(why));
                 }
                 next = if chance(300) { 0 } else { record.offset + 1 };
             }
