@@ -150,7 +150,7 @@ impl Model {
         let parts =
             log.read_stored(Wanted { offset, bytes, first_bytes: 1 << 20, knows_zstd: chance(2) }).await?;
         let group = log.group().await?;
-        self.observe(&group, group.applied.state().end().saturating_sub(8));
+        self.observe(&group, 0);
         let records = parts.into_iter().flat_map(|part| match part {
             Stored::Batch { term, offsets, bytes } => self.open(term, offsets, &bytes),
             Stored::Records { records, .. } => records,
@@ -163,7 +163,7 @@ impl Model {
         let group = log.group().await?;
         let now = || *group.applied.progress().borrow();
         let (before, is_stored, time) = (now(), chance(2), (random() % 1000).cast_signed());
-        self.observe(&group, before.end.saturating_sub(40));
+        self.observe(&group, 0);
         let (mut seen, mut next) = (Vec::<Record>::new(), before.first_offset);
         while next < before.next_offset {
             seen.extend(self.read(log, next, is_stored).await?);
@@ -295,7 +295,7 @@ async fn follow(log: ReplicatedLog, model: Arc<Model>, history: Arc<History>) {
         match follower.next().await {
             Ok(record) => {
                 if let Ok(group) = log.host().running(LOG) {
-                    model.observe(&group, group.applied.state().end().saturating_sub(8));
+                    model.observe(&group, 0);
                 }
                 // The observers may not have seen the newest records yet.
                 if record.offset > next || chance(8) {
