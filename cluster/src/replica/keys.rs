@@ -8,10 +8,12 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
-/// The map is split, so that growing never doubles its memory. With [`MOST_KEYS`], each part stays
-/// within 65,536 slots of 17 bytes: 191 MiB in all.
-const PARTS: usize = 180;
-const MOST_KEYS: u64 = if cfg!(test) { 48 } else { 10_050_000 };
+/// The map is split, because a table's size is a power of two. With [`MOST_KEYS`], each part stays
+/// within 65,536 slots of 17 bytes: 128 MiB in all.
+const PARTS: usize = 120;
+const MOST_KEYS: u64 = if cfg!(test) { 48 } else { 6_700_000 };
+/// With this many keys, the map takes its final size. The allocator would keep the smaller tables.
+const FEW_KEYS: u64 = MOST_KEYS / 32;
 /// Each offset of a pass costs one bit.
 const MOST_OFFSETS: u64 = 1 << 27;
 
@@ -45,6 +47,8 @@ pub(super) struct Keys {
     /// The last offset of each key, counted from `base`.
     parts: Vec<HashMap<Digest, u32, BuildHasherDefault<Unchanged>>>,
     count: u64,
+    /// The pass cannot meet more keys than this.
+    most: u64,
     base: Option<u64>,
     /// A bit for each offset from `base` on: whether it has a record that no later one replaces.
     alive: Vec<u64>,
@@ -53,10 +57,19 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    pub(super) fn new(seed: [u64; 2]) -> Keys {
+    pub(super) fn new(seed: [u64; 2], records: u64) -> Keys {
         let (mut seeded, parts) = (DefaultHasher::new(), (0..PARTS).map(|_| HashMap::default()).collect());
         seed.hash(&mut seeded);
-        Keys { seeded, parts, count: 0, base: None, alive: Vec::new(), records: 0, replaced: 0 }
+        Keys {
+            seeded,
+            parts,
+            count: 0,
+            most: records.min(MOST_KEYS),
+            base: None,
+            alive: Vec::new(),
+            records: 0,
+            replaced: 0,
+        }
     }
 
     #[allow(clippy::cast_possible_truncation, reason = "splits two hashes into halves")]
@@ -92,7 +105,13 @@ impl Keys {
                 self.replaced += 1;
                 self.flip(earlier);
             }
-            None => self.count += 1,
+            None => {
+                self.count += 1;
+                if self.count == FEW_KEYS {
+                    let each = usize::try_from(self.most + self.most / 50).unwrap_or_default() / PARTS;
+                    self.parts.iter_mut().for_each(|part| part.reserve(each.saturating_sub(part.len())));
+                }
+            }
         }
     }
 

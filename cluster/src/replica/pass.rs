@@ -63,7 +63,7 @@ impl Pass {
             keep: Keep { pass: kept.pass, from, goal, millis, ..Keep::default() },
             kept,
             last: now.next_offset.checked_sub(1).filter(|_| !broken(Rule::LastRecordStays)),
-            keys: Keys::new([disk.random(), disk.random()]),
+            keys: Keys::new([disk.random(), disk.random()], goal.saturating_sub(begun.0)),
             mapped: begun.0,
             copied: begun.1,
             begun,
