@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use stonelog_cluster::{FollowerStatus, Health, LogStatus, Role, Status};
+use stonelog_cluster::{CompactionStatus, FollowerStatus, Health, LogStatus, Role, Status};
 
 use crate::broker::Broker;
 use crate::registry;
@@ -64,7 +64,26 @@ fn led(status: &Status, log: &LogStatus) -> String {
     };
     let lags: Vec<String> = log.followers.iter().map(lag).collect();
     let lags = if lags.is_empty() { String::new() } else { format!(", lag: {}", lags.join(", ")) };
-    format!("  leads {}: offsets {}..{}{lags}\n", log.name, log.first_offset, log.next_offset)
+    let compaction = log.compaction.as_ref().map(compaction).unwrap_or_default();
+    format!("  leads {}: offsets {}..{}{lags}\n{compaction}", log.name, log.first_offset, log.next_offset)
+}
+
+/// The result of the last pass, and what the next one does.
+fn compaction(status: &CompactionStatus) -> String {
+    let CompactionStatus { passes, end, kept_records, kept_bytes, .. } = status;
+    let mut text = match passes {
+        0 => String::new(),
+        _ => format!(
+            "    compacted below {end} by pass {passes}: {kept_records} records, {kept_bytes} bytes\n"
+        ),
+    };
+    match (status.percent, &status.waits) {
+        (_, Some(why)) if status.is_blocked => text += &format!("    COMPACTION IS BLOCKED: {why}\n"),
+        (Some(percent), _) => text += &format!("    compaction runs: {percent} %\n"),
+        (None, Some(why)) => text += &format!("    compaction waits: {why}\n"),
+        (None, None) => {}
+    }
+    text
 }
 
 fn trouble(status: &Status, log: &LogStatus) -> Option<String> {

@@ -223,6 +223,12 @@ pub async fn delete_records(caller: &Caller<'_>, request: DeleteRecordsRequest) 
 /// Removes the records below `offset`, or all for -1. Returns the new first offset.
 async fn trim(broker: &Broker, name: &str, partition: i32, offset: i64) -> Answer<u64> {
     let log = broker.topics.partition(name, partition).await?;
+    let is_protected =
+        || broker.topics.stored(name).map(|it| it.is_some_and(|it| it.configs.is_only_compacted()));
+    // The client may just have changed the policy through another node.
+    if is_protected()? && broker.registry.catch_up().await.and_then(|()| is_protected())? {
+        return Err(Refusal::new(codes::POLICY_VIOLATION, ""));
+    }
     let offsets = log.latest().await?;
     let offset = if offset == -1 { offsets.end } else { offset.cast_unsigned() };
     if offset > offsets.end {

@@ -18,7 +18,7 @@ const CHECKSUM: Range<usize> = 17..21;
 const HEADER_BYTES: usize = 61;
 const NO_TIMESTAMP: i64 = -1;
 /// To copy a smaller batch is cheaper than to send it in two chunks.
-const COPIED_BYTES: usize = 16 << 10;
+const COPIED_BYTES: usize = 2 << 10;
 
 /// The bytes of `parts`, and the offset after them. `epoch` converts a term.
 pub fn encode(parts: Vec<Stored>, epoch: impl Fn(u64) -> i32) -> (Vec<Bytes>, u64) {
@@ -71,21 +71,23 @@ fn put_header(out: &mut Writer, last_offset_delta: i32, [first_time, highest_tim
     out.i64(producer).i16(producer_epoch).i32(sequence).i32(count);
 }
 
-/// Writes consecutive records as one batch.
+/// Writes records as one batch. In a compacted log, their offsets have gaps.
 fn put_records(out: &mut Writer, records: &[Record], epoch: i32) {
-    let Some(first) = records.first() else { return };
+    let (Some(first), Some(last)) = (records.first(), records.last()) else { return };
+    let delta = |record: &Record| i32::try_from(record.offset - first.offset).unwrap_or(i32::MAX);
     let time = |record: &Record| record.timestamp().unwrap_or(NO_TIMESTAMP);
     let (start, first_time, count) = (out.0.len(), time(first), size(records.len()));
     out.0.reserve(HEADER_BYTES + records.iter().map(|record| record.bytes.len() + 16).sum::<usize>());
     put_start(out, first.offset, 0, epoch);
-    put_header(out, count - 1, [first_time, records.iter().map(time).max().unwrap_or(first_time)], count);
+    put_header(out, delta(last), [first_time, records.iter().map(time).max().unwrap_or(first_time)], count);
     // The length comes first, so the parts around the value are collected here.
     let (mut before, mut after) = (Writer::default(), Writer::default());
-    for (record, delta) in records.iter().zip(0..) {
+    for record in records {
         before.0.clear();
         after.0.clear();
         let (value, headers) = (record.value(), record.headers());
-        before.i8(0).varint(time(record).wrapping_sub(first_time)).varint(delta).var_bytes(record.key());
+        before.i8(0).varint(time(record).wrapping_sub(first_time)).varint(delta(record).into());
+        before.var_bytes(record.key());
         before.varint(value.map_or(-1, |value| size(value.len()).into()));
         after.varint(size(headers.clone().count()).into());
         headers.for_each(|(name, value)| _ = after.var_bytes(Some(name)).var_bytes(value));

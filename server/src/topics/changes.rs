@@ -96,7 +96,7 @@ fn above(partitions: i32, before: u32) -> Answer<u32> {
 /// Older members get only the limits, which they can read.
 fn configured(topic: Topic, configs: Configs, defaults: Defaults) -> Stored {
     let topic = Topic { kept: configs.kept(defaults.kept), ..topic };
-    Stored { topic, configs: if defaults.can_store { configs } else { Configs::default() } }
+    Stored { topic, configs: if defaults.can_store() { configs } else { Configs::default() } }
 }
 
 /// In each function, the names must differ from each other. The answers have their order. With
@@ -170,10 +170,11 @@ impl Topics {
             check_name(name)?;
             let base = old.as_ref().ok().filter(|_| is_incremental).map(|old| old.own_configs(defaults.kept));
             let configs = base.unwrap_or_default().edited(edits, defaults)?;
-            let old = old?.topic;
-            // Only the limits are copied into the logs.
-            let phase = if configs.kept(defaults.kept) == old.kept { old.phase } else { Phase::Changing };
-            Ok(configured(Topic { phase, ..old }, configs, defaults))
+            let (old, mut new) = old.map(|old| (old.cleanup(), configured(old.topic, configs, defaults)))?;
+            if new.cleanup() != old {
+                new.topic.phase = Phase::Changing;
+            }
+            Ok(new)
         };
         self.update(edits, is_trial, configure).await
     }

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use stonelog_cluster::Retention;
-use stonelog_cluster::kafka::Codec;
+use stonelog_cluster::kafka::{self, Codec};
+use stonelog_cluster::{Compaction, Retention};
 
 use super::table::{Definition, Kind, find, invalid, items, majority};
 use crate::limits::REQUEST_BYTES;
@@ -15,6 +15,14 @@ use crate::protocol::codes::Answer;
 
 const MILLIS: &str = "retention.ms";
 const BYTES: &str = "retention.bytes";
+const POLICY: &str = "cleanup.policy";
+const TOMBSTONES: &str = "delete.retention.ms";
+const MIN_LAG: &str = "min.compaction.lag.ms";
+const MAX_LAG: &str = "max.compaction.lag.ms";
+const RATIO: &str = "min.cleanable.dirty.ratio";
+
+/// From this format level on, every member reads the configs of topics, and acts on them.
+const CONFIGS_LEVEL: u32 = 5;
 
 /// The retention limits of each partition. -1 means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,12 +42,29 @@ impl Kept {
     }
 }
 
+/// What the log of each partition must remove.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cleanup {
+    pub kept: Kept,
+    pub compaction: Option<Compaction>,
+}
+
+impl Cleanup {
+    pub const NOTHING: Cleanup = Cleanup { kept: Kept::ALL, compaction: None };
+}
+
 /// What the releases accept beside the retention limits. It is the default, so it need not be stored.
-const RELEASED: [(&str, &str); 3] = [
-    ("cleanup.policy", "delete"),
-    ("compression.type", "producer"),
-    ("message.timestamp.type", "CreateTime"),
-];
+const RELEASED: [(&str, &str); 3] =
+    [(POLICY, "delete"), ("compression.type", "producer"), ("message.timestamp.type", "CreateTime")];
+
+/// The format level that all members need for this value of a config.
+fn level_for(name: &str, value: &str) -> u32 {
+    match name {
+        _ if [MILLIS, BYTES].contains(&name) || RELEASED.contains(&(name, value)) => 0,
+        POLICY => kafka::COMPACTION_LEVEL,
+        _ => CONFIGS_LEVEL,
+    }
+}
 
 /// A client's change of one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,11 +80,16 @@ pub enum Edit {
 pub struct Defaults {
     pub kept: Kept,
     pub nodes: usize,
-    /// Whether all members can read stored configs, and act on them.
-    pub can_store: bool,
+    /// The format level that all members have.
+    pub level: u32,
 }
 
 impl Defaults {
+    /// Whether all members can read stored configs, and act on them.
+    pub fn can_store(&self) -> bool {
+        self.level >= CONFIGS_LEVEL
+    }
+
     /// The value of a config that no client has set.
     pub fn of(&self, config: &Definition) -> String {
         match config.name {
@@ -81,6 +111,7 @@ pub struct BatchRules {
     pub timestamp_after_max_ms: Option<i64>,
     /// `None` leaves the choice to the producer.
     pub compression: Option<Codec>,
+    pub is_compacted: bool,
 }
 
 /// The values, by the names of their configs.
@@ -116,6 +147,47 @@ impl Configs {
         }
     }
 
+    fn has_policy(&self, policy: &str) -> bool {
+        self.get(POLICY).unwrap_or("delete").split(',').any(|it| it == policy)
+    }
+
+    /// Like Kafka, the server protects such a topic from `DeleteRecords`.
+    pub fn is_only_compacted(&self) -> bool {
+        self.has_policy("compact") && !self.has_policy("delete")
+    }
+
+    /// The retention limits `kept` count only with the policy `delete`.
+    pub fn cleanup(&self, kept: Kept) -> Cleanup {
+        let (time, mut it) = (|name| self.number(name).map(Duration::from_millis), Compaction::new());
+        it = time(TOMBSTONES).map_or(it, |time| it.delete_retention(time));
+        it = time(MIN_LAG).map_or(it, |age| it.min_lag(age));
+        it = time(MAX_LAG).map_or(it, |age| it.max_lag(age));
+        it = self.number(RATIO).map_or(it, |ratio| it.min_dirty_ratio(ratio));
+        let kept = if self.has_policy("delete") { kept } else { Kept::ALL };
+        Cleanup { kept, compaction: self.has_policy("compact").then_some(it) }
+    }
+
+    /// The configs of a topic whose logs have this compaction. `deletes` says if they have limits too.
+    pub fn with_compaction(mut self, compaction: Option<Compaction>, deletes: bool) -> Configs {
+        self.0.remove(POLICY);
+        let Some(compaction) = compaction else { return self };
+        let ([tombstones, min_lag, max_lag], ratio) = kafka::options_of(&compaction);
+        let long = |millis: u64| millis.min(i64::MAX.unsigned_abs()).to_string();
+        for (name, value) in [
+            (POLICY, if deletes { "compact,delete" } else { "compact" }.to_string()),
+            (TOMBSTONES, long(tombstones)),
+            (MIN_LAG, long(min_lag)),
+            (MAX_LAG, long(max_lag)),
+            (RATIO, format!("{ratio:?}")),
+        ] {
+            match find(name).is_ok_and(|config| config.default == value) {
+                true => self.0.remove(name),
+                false => self.0.insert(name.to_string(), value),
+            };
+        }
+        self
+    }
+
     pub fn batch_rules(&self) -> BatchRules {
         let distance = |name| self.number(name).filter(|millis| *millis < i64::MAX);
         BatchRules {
@@ -131,6 +203,7 @@ impl Configs {
                 Some("zstd") => Some(Codec::Zstd),
                 _ => None,
             },
+            is_compacted: self.has_policy("compact"),
         }
     }
 
@@ -151,16 +224,13 @@ impl Configs {
             };
             self.0.insert(name.clone(), find(name)?.accept(&value, defaults.nodes)?);
         }
-        let [least, most] = ["min.compaction.lag.ms", "max.compaction.lag.ms"];
-        if self.number(least).unwrap_or(0) > self.number(most).unwrap_or(i64::MAX) {
-            return Err(invalid(format!("{least} must not exceed {most}")));
+        if self.number(MIN_LAG).unwrap_or(0) > self.number(MAX_LAG).unwrap_or(i64::MAX) {
+            return Err(invalid(format!("{MIN_LAG} must not exceed {MAX_LAG}")));
         }
-        let is_new = |(name, value): &(&String, &String)| {
-            ![MILLIS, BYTES].contains(&name.as_str()) && !RELEASED.contains(&(name, value))
-        };
-        match self.0.iter().find(is_new).filter(|_| !defaults.can_store) {
-            Some((name, _)) => Err(invalid(format!(
-                "a node runs an older version of stonelogd, which would ignore {name}. Upgrade all nodes first"
+        match self.0.iter().find(|(name, value)| level_for(name, value) > defaults.level) {
+            Some((name, value)) => Err(invalid(format!(
+                "a node runs an older version of stonelogd, which would ignore {name}={value}. Upgrade all \
+                 nodes first"
             ))),
             None => Ok(self),
         }
@@ -182,7 +252,7 @@ mod tests {
     use super::super::table::TABLE;
     use super::*;
 
-    const DEFAULTS: Defaults = Defaults { kept: Kept { millis: 5, bytes: -1 }, nodes: 3, can_store: true };
+    const DEFAULTS: Defaults = Defaults { kept: Kept { millis: 5, bytes: -1 }, nodes: 3, level: 6 };
 
     fn set(pairs: &[(&str, &str)], defaults: Defaults) -> Answer<Configs> {
         let edits = pairs.iter().map(|(name, value)| (name.to_string(), Edit::Set(value.to_string())));
@@ -200,12 +270,43 @@ mod tests {
 
     #[test]
     fn with_an_older_member_only_the_released_configs_pass() {
-        let mixed = Defaults { can_store: false, ..DEFAULTS };
+        let mixed = Defaults { level: 4, ..DEFAULTS };
         let released = set(&[&RELEASED[..], &[(BYTES, "7")]].concat(), mixed).unwrap();
         assert_eq!(released.kept(mixed.kept), Kept { millis: 5, bytes: 7 });
         for pair in [("max.message.bytes", "9"), ("message.timestamp.type", "LogAppendTime")] {
             assert!(set(&[pair], mixed).unwrap_err().message.contains("Upgrade all nodes"));
         }
+    }
+
+    #[test]
+    fn only_another_policy_needs_level_6() {
+        let mixed = Defaults { level: 5, ..DEFAULTS };
+        let stored =
+            set(&[(POLICY, "delete"), (TOMBSTONES, "1"), (MAX_LAG, "1"), (RATIO, "0")], mixed).unwrap();
+        assert_eq!(stored.cleanup(mixed.kept), Cleanup { kept: mixed.kept, compaction: None });
+        for policy in ["compact", "delete,compact", ""] {
+            assert!(set(&[(POLICY, policy)], mixed).unwrap_err().message.contains("Upgrade all nodes"));
+        }
+    }
+
+    #[test]
+    fn the_policy_decides_what_a_log_removes() {
+        let (kept, millis) = (DEFAULTS.kept, Duration::from_millis);
+        let cleanup = |policy| set(&[(POLICY, policy)], DEFAULTS).unwrap().cleanup(kept);
+        let compaction = Some(Compaction::new());
+        assert_eq!(cleanup("compact"), Cleanup { kept: Kept::ALL, compaction });
+        assert_eq!(cleanup("delete, compact"), Cleanup { kept, compaction });
+        assert_eq!(cleanup(""), Cleanup::NOTHING);
+
+        let pairs = [(POLICY, "compact"), (TOMBSTONES, "1"), (MIN_LAG, "2"), (MAX_LAG, "3"), (RATIO, "0.25")];
+        let own = Compaction::new().delete_retention(millis(1)).min_lag(millis(2)).max_lag(millis(3));
+        let (own, configs) = (Some(own.min_dirty_ratio(0.25)), set(&pairs, DEFAULTS).unwrap());
+        assert_eq!(configs.cleanup(kept).compaction, own);
+        assert_eq!(Configs::default().with_compaction(own, false), configs);
+        assert_eq!(
+            Ok(configs.with_compaction(compaction, true)),
+            set(&[(POLICY, "compact,delete")], DEFAULTS)
+        );
     }
 
     #[test]
@@ -219,7 +320,10 @@ mod tests {
         assert_eq!(edit(name, Edit::Subtract("0:1,7:7".into())), Some(Some("0:2".into())));
         assert_eq!(edit(name, Edit::Delete), Some(None));
         assert_eq!(edit("cleanup.policy", Edit::Append("delete".into())), Some(Some("delete".into())));
-        assert_eq!(edit("cleanup.policy", Edit::Append("compact".into())), None);
+        assert_eq!(
+            edit("cleanup.policy", Edit::Append("compact".into())),
+            Some(Some("delete,compact".into()))
+        );
         assert_eq!(edit(MILLIS, Edit::Append("1".into())), None);
     }
 
@@ -232,6 +336,7 @@ mod tests {
             ("message.timestamp.before.max.ms", "1"),
             ("message.timestamp.after.max.ms", "2"),
             ("compression.type", "zstd"),
+            (POLICY, "compact"),
         ];
         let expected = BatchRules {
             max_message_bytes: Some(9),
@@ -239,6 +344,7 @@ mod tests {
             timestamp_before_max_ms: Some(1),
             timestamp_after_max_ms: Some(2),
             compression: Some(Codec::Zstd),
+            is_compacted: true,
         };
         assert_eq!(set(&pairs, DEFAULTS).unwrap().batch_rules(), expected);
     }

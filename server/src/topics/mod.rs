@@ -17,6 +17,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use stonelog_cluster::kafka::COMPACTION_LEVEL;
 use stonelog_cluster::{Change, Node, ReplicatedLog};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
@@ -27,8 +28,6 @@ use configs::{BatchRules, Defaults, Kept};
 use topic::{Stored, Topic, log_prefix};
 
 pub const TOPIC: &str = "topic/";
-/// From this format level on, every member reads the configs of topics, and acts on them.
-const CONFIGS_LEVEL: u32 = 5;
 const LEVEL_PATIENCE: Duration = Duration::from_secs(1);
 
 fn key(name: &str) -> String {
@@ -118,13 +117,13 @@ impl Topics {
     /// What the configs of all topics depend on. See [`Topics::nodes`] for the cost.
     pub fn defaults(&self) -> Defaults {
         let nodes = self.nodes().len();
-        Defaults { kept: self.default, nodes, can_store: self.node.level() >= CONFIGS_LEVEL }
+        Defaults { kept: self.default, nodes, level: self.node.level() }
     }
 
     /// Call this before you judge a client's configs. A node that has just started learns the cluster's
     /// level a moment after its catalogue has caught up, and clients never repeat a refused config.
     pub async fn learn_level(&self) {
-        let is_low = || self.node.level() < CONFIGS_LEVEL;
+        let is_low = || self.node.level() < COMPACTION_LEVEL;
         if is_low() && soon(self.node.logs()).await.is_ok() {
             let deadline = Instant::now() + LEVEL_PATIENCE;
             while is_low() && Instant::now() < deadline {

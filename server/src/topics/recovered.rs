@@ -1,13 +1,15 @@
 //! Makes the topics agree with the logs, after a restore or a repair.
 //!
 //! Invariant: nothing here deletes a record. Where the registry may be outdated, a topic stays, and
-//! loses its retention limits. The operator can repeat a deletion, but cannot take one back.
+//! loses its retention limits. It stays compacted only if its intact logs are. The operator can repeat
+//! a deletion, but cannot take one back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stonelog_cluster::Change;
+use futures_util::future::join_all;
+use stonelog_cluster::{Change, Compaction, Health, Retention};
 
-use super::configs::Kept;
+use super::configs::{Configs, Kept};
 use super::topic::{Phase, Stored, Topic, check_name, log_prefix, partition_of};
 use super::{Topics, swap};
 use crate::protocol::codes::Answer;
@@ -32,6 +34,30 @@ struct Evidence {
     /// Whether a repair has turned off the retention of a partition.
     has_lost_limits: bool,
     may_be_outdated: bool,
+    /// What the intact partitions remove. `None` if there is none.
+    witness: Option<Witness>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+struct Witness {
+    /// `None` also if the partitions disagree.
+    compaction: Option<Compaction>,
+    has_limits: bool,
+}
+
+/// The configs that the topic must get, if its compaction is not that of its logs. A program above a
+/// compacted topic may refuse to start without that policy, so the logs can bring it back.
+fn corrected_configs(old: &Stored, evidence: Evidence) -> Option<Configs> {
+    let (own, witness) = (old.cleanup().compaction, evidence.witness.unwrap_or_default());
+    let is_settled = old.topic.phase == Phase::Settled && evidence.witness.is_some();
+    let compaction = match evidence.may_be_outdated {
+        _ if own == witness.compaction => return None,
+        true => witness.compaction,
+        // Nothing shows which of the two is newer.
+        false if is_settled => None,
+        false => return None,
+    };
+    Some(old.configs.clone().with_compaction(compaction, witness.has_limits))
 }
 
 /// What the registry must say instead. The phase `Changing` creates missing logs, and sets all limits.
@@ -45,6 +71,17 @@ fn corrected(topic: Topic, evidence: Evidence) -> Option<Topic> {
     is_needed.then_some(Topic { phase: Phase::Changing, partitions, wanted, kept, ..topic })
 }
 
+fn recovered(old: &Stored, evidence: Evidence) -> Option<Stored> {
+    match corrected_configs(old, evidence) {
+        Some(configs) => {
+            // Without compaction, the limits would begin to count.
+            let evidence = Evidence { has_lost_limits: true, may_be_outdated: true, ..evidence };
+            Some(Stored { topic: corrected(old.topic, evidence)?, configs })
+        }
+        None => Some(Stored { topic: corrected(old.topic, evidence)?, configs: old.configs.clone() }),
+    }
+}
+
 impl Topics {
     /// `ids` has the topic ids that committed offsets name.
     pub async fn reconcile(&self, doubtful: &Doubtful, ids: &BTreeMap<&str, i64>) -> Answer<()> {
@@ -56,29 +93,64 @@ impl Topics {
         }
         topics.extend(listed.iter().map(|(name, topic)| (name.as_str(), Some(topic))));
         for (name, stored) in topics {
-            let old = stored.map(|stored| stored.topic);
             let prefix = log_prefix(name);
+            let count = (0..).find(|index| !logs.contains(&format!("{prefix}{index}"))).unwrap_or(0);
+            let intact = (0..count).map(|index| format!("{prefix}{index}"));
+            let intact = intact.filter(|log| !doubtful.contains_key(log));
             let evidence = Evidence {
-                logs: (0..).find(|index| !logs.contains(&format!("{prefix}{index}"))).unwrap_or(0),
+                logs: count,
                 has_lost_limits: doubtful.keys().any(|log| partition_of(log, &prefix).is_some()),
                 may_be_outdated,
+                witness: self.witness(intact).await?,
             };
             let id = ids.get(name).copied().map_or_else(random_id, Ok)?;
             let empty = Topic { id, phase: Phase::Settled, partitions: 0, wanted: 0, kept: Kept::ALL };
-            let Some(new) = corrected(old.unwrap_or(empty), evidence) else { continue };
-            let configs = stored.map(|stored| stored.configs.clone()).unwrap_or_default();
-            let change = swap(Change::default(), name, stored, Some(&Stored { topic: new, configs }));
-            self.registry.log.change(change).await?;
-            tell(name, old, new);
+            let old = stored.cloned().unwrap_or(Stored { topic: empty, configs: Configs::default() });
+            let Some(new) = recovered(&old, evidence) else { continue };
+            self.registry.log.change(swap(Change::default(), name, stored, Some(&new))).await?;
+            tell(name, stored, &new);
         }
         Ok(())
     }
+
+    async fn witness(&self, logs: impl Iterator<Item = String>) -> Answer<Option<Witness>> {
+        let ask = async |name: &str| {
+            let log = self.node.existing_log(name).await?;
+            let has_limits = log.retention().await?.is_some_and(|limits| limits != Retention::new());
+            log.compaction().await.map(|compaction| Witness { compaction, has_limits })
+        };
+        // One stopped partition must not keep the others from being checked.
+        let is_stopped = |name: &str| {
+            self.node.status().logs.iter().any(|it| it.name == name && it.health != Health::Intact)
+        };
+        let patiently = async |name: String| match soon(ask(&name)).await {
+            Err(_) if is_stopped(&name) => None,
+            asked => Some(asked),
+        };
+        let all: Vec<Witness> =
+            join_all(logs.map(patiently)).await.into_iter().flatten().collect::<Answer<_>>()?;
+        let agreed = |one: Witness, other: Witness| Witness {
+            compaction: one.compaction.filter(|_| one.compaction == other.compaction),
+            has_limits: one.has_limits || other.has_limits,
+        };
+        Ok(all.into_iter().reduce(agreed))
+    }
 }
 
-fn tell(topic: &str, old: Option<Topic>, new: Topic) {
+fn tell(topic: &str, old: Option<&Stored>, new: &Stored) {
     let Some(old) = old else {
         return tracing::warn!(topic, "a lost topic is back, without retention limits. Set them again");
     };
+    match (old.cleanup().compaction, new.cleanup().compaction) {
+        (Some(_), None) => {
+            tracing::warn!(topic, "compaction may be outdated, and is off. Set cleanup.policy again")
+        }
+        (old, new) if old != new => {
+            tracing::warn!(topic, "the topic gets the compaction that its partitions have")
+        }
+        _ => {}
+    }
+    let (old, new) = (old.topic, new.topic);
     if old.is_going() {
         tracing::warn!(topic, "a topic was being deleted, but stays. Delete it again if that is right");
     }
@@ -94,6 +166,7 @@ fn tell(topic: &str, old: Option<Topic>, new: Topic) {
 
 #[cfg(test)]
 mod tests {
+    use super::super::configs::Cleanup;
     use super::*;
 
     #[test]
@@ -105,12 +178,34 @@ mod tests {
     }
 
     #[test]
+    fn a_doubt_never_starts_a_compaction_or_a_limit() {
+        let (kept, on) = (Kept { millis: 5, bytes: -1 }, Some(Compaction::new()));
+        let fix = |phase, own, logs: Option<Option<Compaction>>, may_be_outdated| {
+            let topic = Topic { id: 1, phase, partitions: 1, wanted: 1, kept };
+            let old = Stored { topic, configs: Configs::default().with_compaction(own, false) };
+            let witness = logs.map(|compaction| Witness { compaction, has_limits: false });
+            let evidence = Evidence { logs: 1, has_lost_limits: logs.is_none(), may_be_outdated, witness };
+            let Cleanup { kept, compaction } = recovered(&old, evidence)?.cleanup();
+            assert_eq!(kept, Kept::ALL);
+            Some(compaction)
+        };
+        assert_eq!(fix(Phase::Settled, on, Some(on), true), None);
+        assert_eq!(fix(Phase::Settled, None, Some(on), true), Some(on));
+        assert_eq!(fix(Phase::Settled, on, Some(None), true), Some(None));
+        assert_eq!(fix(Phase::Settled, on, None, true), Some(None));
+        assert_eq!(fix(Phase::Settled, on, None, false), Some(on));
+        assert_eq!(fix(Phase::Settled, on, Some(None), false), Some(None));
+        assert_eq!(fix(Phase::Settled, None, Some(on), false), Some(None));
+        assert_eq!(fix(Phase::Changing, on, Some(None), false), Some(on));
+    }
+
+    #[test]
     fn an_outdated_registry_deletes_nothing() {
         let kept = Kept { millis: 5, bytes: -1 };
         let topic = Topic { id: 1, phase: Phase::Settled, partitions: 2, wanted: 2, kept };
         let fix = |phase, logs, has_lost_limits, may_be_outdated| {
-            let new =
-                corrected(Topic { phase, ..topic }, Evidence { logs, has_lost_limits, may_be_outdated })?;
+            let evidence = Evidence { logs, has_lost_limits, may_be_outdated, witness: None };
+            let new = corrected(Topic { phase, ..topic }, evidence)?;
             Some((new.phase == Phase::Changing).then_some((new.wanted, new.kept)).unwrap())
         };
         assert_eq!(fix(Phase::Settled, 2, false, true), None);

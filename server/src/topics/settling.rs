@@ -10,10 +10,10 @@ use futures_util::future::join_all;
 use stonelog_cluster::{Change, Error};
 use tokio::time::Instant;
 
-use super::configs::Kept;
+use super::configs::Cleanup;
 use super::topic::{Phase, Stored, Topic, log_prefix, partition_of};
 use super::{Topics, swap};
-use crate::protocol::codes::{Answer, POLICY_VIOLATION, Refusal, STORAGE_ERROR};
+use crate::protocol::codes::{Answer, POLICY_VIOLATION, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
 use crate::registry::soon;
 
 /// The fewest and the most logs that are created or deleted in one round. On busy nodes, many elections at
@@ -25,8 +25,8 @@ const QUICK: Duration = Duration::from_secs(2);
 /// One topic on its way to the phase `Settled`, or out of the registry.
 struct Settling<'a> {
     name: &'a str,
-    /// The id and the limits that this node has last given to the logs.
-    built: Option<(i64, Kept)>,
+    /// The id and the cleanup that this node has last given to the logs.
+    built: Option<(i64, Cleanup)>,
     outcome: Answer<()>,
     is_over: bool,
 }
@@ -62,7 +62,7 @@ impl Step<'_, '_> {
         let next = match (topic.phase, failure) {
             (Phase::Settled, _) => Some(Topic { phase: Phase::Changing, ..topic }),
             (Phase::Changing, None) => {
-                settling.built = Some((topic.id, topic.kept));
+                settling.built = Some((topic.id, old.cleanup()));
                 Some(Topic { phase: Phase::Settled, partitions: topic.wanted, ..topic })
             }
             (Phase::Changing, Some(refusal)) if is_final(&refusal) && topic.is_growing() => {
@@ -103,10 +103,8 @@ impl Topics {
         for settling in all.iter_mut().filter(|it| !it.is_over) {
             // Until all members are upgraded, this node may have overwritten newer limits.
             let is_outdated =
-                |topic: &Topic| settling.built.is_some_and(|built| built != (topic.id, topic.kept));
-            match self
-                .stored(settling.name)?
-                .filter(|it| it.topic.phase != Phase::Settled || is_outdated(&it.topic))
+                |now: &Stored| settling.built.is_some_and(|built| built != (now.topic.id, now.cleanup()));
+            match self.stored(settling.name)?.filter(|it| it.topic.phase != Phase::Settled || is_outdated(it))
             {
                 Some(old) => steps.push(Step { settling, old, failure: None }),
                 None => settling.is_over = true,
@@ -135,11 +133,11 @@ impl Topics {
             let mut work = Vec::new();
             for (index, log) in some {
                 let Some(step) = steps.get(*index).filter(|step| step.failure.is_none()) else { continue };
-                let (name, topic) = (step.settling.name, step.old.topic);
+                let (name, old) = (step.settling.name, &step.old);
                 work.push(async move {
-                    match topic.is_going() {
-                        true => (*index, self.remove_log(log, name, &topic).await),
-                        false => (*index, self.build_log(log, name, &topic).await),
+                    match old.topic.is_going() {
+                        true => (*index, self.remove_log(log, name, &old.topic).await),
+                        false => (*index, self.build_log(log, name, old).await),
                     }
                 });
             }
@@ -159,15 +157,29 @@ impl Topics {
         Ok(())
     }
 
-    async fn build_log(&self, log: &str, name: &str, topic: &Topic) -> Answer<()> {
+    async fn build_log(&self, log: &str, name: &str, old: &Stored) -> Answer<()> {
         let log = self.node.log(log).await?;
-        // `topic` can be outdated by now, and a shorter limit would delete records for good.
-        let limits = async || -> Answer<_> { Ok(self.current(name).await?.map(|now| now.kept.retention())) };
         // Either way, the log has a leader afterwards.
-        if topic.partitions > 0 || topic.kept != Kept::ALL || log.retention().await?.is_some() {
-            while !log.set_retention_from(limits()).await? {}
+        let is_plain = old.topic.partitions == 0 && old.cleanup() == Cleanup::NOTHING;
+        if is_plain && log.retention().await?.is_none() && log.compaction().await?.is_none() {
+            return Ok(());
         }
-        Ok(())
+        // `old` can be outdated by now, and an outdated cleanup would delete records for good.
+        let cleanup = async || -> Answer<_> {
+            self.registry.catch_up().await?;
+            let now = self.stored(name)?.map(|now| now.cleanup());
+            Ok((now.map(|now| now.kept.retention()), now.and_then(|now| now.compaction)))
+        };
+        loop {
+            match log.set_cleanup_from(cleanup()).await {
+                Ok(false) => {}
+                // The cluster had the level for it. A node that has just started does not know that yet.
+                Err(Refusal { code: POLICY_VIOLATION, message }) if old.cleanup().compaction.is_some() => {
+                    return Err(Refusal::new(REQUEST_TIMED_OUT, message));
+                }
+                done => return done.map(drop),
+            }
+        }
     }
 
     async fn remove_log(&self, log: &str, name: &str, topic: &Topic) -> Answer<()> {

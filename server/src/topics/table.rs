@@ -82,12 +82,12 @@ const CLOCKS: &[&str] = &["CreateTime", "LogAppendTime"];
 /// Sorted by name. A default is empty here if it depends on the node.
 #[rustfmt::skip]
 pub static TABLE: [Definition; 37] = [
-    config("cleanup.policy", "log.cleanup.policy", Policies, "delete", Limited(only_delete)),
+    config("cleanup.policy", "log.cleanup.policy", Policies, "delete", Honoured),
     config("compression.gzip.level", "compression.gzip.level", GzipLevel, "-1", AlreadyTrue),
     config("compression.lz4.level", "compression.lz4.level", Int(1, 17), "9", AlreadyTrue),
     config("compression.type", "compression.type", OneOf(CODECS), "producer", Honoured),
     config("compression.zstd.level", "compression.zstd.level", Int(-131_072, 22), "3", AlreadyTrue),
-    config("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0), "86400000", AlreadyTrue),
+    config("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0), "86400000", Honoured),
     config("errors.deadletterqueue.group.enable", "", Boolean, "false", Limited(no_share_groups)),
     config("file.delete.delay.ms", "log.segment.delete.delay.ms", Long(0), "60000", AlreadyTrue),
     config("flush.messages", "log.flush.interval.messages", Long(1), NEVER, AlreadyTrue),
@@ -97,7 +97,7 @@ pub static TABLE: [Definition; 37] = [
     config("leader.replication.throttled.replicas", "", Replicas, "", AlreadyTrue),
     config("local.retention.bytes", "log.local.retention.bytes", Long(-2), "-2", AlreadyTrue),
     config("local.retention.ms", "log.local.retention.ms", Long(-2), "-2", AlreadyTrue),
-    config("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Long(1), NEVER, AlreadyTrue),
+    config("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Long(1), NEVER, Honoured),
     config("max.decompressed.message.bytes", "max.decompressed.message.bytes", Int(1, MOST - 8),
         "2147483639", Limited(not_below_own_limit)),
     config("max.message.bytes", "message.max.bytes", Int(0, MOST), "", Honoured),
@@ -105,8 +105,8 @@ pub static TABLE: [Definition; 37] = [
     config("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms", Long(0), NEVER,
         Honoured),
     config("message.timestamp.type", "log.message.timestamp.type", OneOf(CLOCKS), "CreateTime", Honoured),
-    config("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Ratio, "0.5", AlreadyTrue),
-    config("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Long(0), "0", AlreadyTrue),
+    config("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Ratio, "0.5", Honoured),
+    config("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Long(0), "0", Honoured),
     config("min.insync.replicas", "min.insync.replicas", Int(1, MOST), "", Limited(at_most_a_majority)),
     config("preallocate", "log.preallocate", Boolean, "false", AlreadyTrue),
     config("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Long(-1), "-1", AlreadyTrue),
@@ -122,11 +122,6 @@ pub static TABLE: [Definition; 37] = [
     config("segment.ms", "log.roll.ms", Long(1), "604800000", AlreadyTrue),
     config("unclean.leader.election.enable", "unclean.leader.election.enable", Boolean, "false", AlreadyTrue),
 ];
-
-fn only_delete(value: &str, _: usize) -> Option<String> {
-    let why = "stonelogd supports only cleanup.policy=delete. To keep all records, set retention.ms=-1";
-    (value != "delete").then(|| why.to_string())
-}
 
 fn no_share_groups(value: &str, _: usize) -> Option<String> {
     (value == "true").then(|| "stonelogd has no share groups".to_string())
@@ -218,7 +213,7 @@ impl Kind {
             Long(low) => format!("a whole number of at least {low}"),
             Ratio => "a number from 0 to 1".to_string(),
             OneOf(names) => format!("one of {}", names.join(", ")),
-            Policies => "delete".to_string(),
+            Policies => "delete, compact, or both".to_string(),
             Replicas => "a list of PARTITION:NODE, or *".to_string(),
         }
     }
@@ -266,6 +261,8 @@ mod tests {
             ("preallocate", "1", None),
             ("min.cleanable.dirty.ratio", "1", Some("1.0")),
             ("min.cleanable.dirty.ratio", "NaN", None),
+            ("cleanup.policy", "delete, compact,delete", Some("delete,compact")),
+            ("cleanup.policy", "Compact", None),
             ("compression.gzip.level", "0", None),
             ("compression.type", "none", None),
             ("leader.replication.throttled.replicas", "0:1, 1:2", Some("0:1,1:2")),
@@ -281,9 +278,6 @@ mod tests {
     #[test]
     fn a_promise_that_would_break_is_refused() {
         for (name, kept, broken) in [
-            ("cleanup.policy", "delete", "compact"),
-            ("cleanup.policy", " delete", "delete,compact"),
-            ("cleanup.policy", "delete", ""),
             ("remote.storage.enable", "false", "True"),
             ("errors.deadletterqueue.group.enable", "false", "true"),
             ("max.decompressed.message.bytes", "1000000000", "1000"),

@@ -2,7 +2,7 @@
 //!
 //! Invariant: two topics never share a log, and the name of a log never leaves the data directory.
 
-use super::configs::{Configs, Kept};
+use super::configs::{Cleanup, Configs, Kept};
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
 use crate::protocol::codes::{Answer, INVALID_TOPIC, Refusal};
 
@@ -15,7 +15,7 @@ const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__sha
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     Settled,
-    /// The logs do not match `wanted` or `kept` yet.
+    /// The logs do not match `wanted` or [`Stored::cleanup`] yet.
     Changing,
     Deleting,
 }
@@ -58,6 +58,10 @@ impl Stored {
     /// The configs that do not come from the defaults.
     pub fn own_configs(&self, default: Kept) -> Configs {
         self.configs.clone().with_limits(self.topic.kept, default)
+    }
+
+    pub fn cleanup(&self) -> Cleanup {
+        self.configs.cleanup(self.topic.kept)
     }
 
     /// Without configs, this writes version 1, which every release reads.

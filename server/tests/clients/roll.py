@@ -10,6 +10,7 @@ from confluent_kafka import KafkaException, Producer, TopicPartition
 import harness
 import test_chaos
 from harness import until
+from test_admin import SET, AdminCase, new
 from test_chaos import PARTITIONS, TOPIC, History, thread
 
 OLD, NEW = os.environ["OLD_STONELOGD"], os.environ["STONELOGD"]
@@ -150,5 +151,27 @@ class Roll(test_chaos.Chaos):
         self.assertTrue(self.history.faults_against([logs[0][:-1], *logs[1:]]))
 
 
+class Compaction(AdminCase):
+    def test_it_waits_for_the_last_upgrade_and_then_takes_old_records(self):
+        harness.STONELOGD = OLD
+        self.cluster.start(3), self.cluster.create("t")
+        producer = Producer(self.cluster.config({"enable.idempotence": True, "linger.ms": 500}))
+        for key in "xaxxbxcx":
+            producer.produce("t", key, key)
+        self.assertEqual(producer.flush(harness.PATIENCE), 0)
+        harness.STONELOGD, (first, second, third) = NEW, self.cluster.nodes
+        for node in first, second:
+            node.stop(signal.SIGTERM), node.start(), node.wait()
+        admin, policy = self.connect(first), ("cleanup.policy", SET, "compact")
+        (refused,) = admin.ask("CreateTopics", 7, Topics=[new("u", cleanup_policy="compact")])["Topics"]
+        self.assertRegex(refused["ErrorMessage"], "cleanup.policy=compact. Upgrade all nodes")
+        self.assertEqual((refused["ErrorCode"], admin.alter("t", policy)), (40, 40))
+        until("the limits change", lambda: admin.alter("t", ("retention.ms", SET, "86400000")) == 0)
+        third.stop(signal.SIGTERM), third.start(), third.wait()
+        until("the policy changes", lambda: admin.alter("t", policy) == 0)
+        left = lambda: [(it.offset(), it.value()) for it in self.cluster.read("t")]
+        until("a pass has run", lambda: left() == [(1, b"a"), (4, b"b"), (6, b"c"), (7, b"x")])
+
+
 if __name__ == "__main__":
-    unittest.main(defaultTest="Roll.test_roll")
+    unittest.main(defaultTest=["Roll.test_roll", "Compaction"])

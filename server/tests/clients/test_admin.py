@@ -135,7 +135,7 @@ class OneNode(AdminCase):
         self.assertEqual(admin.alter("t", (throttled, APPEND, "0:1,0:2"), ("flush.messages", DELETE, None)), 0)
         self.assertEqual(admin.alter("t", (throttled, SUBTRACT, "0:1"), ("retention.ms", SET, " 07")), 0)
         refused = [
-            admin.alter("t", ("segment.ms", SET, "1"), ("cleanup.policy", APPEND, "compact")),
+            admin.alter("t", ("segment.ms", SET, "1"), ("cleanup.policy", APPEND, "keep")),
             admin.alter("t", ("segment.ms", SET, "1"), ("segment.ms", SET, "2")),
             admin.alter("t", ("segment.ms", SET, None)),
             admin.alter("t", ("segment.ms", SET, "1"), ValidateOnly=True),

@@ -94,7 +94,7 @@ class Clients:
     def test_librdkafka_is_told_what_is_left_out(self):
         admin = self.cluster.admin()
         wrong = {
-            "INVALID_CONFIG": NewTopic("compacted", 1, config={"cleanup.policy": "compact"}),
+            "INVALID_CONFIG": NewTopic("tiered", 1, config={"remote.storage.enable": "true"}),
             "INVALID_PARTITIONS": NewTopic("wide", 5000),
             "INVALID_REPLICATION_FACTOR": NewTopic("safe", 1, 4),
             "TOPIC_EXCEPTION": NewTopic("../up", 1),
@@ -102,7 +102,7 @@ class Clients:
         for name, topic in wrong.items():
             self.assertEqual(refusal(admin.create_topics([topic])[topic.topic]), name)
         self.assertIsNone(refusal(admin.create_topics([NewTopic("trial", 1)], validate_only=True)["trial"]))
-        self.assertFalse({"compacted", "wide", "safe", "trial"} & set(admin.list_topics().topics))
+        self.assertFalse({"tiered", "wide", "safe", "trial"} & set(admin.list_topics().topics))
         everything = AclBindingFilter(
             ResourceType.ANY,
             None,

@@ -12,7 +12,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 import jvm
-from differential import admin, groups, logs
+from differential import admin, compacted, groups, logs
 from differential.compare import compare
 from differential.intended import INTENDED, RULES
 from differential.session import Session, codes, warm_up
@@ -21,7 +21,7 @@ from harness import Cluster
 
 REPLAY = os.environ.get("STONELOG_SEED")
 SEEDS = [int(REPLAY)] if REPLAY else range(1, 21 if os.environ.get("STONELOG_FULL") == "1" else 2)
-SEQUENCES = logs.SEQUENCES + admin.SEQUENCES + groups.SEQUENCES
+SEQUENCES = logs.SEQUENCES + admin.SEQUENCES + groups.SEQUENCES + compacted.SEQUENCES
 # On a port without SASL, these can only fail.
 SASL = {"SaslHandshake", "SaslAuthenticate"}
 KAFKA = {
@@ -31,6 +31,7 @@ KAFKA = {
     "offsets.commit.timeout.ms": 600_000,
     "request.timeout.ms": 600_000,
     # These only save time.
+    "log.cleaner.backoff.ms": 200,
     "group.initial.rebalance.delay.ms": 0,
     "controller.quorum.append.linger.ms": 0,
     "transaction.state.log.num.partitions": 1,

@@ -37,6 +37,8 @@ pub struct Rules {
     pub is_log_append_time: bool,
     /// The compression of the stored batch. `None` keeps that of the producer.
     pub codec: Option<Codec>,
+    /// Whether each record needs a key. An empty key is a key.
+    pub needs_keys: bool,
 }
 
 impl Default for Rules {
@@ -47,6 +49,7 @@ impl Default for Rules {
             timestamps: i64::MIN..=i64::MAX,
             is_log_append_time: false,
             codec: None,
+            needs_keys: false,
         }
     }
 }
@@ -68,6 +71,8 @@ pub enum Invalid {
     Transactional,
     /// The index and the timestamp of the first records whose timestamp is not allowed.
     Timestamps(Vec<(i32, i64)>),
+    /// The index of the first records without a key.
+    Keys(Vec<i32>),
 }
 
 impl From<Malformed> for Invalid {
@@ -181,6 +186,7 @@ struct Summary {
 
 fn summarize(head: &Head, mut rest: &[u8], rules: &Rules) -> Result<Summary, Invalid> {
     let (mut summary, mut refused) = (Summary { highest: None, size: 0, is_numbered: true }, Vec::new());
+    let mut keyless = Vec::new();
     // The stored batch loses a producer's claim to the time of the append, so the deltas count.
     let stored = Head { attributes: 0, ..*head };
     for index in 0..head.count {
@@ -190,7 +196,9 @@ fn summarize(head: &Head, mut rest: &[u8], rules: &Rules) -> Result<Summary, Inv
             Some(timestamp) => rules.timestamps.contains(&timestamp),
             None => !head.is_log_append_time(),
         };
-        if !is_allowed && refused.len() < MOST_NAMED {
+        if rules.needs_keys && record.key.is_none() {
+            keyless.extend((keyless.len() < MOST_NAMED).then_some(index));
+        } else if !is_allowed && refused.len() < MOST_NAMED {
             refused.push((index, timestamp.unwrap_or(NO_TIMESTAMP)));
         }
         summary.highest = summary.highest.max(timestamp);
@@ -200,5 +208,9 @@ fn summarize(head: &Head, mut rest: &[u8], rules: &Rules) -> Result<Summary, Inv
     if !rest.is_empty() {
         return Err(Invalid::Malformed("batch: bytes follow its last record"));
     }
-    if refused.is_empty() { Ok(summary) } else { Err(Invalid::Timestamps(refused)) }
+    match (refused.is_empty(), keyless.is_empty()) {
+        (false, _) => Err(Invalid::Timestamps(refused)),
+        (true, false) => Err(Invalid::Keys(keyless)),
+        (true, true) => Ok(summary),
+    }
 }

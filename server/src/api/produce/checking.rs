@@ -24,6 +24,7 @@ const QUICK_UNPACKED: usize = 256 << 10;
 const USUAL_UNPACKED: usize = 4 << 20;
 /// An answer names at most this many records.
 const MOST_RECORD_ERRORS: usize = 10_000;
+const NO_KEY: &str = "a record in a compacted topic needs a key";
 
 /// Why a batch is refused, and which records are at fault.
 pub struct Rejection {
@@ -114,11 +115,18 @@ impl Checker<'_> {
 
     fn reject(&mut self, invalid: Invalid, rules: &Rules) -> Rejection {
         let refusal = refusal_of(&invalid);
-        let Invalid::Timestamps(records) = invalid else { return refusal.into() };
+        let records: Vec<_> = match invalid {
+            Invalid::Timestamps(records) => records.into_iter().map(|(at, time)| (at, Some(time))).collect(),
+            Invalid::Keys(records) => records.into_iter().map(|at| (at, None)).collect(),
+            _ => return refusal.into(),
+        };
         let describe = |(batch_index, time)| {
-            let why = match rules.timestamps.contains(&time) || rules.is_log_append_time {
-                true => "only the server may set the timestamp type LogAppendTime".to_string(),
-                false => format!("the timestamp {time} is not within {:?}", rules.timestamps),
+            let why = match time {
+                None => NO_KEY.to_string(),
+                Some(time) if rules.timestamps.contains(&time) || rules.is_log_append_time => {
+                    "only the server may set the timestamp type LogAppendTime".to_string()
+                }
+                Some(time) => format!("the timestamp {time} is not within {:?}", rules.timestamps),
             };
             BatchIndexAndErrorMessage { batch_index, batch_index_error_message: Some(why) }
         };
@@ -156,6 +164,7 @@ fn rules_of(topic: BatchRules) -> Rules {
         timestamps: earliest..=latest,
         is_log_append_time: topic.is_log_append_time,
         codec: topic.compression,
+        needs_keys: topic.is_compacted,
     }
 }
 
@@ -175,6 +184,7 @@ pub fn refusal_of(invalid: &Invalid) -> Refusal {
         Invalid::UnknownCodec => {
             (codes::UNSUPPORTED_COMPRESSION_TYPE, "use gzip, snappy, lz4 or zstd".into())
         }
+        Invalid::Keys(_) => (codes::INVALID_RECORD, NO_KEY.into()),
         Invalid::Transactional => return Refusal::no_transactions(),
         Invalid::Timestamps(_) => (
             codes::INVALID_TIMESTAMP,

@@ -50,8 +50,7 @@ def future_times(d):
 
 
 def refused_configs(d):
-    refused = ["cleanup.policy=compact", "cleanup.policy=compact,delete", "cleanup.policy="]
-    refused += ["errors.deadletterqueue.group.enable=true", "max.decompressed.message.bytes=1000000"]
+    refused = ["errors.deadletterqueue.group.enable=true", "max.decompressed.message.bytes=1000000"]
     return d.step.note in refused and answers(d, {0}, {40})
 
 
@@ -172,6 +171,8 @@ INTENDED = {
     "timestamp. By default a batch may have 16 MiB, and a time in the future.": [defaults, future_times],
     "Space is freed in whole segments, so a partition takes 1 to 1.5 times `retention.bytes`. "
     "An empty partition has a size too.": [empty_partitions],
+    "Compaction waits for no full segment, so `segment.ms` does not delay it. It keeps the last record of "
+    "a partition, and records without a key.": [],
     "Every node has every partition, whatever the replication factor or the list of replicas.": [],
     "A node leaves the brokers and the in-sync replicas after about 6 seconds of silence. A replica also "
     "leaves the in-sync replicas when it is 10 seconds behind.": [],

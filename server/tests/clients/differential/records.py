@@ -27,6 +27,8 @@ UNPACK = [
 ]
 PACK[3] = lambda data: lz4.frame.compress(data, block_linked=False)  # Kafka reads no linked blocks.
 LOG_APPEND_TIME, TRANSACTIONAL, CONTROL = 8, 16, 32
+# Kafka's cleaner notes in a batch when its tombstones go. No consumer sees that.
+DELETE_HORIZON = 64
 HEAD = "hiqqqhii"
 
 
@@ -74,7 +76,7 @@ def read_sized(reader):
     return None if (size := read_signed(reader)) < 0 else reader.take(size)
 
 
-def unpack(data):
+def unpack(data, is_compacted=False):
     """The records as a consumer sees them. Like a consumer, it ignores a last batch that is cut."""
     found = []
     while len(data) >= 12 and len(data) >= (end := 12 + struct.unpack(">i", data[8:12])[0]):
@@ -91,7 +93,7 @@ def unpack(data):
                 "Offset": base + delta,
                 "LeaderEpoch": epoch,
                 "Codec": CODECS[flags & 7],
-                "Flags": flags & ~7,
+                "Flags": flags & ~7 & ~DELETE_HORIZON,
             }
             one["Timestamp"] = max_time if flags & LOG_APPEND_TIME else first + time_delta
             one["Key"], one["Value"] = read_sized(inner), read_sized(inner)
@@ -101,6 +103,8 @@ def unpack(data):
             inner.end()
             found.append(one)
         body.end()
-        if count and found[-1]["Offset"] != base + last_delta:
+        # After a compaction, a batch of Kafka keeps its last offset, but may lack that record.
+        missing = base + last_delta - found[-1]["Offset"] if count else 0
+        if missing < 0 or (missing and not is_compacted):
             raise Malformed(f"the batch at {base} does not end at its last offset")
     return found
