@@ -21,9 +21,9 @@ FLAGS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-XX:-Us
 
 
 @functools.cache
-def jars():
+def jars(pom="pom.xml", folder="jars"):
     """The directory that has all jars."""
-    pom, place = HERE / "java/pom.xml", TARGET / "jars"
+    pom, place = HERE / "java" / pom, TARGET / folder
     TARGET.mkdir(parents=True, exist_ok=True)
     with open(TARGET / "jars.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
