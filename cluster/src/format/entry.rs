@@ -118,6 +118,18 @@ impl Entry {
         bytes
     }
 
+    /// Like [`Entry::encode`], but without a copy if the entry was decoded, or was built with its header.
+    pub(crate) fn encoded(&self) -> Bytes {
+        if let EntryPayload::Normal(Operations { encoded, body, .. }) = &self.payload {
+            let mut header = Vec::with_capacity(HEADER_BYTES);
+            self.put_header(&mut header);
+            if encoded.strip_prefix(&header[..]).is_some_and(|rest| std::ptr::eq(rest, &body[..])) {
+                return encoded.clone();
+            }
+        }
+        self.encode().into()
+    }
+
     /// Appends the entry and its length, without a second copy of the records.
     pub(crate) fn put(&self, bytes: &mut Vec<u8>) {
         match &self.payload {
@@ -129,17 +141,18 @@ impl Entry {
         }
     }
 
-    fn encode_into(&self, bytes: &mut Vec<u8>) {
-        bytes.put_u8(VERSION);
-        bytes.put_u8(match &self.payload {
+    fn put_header(&self, bytes: &mut Vec<u8>) {
+        let kind = match &self.payload {
             EntryPayload::Blank => BLANK,
             EntryPayload::Normal(operations) if operations.is_compressed => COMPRESSED,
             EntryPayload::Normal(_) => OPERATIONS,
             EntryPayload::Membership(_) => MEMBERSHIP,
-        });
-        put_leader(bytes, self.log_id.committed_leader_id());
-        bytes.put_u64(self.first_offset);
-        bytes.put_u32(self.records());
+        };
+        put_header(bytes, kind, (*self.log_id.committed_leader_id(), self.first_offset), self.records());
+    }
+
+    fn encode_into(&self, bytes: &mut Vec<u8>) {
+        self.put_header(bytes);
         match &self.payload {
             EntryPayload::Blank => {}
             EntryPayload::Normal(operations) => bytes.extend_from_slice(&operations.body),
@@ -149,7 +162,7 @@ impl Entry {
 
     /// Decodes the entry with this index.
     pub(crate) fn decode(index: u64, bytes: Bytes) -> Result<Entry, Malformed> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = Reader::new(bytes.clone());
         if reader.u8()? != VERSION {
             return Err(Malformed("entry: a newer version of Stonelog wrote it. Upgrade this node"));
         }
@@ -163,6 +176,7 @@ impl Entry {
                 records,
                 body: reader.rest(),
                 is_compressed: kind == COMPRESSED,
+                encoded: bytes,
             }),
             MEMBERSHIP => EntryPayload::Membership(membership(&mut reader)?),
             _ => return Err(Malformed("entry: its kind is unknown")),
@@ -171,12 +185,28 @@ impl Entry {
     }
 }
 
+fn put_header(bytes: &mut Vec<u8>, kind: u8, (leader, first_offset): (LeaderId, u64), records: u32) {
+    bytes.put_u8(VERSION);
+    bytes.put_u8(kind);
+    put_leader(bytes, &leader);
+    bytes.put_u64(first_offset);
+    bytes.put_u32(records);
+}
+
 /// An encoded batch of operations.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Eq)]
 pub(crate) struct Operations {
     pub(crate) records: u32,
     pub(crate) body: Bytes,
     is_compressed: bool,
+    /// A whole entry that ends with `body`, or nothing. Its header may be wrong.
+    encoded: Bytes,
+}
+
+impl PartialEq for Operations {
+    fn eq(&self, other: &Operations) -> bool {
+        (self.records, self.is_compressed, &self.body) == (other.records, other.is_compressed, &other.body)
+    }
 }
 
 impl Operations {
@@ -185,7 +215,7 @@ impl Operations {
         let mut body = Vec::new();
         body.put_u32(1);
         Operation::Lost { records }.encode(&mut body);
-        Operations { records, body: body.into(), is_compressed: false }
+        Operations { records, body: body.into(), is_compressed: false, encoded: Bytes::new() }
     }
 
     /// Decodes the operations, without the records.
@@ -235,6 +265,8 @@ pub(crate) struct Batch {
     payloads: Vec<Payloads>,
     /// Whether to compress the records, if that makes them clearly smaller.
     pub(crate) compress: bool,
+    /// The leader and the first offset that the entry will have. A wrong guess only costs a copy.
+    pub(crate) expected: Option<(LeaderId, u64)>,
 }
 
 impl Batch {
@@ -253,9 +285,11 @@ impl Batch {
     }
 
     pub(crate) fn finish(self) -> Operations {
-        let (start, size) =
-            (4 + self.operations.len(), self.payloads.iter().map(Payloads::bytes).sum::<usize>());
+        let start = HEADER_BYTES + 4 + self.operations.len();
+        let size = self.payloads.iter().map(Payloads::bytes).sum::<usize>();
         let mut body = Vec::with_capacity(start + size);
+        let nowhere = (LeaderId { term: 0, node_id: 0 }, 0);
+        put_header(&mut body, OPERATIONS, self.expected.unwrap_or(nowhere), self.records);
         body.put_u32(self.count);
         body.extend_from_slice(&self.operations);
         self.payloads.iter().for_each(|payloads| body.extend_from_slice(&payloads.lengths));
@@ -268,7 +302,9 @@ impl Batch {
             body.extend_from_slice(block);
             body.shrink_to_fit();
         }
-        Operations { records: self.records, body: body.into(), is_compressed: block.is_some() }
+        let encoded = Bytes::from(body);
+        let body = encoded.slice(HEADER_BYTES..);
+        Operations { records: self.records, body, is_compressed: block.is_some(), encoded }
     }
 }
 
@@ -314,5 +350,39 @@ impl RaftEntry for Entry {
 
     fn get_membership(&self) -> Option<Membership> {
         self.payload.get_membership()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_is_encoded_again_only_if_its_header_or_its_body_has_changed() {
+        let leader = LeaderId { term: 3, node_id: 4 };
+        let built = |expected, compress| {
+            let mut batch = Batch { expected: Some(expected), compress, ..Batch::default() };
+            batch.push(
+                &Operation::Send { sequence: None, records: 1, latest: None },
+                Payloads::of(&[[0; 900]]),
+            );
+            Entry {
+                log_id: LogId::new(leader, 9),
+                first_offset: 7,
+                payload: EntryPayload::Normal(batch.finish()),
+            }
+        };
+        let decoded = Entry::decode(9, built((leader, 0), true).encode().into()).unwrap();
+        let mut changed = built((leader, 7), false);
+        if let EntryPayload::Normal(operations) = &mut changed.payload {
+            operations.body = vec![1; operations.body.len()].into();
+        }
+        let other = LeaderId { term: 2, ..leader };
+        let copied = [built((leader, 6), false), built((other, 7), false), built((leader, 7), true), changed];
+        let cases = [built((leader, 7), false), decoded].map(|it| (it, true));
+        for (entry, is_shared) in cases.into_iter().chain(copied.map(|it| (it, false))) {
+            let (one, again) = (entry.encoded(), entry.encoded());
+            assert_eq!((one.as_ptr() == again.as_ptr(), &one[..]), (is_shared, &entry.encode()[..]));
+        }
     }
 }

@@ -279,8 +279,14 @@ impl Request {
         }
     }
 
+    #[cfg(test)]
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
+        self.parts().concat()
+    }
+
+    /// The encoding. A large entry is a part of its own, so it needs no copy.
+    pub(crate) fn parts(&self) -> Vec<Bytes> {
+        let (mut parts, mut bytes) = (Vec::new(), Vec::with_capacity(128));
         let start = |bytes: &mut Vec<u8>, kind| {
             bytes.put_u8(kind);
             bytes.put_bytes(self.log().as_bytes());
@@ -293,7 +299,6 @@ impl Request {
                 bytes.put_u8(u8::from(request.leadership_transfer));
             }
             Request::Append { request, .. } => {
-                bytes.reserve(128 + request.entries.iter().map(|entry| entry.bytes() + 4).sum::<usize>());
                 start(&mut bytes, APPEND);
                 put_vote(&mut bytes, &request.vote);
                 put_log_id(&mut bytes, request.prev_log_id.as_ref());
@@ -302,9 +307,7 @@ impl Request {
                 if let Some(first) = request.entries.first() {
                     bytes.put_u64(first.log_id.index());
                 }
-                for entry in &request.entries {
-                    entry.put(&mut bytes);
-                }
+                request.entries.iter().for_each(|entry| put_entry(&mut parts, &mut bytes, entry));
             }
             Request::Snapshot { vote, state, .. } => {
                 start(&mut bytes, SNAPSHOT);
@@ -348,7 +351,8 @@ impl Request {
                 put_list(&mut bytes, logs, |bytes, log| bytes.put_bytes(log.as_bytes()));
             }
         }
-        bytes
+        parts.push(bytes.into());
+        parts
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Request, Malformed> {
@@ -404,6 +408,17 @@ impl Request {
         reader.end()?;
         Ok(request)
     }
+}
+
+/// Appends an entry to the encoding that has `parts`, and then `bytes`.
+fn put_entry(parts: &mut Vec<Bytes>, bytes: &mut Vec<u8>, entry: &Entry) {
+    const COPIED_BYTES: usize = 4 << 10;
+    if entry.bytes() < COPIED_BYTES {
+        return entry.put(bytes);
+    }
+    let encoded = entry.encoded();
+    bytes.put_u32(length(encoded.len()));
+    parts.extend([std::mem::take(bytes).into(), encoded]);
 }
 
 /// Decodes the entries of a request. The `openraft` crate needs consecutive entries that begin

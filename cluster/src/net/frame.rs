@@ -5,7 +5,7 @@
 //! Invariant: beyond 2 MiB, the read buffer grows only as bytes arrive. So a peer cannot exhaust
 //! this node's memory by announcing a huge length.
 
-use std::io;
+use std::io::{self, IoSlice};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -40,10 +40,10 @@ impl Framing {
     }
 }
 
-fn checksum(number: u64, message: &[u8]) -> [u8; 4] {
+fn checksum(number: u64, parts: &[impl AsRef<[u8]>]) -> [u8; 4] {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&number.to_le_bytes());
-    hasher.update(message);
+    parts.iter().for_each(|part| hasher.update(part.as_ref()));
     hasher.finalize().to_le_bytes()
 }
 
@@ -100,7 +100,7 @@ where
     }
     if framing == Framing::Checked {
         let sum = message.split_off(length.saturating_sub(framing.trailer_bytes()));
-        if *sum != checksum(number, &message) {
+        if *sum != checksum(number, &[&message]) {
             return Err(damaged("checksum mismatch: the network has changed a message"));
         }
     }
@@ -112,30 +112,37 @@ pub(crate) async fn write<S>(stream: &mut S, number: u64, message: &[u8]) -> io:
 where
     S: AsyncWrite + Unpin,
 {
-    write_framed(stream, Framing::Plain, number, message).await
+    write_framed(stream, Framing::Plain, number, &[message]).await
 }
 
-/// Writes a frame. The caller must flush the stream.
+/// Writes a frame whose message is `parts`. The caller must flush the stream.
 pub(crate) async fn write_framed<S>(
     stream: &mut S,
     framing: Framing,
     number: u64,
-    message: &[u8],
+    parts: &[impl AsRef<[u8]>],
 ) -> io::Result<()>
 where
     S: AsyncWrite + Unpin,
 {
-    let length = u32::try_from(message.len() + framing.trailer_bytes())
+    let bytes: usize = parts.iter().map(|part| part.as_ref().len()).sum();
+    let length = u32::try_from(bytes + framing.trailer_bytes())
         .ok()
-        .filter(|_| message.len() <= MAX_BYTES)
+        .filter(|_| bytes <= MAX_BYTES)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a message is too long"))?;
-    stream.write_u32_le(length).await?;
-    stream.write_u64_le(number).await?;
-    stream.write_all(message).await?;
-    match framing {
-        Framing::Plain => Ok(()),
-        Framing::Checked => stream.write_all(&checksum(number, message)).await,
+    let sum = (framing == Framing::Checked).then(|| checksum(number, parts));
+    let (length, number) = (length.to_le_bytes(), number.to_le_bytes());
+    let all = [&length[..], &number].into_iter().chain(parts.iter().map(AsRef::as_ref));
+    let all = all.chain(sum.iter().map(|sum| &sum[..])).filter(|part| !part.is_empty());
+    let mut slices: Vec<_> = all.map(IoSlice::new).collect();
+    let mut rest = &mut slices[..];
+    while !rest.is_empty() {
+        match stream.write_vectored(rest).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut rest, written),
+        }
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -155,7 +162,7 @@ mod tests {
     async fn no_flipped_bit_passes_in_a_checked_frame_or_a_greeting() {
         let mut bytes = Vec::new();
         for number in [7, 8] {
-            write_framed(&mut bytes, Framing::Checked, number, b"hello").await.unwrap();
+            write_framed(&mut bytes, Framing::Checked, number, &["he", "", "llo"]).await.unwrap();
         }
         let read = async |mut bytes: &[u8]| read_watched(&mut bytes, Framing::Checked, 99, |_, _| {}).await;
         assert_eq!(read(&bytes).await.unwrap(), Some((7, Bytes::from_static(b"hello"))));

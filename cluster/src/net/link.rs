@@ -45,7 +45,7 @@ struct Requests {
 pub(crate) struct Link {
     /// The `Hello` message that the other node sent.
     pub(crate) peer: Hello,
-    frames: mpsc::Sender<(u64, Vec<u8>)>,
+    frames: mpsc::Sender<(u64, Vec<Bytes>)>,
     waiting: Waiting,
     next: AtomicU64,
     tasks: [AbortHandle; 2],
@@ -139,7 +139,7 @@ impl Link {
             None => return Err(closed()),
         }
         let pending = Pending { number, answer, waiting: self.waiting.clone() };
-        self.frames.send((number, request.encode())).await.map_err(|_| closed())?;
+        self.frames.send((number, request.parts())).await.map_err(|_| closed())?;
         Ok(pending)
     }
 
@@ -170,7 +170,7 @@ fn lock(waiting: &Waiting) -> std::sync::MutexGuard<'_, Option<Requests>> {
 async fn write(
     socket: WriteHalf<Socket>,
     framing: Framing,
-    mut queue: mpsc::Receiver<(u64, Vec<u8>)>,
+    mut queue: mpsc::Receiver<(u64, Vec<Bytes>)>,
     waiting: Waiting,
 ) {
     let mut socket = BufWriter::with_capacity(64 << 10, socket);

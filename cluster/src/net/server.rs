@@ -204,7 +204,7 @@ async fn write(socket: WriteHalf<Socket>, framing: Framing, mut queue: mpsc::Unb
     let mut socket = BufWriter::with_capacity(64 << 10, socket);
     while let Some((number, reply, _permit)) = queue.recv().await {
         let written = async {
-            frame::write_framed(&mut socket, framing, number, &reply).await?;
+            frame::write_framed(&mut socket, framing, number, &[reply]).await?;
             if queue.is_empty() { socket.flush().await } else { Ok(()) }
         };
         if written.await.is_err() {

@@ -40,6 +40,8 @@ const ENTRY_BYTES: RangeInclusive<usize> = 1 << 20..=8 << 20;
 const BYTES_EACH_MICRO: usize = 400;
 /// After an entry that took this long, the next one is half as large. The link may be slow.
 const SLOW: Duration = Duration::from_millis(250);
+/// See [`Linger`].
+const LONGEST_LINGER: Duration = Duration::from_millis(5);
 /// The timeout for a new leader to apply its first entry. After the timeout, callers look for
 /// another leader.
 const SETTLING: Duration = Duration::from_millis(500);
@@ -63,7 +65,8 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     pub(crate) async fn run(mut self) {
-        let mut most_bytes = *ENTRY_BYTES.start();
+        let (mut most_bytes, mut left_over) = (*ENTRY_BYTES.start(), None);
+        let mut linger = Linger::default();
         loop {
             let first = tokio::select! {
                 biased;
@@ -77,22 +80,22 @@ impl Proposer {
                     }
                     continue;
                 }
+                () = std::future::ready(()), if left_over.is_some() => left_over.take(),
                 first = self.queue.recv() => first,
             };
             let Some(first) = first else { return };
             // Some writers have just received an answer, and will now send their next record. Let
             // these writers run first, so that their records go into the current entry.
             tokio::task::yield_now().await;
-            let mut bytes = size(&first);
-            let mut proposals = vec![first];
-            while bytes < most_bytes {
-                let Ok(next) = self.queue.try_recv() else { break };
-                bytes += size(&next);
-                proposals.push(next);
+            let (mut proposals, bytes) = self.collect(first, most_bytes, &mut linger).await;
+            // A consumer takes 1 MiB of a partition at a time. It would read a larger entry twice.
+            if bytes > most_bytes && proposals.len() > 1 && proposals.last().is_some_and(is_batch) {
+                left_over = proposals.pop();
             }
             // If a caller has stopped waiting, do not append its records.
             proposals.retain(|proposal| !proposal.answer.is_closed());
             let begun = Instant::now();
+            let batches = proposals.iter().filter(|proposal| is_batch(proposal)).count();
             match self.lead().await {
                 Ok(leader) => self.propose(leader, proposals).await,
                 Err(other) => {
@@ -101,10 +104,36 @@ impl Proposer {
                     }
                 }
             }
+            linger.note_commit(batches, self.queue.len(), begun.elapsed());
             if bytes >= most_bytes {
                 most_bytes = next_size(most_bytes, begun.elapsed(), self.peers.pulses.round_trip());
             }
         }
+    }
+
+    /// Takes proposals until they have `most_bytes`. Also returns their size.
+    async fn collect(
+        &mut self,
+        first: Proposal,
+        most_bytes: usize,
+        linger: &mut Linger,
+    ) -> (Vec<Proposal>, usize) {
+        let (mut bytes, mut proposals, mut waiting) = (size(&first), vec![first], None);
+        while bytes < most_bytes {
+            let next = match (self.queue.try_recv(), linger.patience(proposals.len())) {
+                (Ok(next), _) => Some(next),
+                (Err(_), None) => None,
+                (Err(_), Some(patience)) => {
+                    let since = *waiting.get_or_insert_with(Instant::now);
+                    tokio::time::timeout_at(since + patience, self.queue.recv()).await.ok().flatten()
+                }
+            };
+            let Some(next) = next else { break };
+            bytes += size(&next);
+            proposals.push(next);
+        }
+        waiting.into_iter().for_each(|since| linger.note_wait(since.elapsed()));
+        (proposals, bytes)
     }
 
     /// Deletes expired records. If a consumer still needs a record, the record stays until it
@@ -177,7 +206,8 @@ impl Proposer {
             };
             proposals = Io::of(self.space.disk()).run(adapt).await.unwrap_or_default();
         }
-        let Gathered { batch, writers, held, .. } = gather(&self.applied.state(), proposals, limits);
+        let Gathered { mut batch, writers, held, .. } = gather(&self.applied.state(), proposals, limits);
+        batch.expected = Some((leader, self.applied.state().next_offset));
         // Without writers, the entry is empty. Its commit proves that this node still leads.
         if writers.is_empty() && held.is_empty() {
             return;
@@ -225,6 +255,44 @@ impl Proposer {
     }
 }
 
+/// Decides whether the next entry waits for the producers that have just got their answers.
+///
+/// A Kafka producer keeps five requests open. Without a wait, those that it sends during a commit
+/// and those that it sends after it take turns, so each sync covers half of them.
+#[derive(Debug, Default)]
+struct Linger {
+    /// The number of proposals that were open at the end of the last commit.
+    expected: usize,
+    /// A longer wait costs more than it saves.
+    patience: Duration,
+    /// Rises fast with each wait in vain, and falls slowly with each other one.
+    doubt: u32,
+    /// This many more entries do not wait.
+    pause: u32,
+}
+
+impl Linger {
+    /// How long an entry with this many proposals waits for more.
+    fn patience(&self, proposals: usize) -> Option<Duration> {
+        (self.pause == 0 && proposals < self.expected).then_some(self.patience)
+    }
+
+    fn note_commit(&mut self, batches: usize, queued: usize, took: Duration) {
+        self.expected = if batches > 0 { batches + queued } else { 0 };
+        self.patience = (took * 3 / 4).min(LONGEST_LINGER);
+        self.pause = self.pause.saturating_sub(1);
+    }
+
+    fn note_wait(&mut self, took: Duration) {
+        if took < self.patience {
+            self.doubt = self.doubt.saturating_sub(1);
+        } else {
+            self.doubt = (self.doubt + 4).min(32);
+            self.pause = 1 << (self.doubt / 4);
+        }
+    }
+}
+
 /// Whether the voters can take records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Room {
@@ -266,6 +334,10 @@ fn next_size(bytes: usize, took: Duration, round_trip: Duration) -> usize {
     wanted.clamp(*ENTRY_BYTES.start(), *ENTRY_BYTES.end())
 }
 
+fn is_batch(proposal: &Proposal) -> bool {
+    matches!(proposal.proposed.operation, Operation::Kafka { .. })
+}
+
 /// A Kafka batch counts with its unpacked size. That limits the memory of readers, and the number of
 /// records in an entry (`MOST_RECORDS`).
 fn size(proposal: &Proposal) -> usize {
@@ -293,6 +365,24 @@ mod tests {
         let batch = crate::format::kafka::tests::batch(Codec::Zstd, None, &[(0, [0; 9000]); 10]);
         let proposed = check(&batch, &Rules::default()).unwrap().propose();
         assert!(batch.len() < 900 && size(&Proposal { proposed, answer: oneshot::channel().0 }) > 90_000);
+    }
+
+    #[test]
+    fn an_entry_waits_for_answered_producers_only_while_they_come_back_in_time() {
+        let (mut linger, commit) = (Linger::default(), Duration::from_millis(4));
+        linger.note_commit(0, 3, commit);
+        assert_eq!(linger.patience(1), None);
+        linger.note_commit(2, 3, commit);
+        assert_eq!([linger.patience(4), linger.patience(5)], [Some(commit * 3 / 4), None]);
+        let mut waits = |took: Duration| {
+            let has_waited = |_: &u32| {
+                linger.note_commit(2, 3, commit);
+                linger.patience(3).inspect(|_| linger.note_wait(took)).is_some()
+            };
+            (0..1000).filter(has_waited).count()
+        };
+        let (soon, late) = (commit / 9, commit);
+        assert_eq!([soon, late, late, soon, soon].map(&mut waits), [1000, 10, 4, 954, 1000]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The newest entries of a log, in memory. The followers and the state machine read them soon.
 //!
-//! Invariant: all logs of a node stay within one [`Budget`], except for the last entry of each.
+//! Invariant: all logs of a node stay within one [`Budget`], except for a small last entry of each,
+//! and for the last two while they are not applied.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,6 +17,10 @@ use crate::format::entry::Entry;
 const MOST_READS: usize = 4;
 /// One log takes at most this much of the budget.
 const MOST_BYTES: usize = 16 << 20;
+/// A last entry of this size always stays, so that other logs cannot slow down its readers.
+const SMALL_BYTES: usize = 64 << 10;
+/// A follower often gets an entry before it learns that the previous one is committed.
+const UNAPPLIED: usize = 2;
 
 /// The memory for the entries of all logs of a node.
 #[derive(Debug)]
@@ -50,6 +55,8 @@ impl Budget {
 pub(crate) struct Recent {
     entries: VecDeque<Entry>,
     bytes: usize,
+    /// The index after the last applied entry.
+    applied: u64,
     budget: Arc<Budget>,
 }
 
@@ -60,7 +67,7 @@ fn cost(entry: &Entry) -> usize {
 
 impl Recent {
     pub(crate) fn within(budget: Arc<Budget>) -> Recent {
-        Recent { entries: VecDeque::new(), bytes: 0, budget }
+        Recent { entries: VecDeque::new(), bytes: 0, applied: 0, budget }
     }
 
     pub(crate) fn get(&self, index: u64) -> Option<&Entry> {
@@ -77,9 +84,25 @@ impl Recent {
     pub(crate) fn push(&mut self, entry: Entry) {
         self.resize(self.bytes + cost(&entry));
         self.entries.push_back(entry);
-        while self.entries.len() > 1 && (self.bytes > MOST_BYTES || self.budget.used() > self.budget.limit) {
-            let oldest = self.entries.pop_front();
-            self.resize(self.bytes - oldest.as_ref().map_or(0, cost));
+        self.trim();
+    }
+
+    /// Notes that the entries below the index `end` are applied.
+    pub(crate) fn applied(&mut self, end: u64) {
+        self.applied = end;
+        self.trim();
+    }
+
+    fn trim(&mut self) {
+        while let Some(oldest) = self.entries.front() {
+            let (count, cost) = (self.entries.len(), cost(oldest));
+            let is_needed = count <= UNAPPLIED && oldest.log_id.index() >= self.applied;
+            let fits = self.bytes <= MOST_BYTES && self.budget.used() <= self.budget.limit;
+            if fits || is_needed || (count == 1 && cost <= SMALL_BYTES) {
+                return;
+            }
+            self.entries.pop_front();
+            self.resize(self.bytes - cost);
         }
     }
 
@@ -108,6 +131,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
+    use crate::format::entry::Operations;
     use crate::format::ids::{LeaderId, LogId};
 
     #[test]
@@ -123,5 +147,26 @@ mod tests {
         assert_eq!((one.entries.len(), other.entries.len(), budget.used()), (7, 3, budget.limit));
         drop((one, other));
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn without_a_budget_only_unapplied_entries_and_a_small_last_one_stay() {
+        let entry = |index, bytes| {
+            let log_id = LogId::new(LeaderId { term: 1, node_id: 1 }, index);
+            let mut operations = Operations::lost(0);
+            operations.body = vec![0; bytes].into();
+            Entry { log_id, first_offset: 0, payload: EntryPayload::Normal(operations) }
+        };
+        let mut recent = Recent::default();
+        let kept = |recent: &Recent| recent.entries.iter().map(|it| it.log_id.index()).collect::<Vec<_>>();
+        (0..3).for_each(|index| recent.push(entry(index, SMALL_BYTES)));
+        assert_eq!(kept(&recent), [1, 2]);
+        recent.applied(2);
+        assert_eq!(kept(&recent), [2]);
+        recent.applied(3);
+        assert_eq!((kept(&recent), recent.budget.used()), (vec![], 0));
+        (3..5).for_each(|index| recent.push(entry(index, 9)));
+        recent.applied(5);
+        assert_eq!(kept(&recent), [4]);
     }
 }

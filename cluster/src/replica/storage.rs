@@ -108,6 +108,7 @@ impl RaftLogReader<Types> for Arc<Store> {
             match piece {
                 Ok(piece) => {
                     let next = range.start.saturating_add(piece.len() as u64);
+                    store.note_applied(next);
                     Some((
                         stream::iter(piece.into_iter().map(Ok).collect::<Vec<_>>()),
                         (store, next..range.end),

@@ -257,7 +257,7 @@ impl Store {
         }
         self.growth.prepare(&self.log, self.offsets().start, &entries);
         // After a failed write, the log ends earlier than `Tail` says. Then this call must fail.
-        let ticket = self.log.submit_at(first.index(), entries.iter().map(Entry::encode)).await?;
+        let ticket = self.log.submit_at(first.index(), entries.iter().map(Entry::encoded)).await?;
         self.publish(entries);
         Ok(Some((ticket, last)))
     }
@@ -339,6 +339,11 @@ impl Store {
     /// entries are in memory too.
     pub(crate) fn recent_with(&self, offset: u64) -> Option<Entry> {
         self.tail().recent.with(offset).cloned()
+    }
+
+    /// Notes that the state machine has got the entries below the index `end`.
+    pub(super) fn note_applied(&self, end: u64) {
+        self.tail().recent.applied(end);
     }
 
     pub(crate) fn is_in_memory(&self, index: u64) -> bool {
