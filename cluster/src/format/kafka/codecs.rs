@@ -48,9 +48,11 @@ impl Codec {
 
 #[cfg(feature = "compression")]
 mod built {
+    use std::cell::Cell;
     use std::io::{self, Read, Write};
 
     use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+    use zstd::zstd_safe::{DCtx, ResetDirective};
 
     use super::{Codec, Failure};
     use crate::format::codec::length;
@@ -60,11 +62,21 @@ mod built {
     /// The window of level 22, and the largest that consumers take. The decoder touches only as much
     /// of it as the output has.
     const ZSTD_WINDOW_LOG: u32 = 27;
+    /// A thread keeps its decoder after an output of this size. It has touched little of its window.
+    const SMALL_OUTPUT: usize = 256 << 10;
+    /// The size of a decoder with the window of the default level, and a little more.
+    const SMALL_DECODER: usize = 3 << 20;
+
+    thread_local! {
+        /// To make a decoder takes longer than to decode a small batch.
+        static ZSTD: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
+    }
 
     impl Codec {
         /// Fails if the output has more than `limit` bytes.
         pub(crate) fn decompress(self, mut input: &[u8], limit: usize) -> Result<Vec<u8>, Failure> {
-            let mut output = Vec::with_capacity(limit.min(input.len().saturating_mul(4)));
+            // Only the part that gets bytes takes memory. A buffer that grows would leave copies behind.
+            let mut output = Vec::with_capacity(limit + 1);
             let mut read =
                 |from: &mut dyn Read| from.take(limit as u64 + 1).read_to_end(&mut output).map(drop);
             let outcome = match self {
@@ -72,10 +84,7 @@ mod built {
                 Codec::Gzip => read(&mut flate2::bufread::MultiGzDecoder::new(&mut input)),
                 Codec::Snappy => snappy(std::mem::take(&mut input), &mut output, limit),
                 Codec::Lz4 => read(&mut FrameDecoder::new(&mut input)),
-                Codec::Zstd => zstd::Decoder::with_buffer(&mut input).and_then(|mut decoder| {
-                    decoder.window_log_max(ZSTD_WINDOW_LOG)?;
-                    read(&mut decoder)
-                }),
+                Codec::Zstd => with_zstd(&mut input, limit <= SMALL_OUTPUT, read),
             };
             match outcome {
                 _ if output.len() > limit => Err(Failure::TooLarge),
@@ -112,6 +121,23 @@ mod built {
             };
             output.map_err(|_| Failure::Invalid)
         }
+    }
+
+    fn with_zstd(
+        input: &mut &[u8],
+        is_small: bool,
+        read: impl FnOnce(&mut dyn Read) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut context = ZSTD.take().or_else(DCtx::try_create).ok_or(io::ErrorKind::OutOfMemory)?;
+        let mut decoder = zstd::Decoder::with_context(input, &mut context);
+        decoder.window_log_max(ZSTD_WINDOW_LOG)?;
+        let outcome = read(&mut decoder);
+        drop(decoder);
+        if is_small && context.sizeof() <= SMALL_DECODER && context.reset(ResetDirective::SessionOnly).is_ok()
+        {
+            ZSTD.set(Some(context));
+        }
+        outcome
     }
 
     fn snappy(input: &[u8], output: &mut Vec<u8>, limit: usize) -> io::Result<()> {
