@@ -43,6 +43,10 @@ use clap::Parser;
 use remote::Remote;
 use settings::Flags;
 
+/// The allocator of glibc gives large buffers back to the system, and pays for each page again.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A small, crash-safe server that speaks the Kafka protocol. Without a command, it runs a node.
 #[derive(Parser)]
 #[command(version, args_conflicts_with_subcommands = true, max_term_width = 100)]
