@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
 use crate::groups::Coordinator;
-use crate::limits::{ANSWERS_BYTES, SHARED_BYTES};
+use crate::limits::{ANSWERS_BYTES, SESSIONS_BYTES, SHARED_BYTES};
 use crate::memory::Memory;
 use crate::registry::Registry;
 use crate::settings::Settings;
@@ -69,6 +69,8 @@ pub struct Broker {
     pub requests: Budget,
     pub inflated: Budget,
     pub fetched: Memory,
+    /// Nobody waits for this memory. Without it, a fetch gets no session.
+    pub sessions: Memory,
 }
 
 impl Broker {
@@ -96,6 +98,7 @@ impl Broker {
             requests,
             inflated,
             fetched: Memory::new(ANSWERS_BYTES),
+            sessions: Memory::new(SESSIONS_BYTES),
         }
     }
 
@@ -129,6 +132,8 @@ impl Broker {
                     let _ = self.groups.expire(self.settings.offsets_retention).await;
                     self.metrics.run_upkeep();
                 }
+                // Otherwise, only further allocations would give free memory back to the system.
+                mimalloc::collect(false);
                 sleep(Duration::from_secs(1)).await;
             }
         };

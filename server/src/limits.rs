@@ -19,6 +19,12 @@ pub const SMALL_ANSWER_BYTES: usize = 64 << 10;
 pub const STALLED_CLIENT: Duration = Duration::from_secs(2);
 /// A fetch waits at least this long for memory. Then it returns without records.
 pub const MEMORY_PATIENCE: Duration = Duration::from_secs(5);
+/// All partitions share this much for their newest entries. Older ones come from the page cache.
+pub const RECENT_BYTES: usize = 32 << 20;
+/// All connections share this much for the partitions of their fetch sessions.
+pub const SESSIONS_BYTES: usize = 32 << 20;
+/// A connection keeps this many fetch sessions.
+pub const CONNECTION_SESSIONS: usize = 4;
 
 /// What a connection may send before it has authenticated, and in which time.
 pub const STRANGER_BYTES: usize = 8 << 10;

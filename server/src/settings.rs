@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use stonelog_cluster::Config;
 
-use crate::limits::PARTITIONS;
+use crate::limits::{PARTITIONS, RECENT_BYTES};
 use crate::listeners::{Listeners, advertised, resolve, security_protocol, split};
 use crate::security::renewal::{Certificates, Files};
 use crate::security::tls::{self, read};
@@ -285,6 +285,7 @@ impl Flags {
             within("segment-bytes", self.segment_bytes.unwrap_or(64 << 20), 64 << 10, 1 << 30)?;
         let mut config =
             Config::new(data).listen(own).peers(peers).segment_bytes(segment_bytes).keep_max_bytes();
+        config = config.cache_bytes(RECENT_BYTES);
         let has_name = own.port() != 0 && (!own.ip().is_loopback() || self.peer_ca.is_some());
         if let Some(address) =
             self.peer_advertise.clone().or(has_name.then(|| format!("{host}:{}", own.port())))

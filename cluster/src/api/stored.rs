@@ -22,8 +22,13 @@ use crate::support::io::damaged;
 
 /// What [`Stored::Records`] costs beside its records. Kafka's header of a batch fits into it.
 const RUN_BYTES: usize = 64;
-/// After a part of this size, the next entry is read only if another such part would fit.
+/// After a part or an entry of this size, the next entry is read only if another such one would fit.
 const LARGE_BYTES: usize = 64 << 10;
+/// After a smaller entry, the next ones are read together, up to [`PIECE_BYTES`].
+const SMALL_BYTES: usize = 8 << 10;
+const PIECE_BYTES: usize = 256 << 10;
+/// The caller copies a smaller batch.
+const COPIED_BYTES: usize = 2 << 10;
 
 /// Records that were written in one term. Compaction leaves gaps between them.
 #[derive(Debug)]
@@ -34,7 +39,7 @@ pub enum Stored {
         term: u64,
         /// The offsets of all its records.
         offsets: Range<u64>,
-        /// The whole batch.
+        /// The whole batch. Below 2 KiB, it may keep its whole entry alive, so copy it.
         bytes: Bytes,
     },
     /// Other records. They may keep their whole entries alive, so copy them.
@@ -93,6 +98,19 @@ impl ReplicatedLog {
         }
         self.read_with(Some(wanted.offset), move |store, now| read(store, now, wanted)).await?
     }
+
+    /// Returns when the offsets on this node differ from `known`, or when the log stops here or gets
+    /// another leader. The future has no time limit, and keeps no file open. Only `stonelogd` calls this.
+    #[doc(hidden)]
+    pub fn changed(&self, known: Range<u64>) -> impl Future<Output = ()> + Send + use<> {
+        let progress = self.host().running(self.key()).map(|group| group.applied.progress()).ok();
+        let leader = progress.as_ref().and_then(|progress| progress.borrow().leader);
+        async move {
+            let Some(mut progress) = progress else { return };
+            let _ =
+                progress.wait_for(|now| now.stopped || now.offsets() != known || now.leader != leader).await;
+        }
+    }
 }
 
 /// Fails if an earlier read has shown that nothing fits.
@@ -129,15 +147,21 @@ fn gather(store: &Store, wanted: Wanted, end: u64) -> io::Result<Result<Vec<Stor
     }
     let mut entry = store.entry_with(wanted.offset, end)?;
     refuse_lost(store, &entry, wanted.offset, end)?;
-    let mut taken = Taken::new(wanted);
+    let (mut taken, mut ahead) = (Taken::new(wanted), Vec::new().into_iter());
     loop {
         if entry.first_offset > taken.next {
             return Err(missing(taken.next));
         }
         taken.take_entry(&entry).map_err(damaged)?;
         let index = entry.log_id.index() + 1;
+        let following = || {
+            if ahead.len() == 0 && entry.bytes() < SMALL_BYTES {
+                ahead = store.entries(index..end, PIECE_BYTES.min(wanted.bytes - taken.bytes))?.into_iter();
+            }
+            ahead.next().filter(|next| next.log_id.index() == index).map_or_else(|| store.entry(index), Ok)
+        };
         // If the next entry is damaged or lost, the next read begins there.
-        match (index < end && taken.may_take(store, index)).then(|| store.entry(index)) {
+        match (index < end && taken.may_take(store, index, &entry)).then(following) {
             // Many more of these may follow. A search gets past them sooner.
             Some(Ok(following)) if following.is_keep() && !taken.parts.is_empty() => break,
             Some(Ok(following)) if !following.is_lost() || following.records() == 0 => entry = following,
@@ -172,9 +196,9 @@ impl Taken {
     }
 
     /// Whether the entry at `index` is worth reading.
-    fn may_take(&self, store: &Store, index: u64) -> bool {
-        let guess = || match self.last {
-            LARGE_BYTES.. if !store.is_in_memory(index) => self.last,
+    fn may_take(&self, store: &Store, index: u64, previous: &Entry) -> bool {
+        let guess = || match self.last.max(previous.bytes()) {
+            last @ LARGE_BYTES.. if !store.is_in_memory(index) => last,
             _ => 1,
         };
         let size = || store.size_at(self.wanted.at(self.next)).unwrap_or_else(guess);
@@ -215,7 +239,9 @@ impl Taken {
     /// Copies the batches after the first `count` parts. A slice keeps its whole entry alive.
     fn detach(&mut self, count: usize) {
         for part in self.parts.iter_mut().skip(count) {
-            if let Stored::Batch { bytes, .. } = part {
+            if let Stored::Batch { bytes, .. } = part
+                && bytes.len() >= COPIED_BYTES
+            {
                 *bytes = Bytes::copy_from_slice(bytes);
             }
         }

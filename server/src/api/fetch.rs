@@ -1,14 +1,18 @@
-//! Gives consumers records, and lets them wait for more. `reads` fills the partitions of the answer.
+//! Gives consumers records, and lets them wait for more. `sessions` and `partitions` know which
+//! partitions can have news, and `reads` reads those.
 //!
-//! Invariant: a waiting fetch keeps what it has read, and looks again only at a partition that grew.
+//! Invariant: a waiting fetch keeps what it has read, and looks again only at a partition that changed.
 
+mod partitions;
 mod reads;
+mod sessions;
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::time::Duration;
 
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
+use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::time::{Instant, sleep_until};
 
 use super::Caller;
@@ -18,129 +22,134 @@ use crate::limits::SLOW_CLIENT;
 use crate::protocol::codes::{self, Answer};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Records;
+use partitions::{Key, Partitions};
 use reads::{Reads, Source};
+pub use sessions::Sessions;
 
-/// The session epochs of a request that names all its partitions.
-const FULL: [i32; 2] = [0, -1];
 const READ_COMMITTED: i8 = 1;
 /// The version from which a client knows zstd.
 const ZSTD_VERSION: i16 = 10;
 /// The version from which a client knows `STORAGE_ERROR`.
 const STORAGE_ERROR_VERSION: i16 = 6;
 
-/// A partition of the request, and what has been read from it.
-struct Partition<'a> {
-    topic: &'a FetchTopic,
-    wanted: &'a FetchPartition,
-    source: Answer<Source>,
+/// The offsets of a partition, and its records.
+type Found = Answer<(Range<u64>, Vec<Bytes>)>;
+
+/// A running fetch.
+struct Fetch<'a> {
+    broker: &'a Broker,
+    partitions: &'a mut Partitions,
+    reads: Reads<'a>,
+    /// The partitions that it has looked at.
+    sources: HashMap<Key, Answer<Source>>,
 }
 
 pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse {
-    // The session id 0 in each answer tells the client that the server has no room for a session.
-    if !FULL.contains(&request.session_epoch) {
-        return FetchResponse { error_code: codes::FETCH_SESSION_ID_NOT_FOUND, ..Default::default() };
-    }
     let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0)).min(SLOW_CLIENT);
     let (broker, version, deadline) = (caller.broker, caller.header.version, Instant::now() + wait);
-    let mut partitions = open(broker, &request.topics).await;
-    let mut reads = Reads::new(broker, &request, version >= ZSTD_VERSION, deadline);
-    for partition in &mut partitions {
-        reads.read(&mut partition.source).await;
+    let (mut session, all) = match caller.sessions.begin(broker, &request, version) {
+        Ok(begun) => begun,
+        Err(error_code) => return FetchResponse { error_code, ..Default::default() },
+    };
+    let reads = Reads::new(broker, &request, version >= ZSTD_VERSION, deadline);
+    let mut fetch = Fetch { broker, partitions: &mut session.partitions, reads, sources: HashMap::new() };
+    for key in fetch.partitions.take_due() {
+        fetch.look(key).await;
     }
-    if !reads.is_enough() && !partitions.is_empty() && Instant::now() < deadline {
-        wait_for_more(broker, &mut partitions, &mut reads, deadline).await;
-    }
-    metrics::counter!("stonelogd_fetched_bytes_total").increment(reads.bytes() as u64);
-    if let Some(source) = partitions.iter_mut().find_map(|partition| partition.source.as_mut().ok()) {
-        source.chunks.extend(reads.into_lease());
+    if !fetch.reads.is_enough() && fetch.partitions.len() > 0 && Instant::now() < deadline {
+        fetch.wait_for_more(deadline).await;
     }
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
-    for Partition { topic: FetchTopic { topic, topic_id, .. }, wanted, source } in partitions {
-        let answer = answer(wanted.partition, source, request.isolation_level, version);
-        match responses.last_mut().filter(|last| (&last.topic, &last.topic_id) == (topic, topic_id)) {
+    for (Key { index, name }, found) in fetch.finish(all) {
+        let answer = answer(index, found, request.isolation_level, version);
+        match responses.last_mut().filter(|last| last.topic_id == name.id && last.topic == name.topic) {
             Some(last) => last.partitions.push(answer),
             None => responses.push(FetchableTopicResponse {
-                topic: topic.clone(),
-                topic_id: *topic_id,
+                topic: name.topic.clone(),
+                topic_id: name.id,
                 partitions: vec![answer],
             }),
         }
     }
-    FetchResponse { responses, ..Default::default() }
+    let session_id = session.id;
+    caller.sessions.keep(session);
+    FetchResponse { responses, session_id, ..Default::default() }
 }
 
-/// Finds the logs. A repeated partition has its first place, and its last values.
-async fn open<'a>(broker: &Broker, topics: &'a [FetchTopic]) -> Vec<Partition<'a>> {
-    let (mut partitions, mut places) = (Vec::<Partition<'a>>::new(), HashMap::new());
-    for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
-        let name = broker.topics.name_of(&topic.topic, topic.topic_id).await;
-        for wanted in &topic.partitions {
-            let source = async {
-                let log = broker.topics.led(&name.clone()?, wanted.partition).await?;
-                check_lead(broker, &log, current_epoch(wanted)).await?;
-                Ok(Source::new(log, wanted))
+impl Fetch<'_> {
+    /// Adds what a partition has.
+    async fn look(&mut self, key: Key) {
+        let (broker, wanted) = (self.broker, self.partitions.wanted(&key));
+        let mut source = match self.sources.remove(&key) {
+            Some(source) => source,
+            None => open(broker, &key, &wanted).await,
+        };
+        if let Ok(Source { log, .. }) = &source
+            && let Err(refusal) = check_lead(broker, log, wanted.current_leader_epoch.max(NO_EPOCH)).await
+        {
+            self.reads.fail(&mut source, refusal);
+        } else {
+            self.reads.read(&mut source).await;
+        }
+        if let (Ok(source), false) = (&source, self.reads.is_enough()) {
+            self.partitions.watch(&key, source);
+        }
+        self.sources.insert(key, source);
+    }
+
+    async fn wait_for_more(&mut self, end: Instant) {
+        loop {
+            let changed = match self.reads.is_enough() {
+                // Partitions often grow together.
+                true => self.partitions.changed().now_or_never(),
+                false => tokio::select! {
+                    biased;
+                    () = sleep_until(end) => None,
+                    () = self.broker.fetched.needed(), if self.reads.holds_memory() => None,
+                    key = self.partitions.changed() => Some(key),
+                },
             };
-            let partition = Partition { topic, wanted, source: source.await };
-            let key = (&topic.topic, topic.topic_id, wanted.partition);
-            let place = *places.entry(key).or_insert(partitions.len());
-            match partitions.get_mut(place) {
-                Some(earlier) => *earlier = partition,
-                None => partitions.push(partition),
-            }
+            let Some(key) = changed else { return };
+            self.look(key).await;
         }
     }
-    partitions
-}
 
-fn current_epoch(wanted: &FetchPartition) -> i32 {
-    wanted.current_leader_epoch.max(NO_EPOCH)
-}
-
-async fn wait_for_more(
-    broker: &Broker,
-    partitions: &mut [Partition<'_>],
-    reads: &mut Reads<'_>,
-    end: Instant,
-) {
-    let growth = |place: usize, partition: &Partition<'_>| {
-        partition.source.as_ref().ok().map(|source| source.growth().map(move |()| place))
-    };
-    let mut growing: FuturesUnordered<_> =
-        partitions.iter().enumerate().filter_map(|(place, partition)| growth(place, partition)).collect();
-    loop {
-        let place = match reads.is_enough() {
-            // Partitions often grow together.
-            true => growing.next().now_or_never().flatten(),
-            false => tokio::select! {
-                biased;
-                () = sleep_until(end) => None,
-                () = broker.fetched.needed(), if reads.holds_memory() => None,
-                place = growing.next() => place,
-            },
-        };
-        let Some((place, partition)) = place.and_then(|at| Some((at, partitions.get_mut(at)?))) else {
-            return;
-        };
-        if let Ok(source) = &partition.source {
-            match check_lead(broker, &source.log, current_epoch(partition.wanted)).await {
-                Ok(()) => reads.read(&mut partition.source).await,
-                Err(refusal) => reads.fail(&mut partition.source, refusal),
-            }
+    /// What the answer says: about `all` partitions, or else about those with news.
+    fn finish(self, all: Option<Vec<Key>>) -> Vec<(Key, Found)> {
+        let Fetch { partitions, reads, sources, .. } = self;
+        metrics::counter!("stonelogd_fetched_bytes_total").increment(reads.bytes() as u64);
+        let mut sources: Vec<_> = sources.into_iter().collect();
+        sources.sort_by_cached_key(|(key, _)| partitions.rank(key));
+        sources.retain(|(key, source)| partitions.settle(key, source, all.is_none()) || all.is_some());
+        if let Some(source) = sources.iter_mut().find_map(|(_, source)| source.as_mut().ok()) {
+            source.chunks.extend(reads.into_lease());
         }
-        if !reads.is_enough() {
-            growing.extend(growth(place, partition));
-        }
+        let found = |(key, source): (Key, Answer<Source>)| (key, source.map(|it| (it.offsets, it.chunks)));
+        let mut looked = sources.into_iter().map(found).peekable();
+        let Some(all) = all else { return looked.collect() };
+        let idle = |key: Key| {
+            let offsets = partitions.told(&key).unwrap_or_default();
+            (key, Ok((offsets, Vec::new())))
+        };
+        all.into_iter()
+            .map(|key| looked.next_if(|(next, _)| *next == key).unwrap_or_else(|| idle(key)))
+            .collect()
     }
 }
 
-fn answer(index: i32, source: Answer<Source>, isolation: i8, version: i16) -> FetchablePartitionResponse {
-    let error_code = match read_code(&source) {
+async fn open(broker: &Broker, key: &Key, wanted: &FetchPartition) -> Answer<Source> {
+    let name = broker.topics.name_of(&key.name.topic, key.name.id).await?;
+    Ok(Source::new(broker.topics.led(&name, key.index).await?, wanted))
+}
+
+fn answer(index: i32, found: Found, isolation: i8, version: i16) -> FetchablePartitionResponse {
+    let error_code = match read_code(&found) {
         codes::STORAGE_ERROR if version < STORAGE_ERROR_VERSION => codes::NOT_LEADER_OR_FOLLOWER,
         code => code,
     };
     let is_unknown = [codes::UNKNOWN_TOPIC_OR_PARTITION, codes::UNKNOWN_TOPIC_ID].contains(&error_code);
-    let has_list = is_unknown || (source.is_ok() && isolation == READ_COMMITTED);
-    let (offsets, chunks) = source.map_or((-1..-1, Vec::new()), |Source { offsets, chunks, .. }| {
+    let has_list = is_unknown || (found.is_ok() && isolation == READ_COMMITTED);
+    let (offsets, chunks) = found.map_or((-1..-1, Vec::new()), |(offsets, chunks)| {
         (offsets.start.cast_signed()..offsets.end.cast_signed(), chunks)
     });
     FetchablePartitionResponse {

@@ -6,7 +6,7 @@
 mod cluster;
 mod configs;
 mod epoch_ends;
-mod fetch;
+pub mod fetch;
 mod groups;
 mod list_offsets;
 mod metadata;
@@ -33,6 +33,8 @@ pub struct Caller<'a> {
     pub host: IpAddr,
     /// The name of the listener through which it came.
     pub listener: Arc<str>,
+    /// Those of its connection.
+    pub sessions: fetch::Sessions,
 }
 
 impl Caller<'_> {

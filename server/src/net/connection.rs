@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::frames::{self, Socket};
 use super::line::{Line, Pending, Replying, Work};
+use crate::api::fetch::Sessions;
 use crate::api::produce::{self, Retries};
 use crate::api::{self, Caller, Hangup, Reply, offsets};
 use crate::broker::{Broker, Budget, Share};
@@ -68,7 +69,7 @@ async fn read_requests<'a>(
     listener: Arc<str>,
     queue: &mpsc::UnboundedSender<Pending<Work<'a>>>,
 ) -> Result<(), Hangup> {
-    let (open, retries) = (Budget::new(OPEN_BYTES), Retries::default());
+    let (open, retries, sessions) = (Budget::new(OPEN_BYTES), Retries::default(), Sessions::default());
     loop {
         let start = match start.take() {
             Some(start) => start,
@@ -81,12 +82,18 @@ async fn read_requests<'a>(
         let shared = if length > SMALL_BYTES { broker.requests.take(length).await } else { Share::default() };
         let (header, request) = frames::decode(&frames::read_body(socket, length).await?, from)?;
         metrics::counter!("stonelogd_requests_total", "api" => header.name()).increment(1);
-        let caller = Caller { broker, header, host: from.ip(), listener: listener.clone() };
+        let caller = Caller {
+            broker,
+            header,
+            host: from.ip(),
+            listener: listener.clone(),
+            sessions: sessions.clone(),
+        };
         let is_waiting = matches!(request, Request::Fetch(_) | Request::JoinGroup(_) | Request::SyncGroup(_));
         let work = match request {
             Request::Produce(request) => {
                 let answer = produce::begin(&caller, &retries, request).await;
-                Work::Alone(
+                Work::Produce(
                     async move { Ok(answer.await?.map(|answer| caller.header.frame(&answer))) }.boxed(),
                 )
             }
@@ -147,11 +154,12 @@ async fn write_replies(
             _ = has_ended.changed(), if is_waiting => Err(Hangup("the connection is closing".to_string())),
         };
         drop(_shares);
+        let (replies, ended) = line.with_answered(reply);
         // After a missing answer, the client would take the next one for it.
-        outcome = match (outcome, reply) {
-            (Ok(()), Ok(Some(reply))) => send(broker, &mut socket, from, reply).await,
-            (outcome, reply) => outcome.and(reply.map(drop)),
-        };
+        if outcome.is_ok() && !replies.is_empty() {
+            outcome = send(broker, &mut socket, from, replies).await;
+        }
+        outcome = outcome.and(ended);
         if outcome.is_err() {
             line.close();
         }

@@ -13,12 +13,15 @@ use tokio::sync::mpsc;
 
 use crate::api::{Hangup, Reply};
 use crate::broker::Share;
+use crate::limits::SMALL_ANSWER_BYTES;
 
 /// Gives the answer to a request, if it has one.
 pub type Replying<'a> = BoxFuture<'a, Result<Option<Reply>, Hangup>>;
 
 pub enum Work<'a> {
     Alone(Replying<'a>),
+    /// The batches are queued already, so the future only waits.
+    Produce(Replying<'a>),
     /// The outer future queues the commit.
     Commit(BoxFuture<'a, Replying<'a>>),
     Metadata(Replying<'a>),
@@ -34,7 +37,7 @@ pub struct Pending<W> {
 impl<'a> Pending<Work<'a>> {
     async fn begin(self) -> Pending<Replying<'a>> {
         let work = match self.work {
-            Work::Alone(reply) => reply,
+            Work::Alone(reply) | Work::Produce(reply) => reply,
             Work::Commit(begin) => begin.await,
             Work::Metadata(reply) => ready(reply.await).boxed(),
         };
@@ -74,12 +77,43 @@ impl<'a> Line<'a> {
         self.begun.pop_front()
     }
 
+    /// Joins `reply` with the answers to the `Produce` requests after it that are done, so that they
+    /// share a system call and a packet. Also returns the failure that comes after these answers.
+    pub fn with_answered(&mut self, reply: Result<Option<Reply>, Hangup>) -> (Reply, Result<(), Hangup>) {
+        let (mut replies, mut bytes, mut next) = (Reply::new(), 0, Some(reply));
+        while let Some(reply) = next {
+            match reply {
+                Ok(reply) => {
+                    bytes += reply.iter().flatten().map(|chunk| chunk.len()).sum::<usize>();
+                    replies.extend(reply.into_iter().flatten());
+                }
+                Err(hangup) => return (replies, Err(hangup)),
+            }
+            next = (bytes < SMALL_ANSWER_BYTES / 2).then(|| self.answered()).flatten();
+        }
+        (replies, Ok(()))
+    }
+
+    fn answered(&mut self) -> Option<Result<Option<Reply>, Hangup>> {
+        if !self.begun.is_empty() {
+            return None;
+        }
+        self.following = self.following.take().or_else(|| self.queue.try_recv().ok());
+        let Work::Produce(reply) = &mut self.following.as_mut()?.work else { return None };
+        let reply = reply.now_or_never()?;
+        self.following = None;
+        Some(reply)
+    }
+
     /// The next request, and those of its kind that wait directly behind it.
     async fn row(&mut self) -> Option<Vec<Pending<Work<'a>>>> {
         let first = match self.following.take() {
             Some(first) => first,
             None => self.queue.recv().await?,
         };
+        if matches!(first.work, Work::Alone(_) | Work::Produce(_)) {
+            return Some(vec![first]);
+        }
         let (kind, mut row) = (discriminant(&first.work), vec![first]);
         while let Ok(next) = self.queue.try_recv() {
             if discriminant(&next.work) != kind {
@@ -125,5 +159,26 @@ mod tests {
             assert!(pending.work.await.is_ok());
         }
         assert_eq!(*events.lock().unwrap(), "aAaAccCCmmMMaAcC");
+    }
+
+    #[tokio::test]
+    async fn answers_to_producers_go_together_up_to_one_that_is_open_or_fails() {
+        let reply = |text: &'static str| Ok(Some(vec![text.into()]));
+        let done = |reply| Work::Produce(ready(reply).boxed());
+        let later = Work::Produce(tokio::task::yield_now().map(move |()| reply("d")).boxed());
+        let (other, failed) = (Work::Alone(ready(reply("f")).boxed()), done(Err(Hangup(String::new()))));
+        let (queue, queued) = mpsc::unbounded_channel();
+        for work in
+            [done(reply("a")), done(Ok(None)), done(reply("b")), later, other, failed, done(reply("g"))]
+        {
+            assert!(queue.send(Pending { work, is_waiting: false, _shares: Default::default() }).is_ok());
+        }
+        let (mut line, mut writes) = (Line::new(queued), Vec::new());
+        for _ in 0..3 {
+            let first = line.next().await.unwrap().work.await;
+            let (replies, ended) = line.with_answered(first);
+            writes.push((String::from_utf8(replies.concat()).unwrap(), ended.is_ok()));
+        }
+        assert_eq!(writes, [("ab".into(), true), ("d".into(), true), ("f".into(), false)]);
     }
 }

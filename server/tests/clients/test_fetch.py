@@ -16,7 +16,7 @@ from differential.wire import Connection
 from harness import PATIENCE, STONELOGD, Case, run, until
 
 OUT_OF_RANGE, UNKNOWN_PARTITION, NOT_LEADER, UNSUPPORTED, INVALID = 1, 3, 6, 35, 42
-NO_SESSION, FENCED, UNKNOWN_EPOCH, UNKNOWN_ID = 70, 74, 75, 100
+NO_SESSION, SESSION_EPOCH, FENCED, UNKNOWN_EPOCH, UNKNOWN_ID, SESSION_IDS = 70, 71, 74, 75, 100, 106
 MIB = 1 << 20
 
 
@@ -137,7 +137,7 @@ class Protocol(Fetching):
         self.assertEqual(codes({"CurrentLeaderEpoch": 1}), [UNKNOWN_EPOCH])
         for session, epoch, code in [(0, 0, 0), (7, 0, 0), (7, -1, 0), (0, 1, NO_SESSION), (7, 3, NO_SESSION)]:
             answer = client.fetch(SessionId=session, SessionEpoch=epoch)
-            self.assertEqual((answer["ErrorCode"], answer["SessionId"]), (code, 0))
+            self.assertEqual((answer["ErrorCode"], answer["SessionId"] > 0), (code, epoch == 0))
             self.assertEqual(offsets(answer), [] if code else [[0]])
         client.ask("DeleteTopics", 5, TopicNames=["t"], TimeoutMs=PATIENCE * 1000)
         self.cluster.create("t")
@@ -181,6 +181,130 @@ class Protocol(Fetching):
             self.assertEqual(client.offset(time, version), UNSUPPORTED)
         twice = client.ask("ListOffsets", 5, Topics=[{"Name": "t", "Partitions": [{}, {}]}])
         self.assertEqual([it["ErrorCode"] for it in twice["Topics"][0]["Partitions"]], [INVALID])
+
+
+class Session:
+    """A fetch session for the topic `t`."""
+
+    def __init__(self, client, count, **fields):
+        self.client, self.id, self.epoch = client, 0, 0
+        self.first = self.fetch(dict.fromkeys(range(count), 0), **fields)
+
+    def send(self, offsets={}, forget=(), **fields):
+        request = wish(*({"Partition": at, "FetchOffset": offset} for at, offset in offsets.items()), **fields)
+        request.update({} if offsets else {"Topics": []}, SessionId=self.id, SessionEpoch=self.epoch)
+        request["ForgottenTopicsData"] = [{"Topic": "t", "Partitions": list(forget)}] if forget else []
+        self.client.send("Fetch", 12, request)
+
+    def receive(self):
+        """The error, or each partition with its error or with its start, its end and its records."""
+        answer = self.client.receive()
+        if answer["ErrorCode"]:
+            return answer["ErrorCode"]
+        self.id, self.epoch = answer["SessionId"], self.epoch + 1
+        return [
+            (it["PartitionIndex"], it["ErrorCode"] or (it["LogStartOffset"], it["HighWatermark"], found))
+            for it, found in zip(parts(answer), offsets(answer))
+        ]
+
+    def fetch(self, *arguments, **fields):
+        self.send(*arguments, **fields)
+        return self.receive()
+
+
+def use_sessions(case, client, other):
+    """Holds for Kafka too. `t` has eight empty partitions."""
+    record, empty = filled(b"a"), (0, 0, [])
+    session = Session(client, 7)
+    case.assertEqual((session.first, session.id > 0), ([(at, empty) for at in range(7)], True))
+    case.assertEqual(session.fetch(), [])
+    for partition in (3, 1):
+        other.produce(record, partition)
+    # Until the client moves on, it gets the same records.
+    for _ in range(2):
+        case.assertEqual(session.fetch(), [(1, (0, 1, [0])), (3, (0, 1, [0]))])
+    # Partitions take turns. One that did not fit only tells of a new end.
+    case.assertEqual([session.fetch(MaxBytes=1) for _ in range(2)], [[(at, (0, 1, [0]))] for at in (1, 3)])
+    other.produce(record, 3)
+    case.assertEqual(session.fetch(MaxBytes=1), [(1, (0, 1, [0])), (3, (0, 2, []))])
+    case.assertEqual(session.fetch({1: 1, 3: 2}), [])
+    session.send(MinBytes=1, MaxWaitMs=30000)
+    other.produce(record, 0)
+    case.assertEqual(session.receive(), [(0, (0, 1, [0]))])
+    other.delete_before(1)
+    case.assertEqual(session.fetch({0: 1}), [(0, (1, 1, []))])
+    # An error comes each time, and its end is news.
+    case.assertEqual([session.fetch({2: 5}), session.fetch()], [[(2, OUT_OF_RANGE)]] * 2)
+    case.assertEqual(session.fetch({2: 0, 7: 0}, forget=[4]), [(2, empty), (7, empty)])
+    other.produce(record, 4)
+    case.assertEqual([session.fetch(), session.fetch({4: 0})], [[], [(4, (0, 1, [0]))]])
+    # A wrong request leaves the session as it is.
+    for version, epoch, code in [(12, session.epoch + 1, SESSION_EPOCH), (13, session.epoch, SESSION_IDS)]:
+        answer = client.ask("Fetch", version, SessionId=session.id, SessionEpoch=epoch)
+        case.assertEqual((answer["ErrorCode"], answer["SessionId"], answer["Responses"]), (code, 0, []))
+    id, closed = session.id, Session(client, 1)
+    case.assertEqual((session.fetch(forget=range(8)), session.id), ([], 0))
+    case.assertEqual(client.fetch(SessionId=closed.id, SessionEpoch=-1)["SessionId"], 0)
+    session.id = id
+    case.assertEqual([session.fetch(), closed.fetch()], [NO_SESSION] * 2)
+
+
+class Sessions(Fetching):
+    def test_a_session_names_only_what_has_changed(self):
+        use_sessions(self, self.start(8), self.connect(self.node))
+
+    def test_without_a_session_each_answer_is_whole_and_current(self):
+        client, ends = self.start(8), [0] * 8
+        for turn in range(24):
+            client.produce(filled(b"a"), turn * 3 % 8)
+            ends[turn * 3 % 8] += 1
+            order = [(turn + step) % 8 for step in range(8 - turn % 3)]
+            # In every other turn, the consumer is behind the new record.
+            behind = {turn * 3 % 8: turn % 2}
+            answer = client.fetch(*({"Partition": at, "FetchOffset": ends[at] - behind.get(at, 0)} for at in order))
+            found = [(it["PartitionIndex"], it["HighWatermark"], bool(it["Records"])) for it in parts(answer)]
+            self.assertEqual(found, [(at, ends[at], bool(behind.get(at))) for at in order])
+
+    def test_an_idle_session_hears_of_a_deletion_and_of_a_lost_majority(self):
+        self.start(nodes=3, partitions=18)
+        client = self.connect(self.node)
+
+        def codes(session):
+            return {found for _, found in session.fetch() if isinstance(found, int)}
+
+        def led():
+            return [at for at, found in Session(client, 18).first if found != NOT_LEADER]
+
+        session = Session(client, 0)
+        own = until("the node leads several partitions", lambda: len(own := led()) > 4 and own)
+        session.fetch(dict.fromkeys(own, 0))
+        for node in self.cluster.nodes[1:]:
+            node.stop()
+        until("all partitions fail", lambda: session.fetch() == [(at, NOT_LEADER) for at in own])
+        for node in self.cluster.nodes[1:]:
+            node.start()
+
+        def delete():
+            answer = client.ask("DeleteTopics", 5, TopicNames=["t"], TimeoutMs=PATIENCE * 1000)
+            return answer["Responses"][0]["ErrorCode"] in (0, UNKNOWN_PARTITION)
+
+        until("the topic is deleted", delete)
+        until("the session knows it", lambda: codes(session) == {UNKNOWN_PARTITION})
+
+    def test_sessions_stay_within_their_memory(self):
+        client = self.start()
+        oldest, *others = [Session(client, 1) for _ in range(5)]
+        self.assertEqual([it.fetch() for it in [oldest, *others]], [NO_SESSION, [], [], [], []])
+
+        def is_opened(client):
+            # Partitions with a negative number cost no search.
+            partitions = [{"Partition": -1 - at} for at in range(2000)]
+            return client.fetch(*partitions, topic="t" * 5000, SessionEpoch=0)["SessionId"] > 0
+
+        clients = [self.connect(self.node) for _ in range(3)]
+        self.assertEqual([is_opened(it) for it in clients], [True, True, False])
+        clients[0].close()
+        until("a closed connection has freed its session", lambda: is_opened(clients[2]))
 
 
 class Epochs(Fetching):
@@ -297,3 +421,48 @@ class Costs(Fetching):
             reads.append(self.counted("io", "rchar") - before)
         # The scrub may read at the same time.
         self.assertLess(min(reads), 2 * len(records))
+
+    def test_a_fetch_of_lagging_partitions_reads_what_it_sends(self):
+        client, records = self.start(16), filled(bytes(900_000))
+        for partition in range(16):
+            client.produce(records, partition)
+        client = self.restart()
+        ends = [{"Partition": at, "FetchOffset": 1} for at in range(16)]
+        until("all partitions run", lambda: not any(it["ErrorCode"] for it in parts(client.fetch(*ends))))
+        reads = []
+        for first in range(0, 16, 2):
+            before = self.counted("io", "rchar")
+            answer = client.fetch(*({"Partition": (first + at) % 16} for at in range(16)), MaxBytes=2 * MIB)
+            self.assertEqual(offsets(answer), [[0]] * 2 + [[]] * 14)
+            reads.append(self.counted("io", "rchar") - before)
+        self.assertLess(min(reads), 3 * len(records))
+
+    def test_a_consumer_reads_large_batches_once_even_if_they_came_together(self):
+        client, records = self.start(), filled(bytes(700_000))
+        client.produce(records)
+        data = [{"Name": "t", "PartitionData": [{"Records": records}]}]
+        producers = [self.connect(self.node) for _ in range(12)]
+        for producer in producers:
+            producer.send("Produce", 9, {"Acks": -1, "TimeoutMs": PATIENCE * 1000, "TopicData": data})
+        for producer in producers:
+            producer.receive()
+        client, reads = self.restart(), []
+        for offset in [*range(13)] * 3:
+            before = self.counted("io", "rchar")
+            self.assertEqual(offsets(client.fetch({"FetchOffset": offset})), [[offset]])
+            reads.append(self.counted("io", "rchar") - before)
+        # The first search and the scrub read more.
+        self.assertLess(max(min(reads[offset::13]) for offset in range(13)), 1.5 * len(records))
+
+    def test_batches_that_inflate_stay_within_their_memory_and_return_it(self):
+        self.start()
+        before, clients = self.counted("status", "RssAnon"), [self.connect(self.node) for _ in range(6)]
+        peak = self.counted("status", "VmHWM")
+        for codec in (4, 1, 4):
+            data = [{"Name": "t", "PartitionData": [{"Records": filled(bytes(30 * MIB), codec=codec)}]}]
+            for client in clients:
+                client.send("Produce", 9, {"Acks": -1, "TimeoutMs": PATIENCE * 1000, "TopicData": data})
+            for client in clients:
+                self.assertEqual(client.receive()["Responses"][0]["PartitionResponses"][0]["ErrorCode"], 0)
+        self.assertLess((self.counted("status", "VmHWM") - peak) << 10, 200 * MIB)
+        until("the memory is free", lambda: (self.counted("status", "RssAnon") - before) << 10 < 10 * MIB)

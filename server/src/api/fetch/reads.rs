@@ -20,6 +20,9 @@ use crate::registry::soon;
 
 /// Beside its first batch, an answer takes at most this share of the free memory.
 const SHARES: usize = 16;
+/// A read can cost an entry of this size, even if nothing of it fits. So an answer of this size that
+/// has less room left is full.
+const ENTRY_BYTES: usize = 1 << 20;
 
 fn bytes(limit: i32) -> usize {
     usize::try_from(limit).unwrap_or(0).min(FETCH_BYTES)
@@ -43,10 +46,18 @@ impl Source {
         Source { log, offsets: 0..0, chunks: Vec::new(), next, room }
     }
 
-    /// Returns when the partition has grown, or has failed, or at times without a cause.
-    pub fn growth(&self) -> impl Future<Output = ()> + use<> {
-        let (log, end) = (self.log.clone(), self.offsets.end + 1);
-        async move { drop(log.wait_for(end).await) }
+    pub fn has_records(&self) -> bool {
+        !self.chunks.is_empty()
+    }
+
+    /// Whether the same fetch finds nothing until the partition changes.
+    pub fn is_idle(&self) -> bool {
+        !self.has_records() && self.next == self.offsets.end
+    }
+
+    /// Returns when the partition has changed or failed, or at times without a cause.
+    pub fn changed(&self) -> impl Future<Output = ()> + use<> {
+        self.log.changed(self.offsets.clone())
     }
 
     async fn look(&mut self) -> Answer<()> {
@@ -127,7 +138,7 @@ impl<'a> Reads<'a> {
     /// Records that were read before a failure are still good. The next fetch meets the failure.
     pub fn fail(&mut self, source: &mut Answer<Source>, refusal: Refusal) {
         self.is_final = true;
-        if !source.as_ref().is_ok_and(|source| !source.chunks.is_empty()) {
+        if !source.as_ref().is_ok_and(Source::has_records) {
             *source = Err(refusal);
         }
     }
@@ -154,8 +165,9 @@ impl<'a> Reads<'a> {
         loop {
             let paid = SMALL_ANSWER_BYTES + self.lease.bytes();
             let most = self.max_bytes.min(paid.max((memory.free() + self.lease.bytes()) / SHARES));
-            let bytes = source.room.min(most.saturating_sub(self.taken));
-            if bytes == 0 && !is_first {
+            let left = most.saturating_sub(self.taken);
+            let bytes = source.room.min(left);
+            if !is_first && (bytes == 0 || (self.taken >= ENTRY_BYTES && left < ENTRY_BYTES)) {
                 return Ok(None);
             }
             let first_bytes = if is_first { paid + memory.free() } else { 0 };
