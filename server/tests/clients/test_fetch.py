@@ -275,8 +275,8 @@ class Sessions(Fetching):
         def led():
             return [at for at, found in Session(client, 18).first if found != NOT_LEADER]
 
-        session = Session(client, 0)
         own = until("the node leads several partitions", lambda: len(own := led()) > 4 and own)
+        session = Session(client, 0)
         session.fetch(dict.fromkeys(own, 0))
         for node in self.cluster.nodes[1:]:
             node.stop()
@@ -458,11 +458,17 @@ class Costs(Fetching):
         self.start()
         before, clients = self.counted("status", "RssAnon"), [self.connect(self.node) for _ in range(6)]
         peak = self.counted("status", "VmHWM")
-        for codec in (4, 1, 4):
+
+        def inflate(codec):
             data = [{"Name": "t", "PartitionData": [{"Records": filled(bytes(30 * MIB), codec=codec)}]}]
             for client in clients:
                 client.send("Produce", 9, {"Acks": -1, "TimeoutMs": PATIENCE * 1000, "TopicData": data})
             for client in clients:
                 self.assertEqual(client.receive()["Responses"][0]["PartitionResponses"][0]["ErrorCode"], 0)
-        self.assertLess((self.counted("status", "VmHWM") - peak) << 10, 200 * MIB)
+
+        inflate(1)
         until("the memory is free", lambda: (self.counted("status", "RssAnon") - before) << 10 < 10 * MIB)
+        # zstd comes last, because the C library's allocator keeps a window of 2 MiB for each thread.
+        inflate(4)
+        inflate(4)
+        self.assertLess((self.counted("status", "VmHWM") - peak) << 10, 200 * MIB)

@@ -117,10 +117,6 @@ def wrong_deltas(d):
     return d.step.note == "deltas out of order, compressed" and answers(d, {-1}, {0})
 
 
-def sessions(d):
-    return d.field == "Fetch.SessionId" and d.ours == 0
-
-
 def last_fetched_epoch(d):
     return d.step.note == "beyond the last epoch's end" and answers(d, {0}, {1})
 
@@ -207,8 +203,8 @@ INTENDED = {
         odd_batches,
         wrong_deltas,
     ],
-    "Fetch has no sessions, and ignores the last fetched epoch, which only Kafka's replicas send. Before "
-    "version 10, it sends zstd batches uncompressed.": [sessions, last_fetched_epoch, old_zstd],
+    "A fetch session ends with its connection. Fetch ignores the last fetched epoch, which only Kafka's "
+    "replicas send. Before version 10, it sends zstd batches uncompressed.": [last_fetched_epoch, old_zstd],
     "The search for the newest timestamp skips deleted records, and those without a time.": [
         deleted_times,
         missing_times,
