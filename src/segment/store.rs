@@ -49,6 +49,8 @@ static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 pub(crate) enum Payload {
     Mapped(MapSlice),
     Owned(Arc<[u8]>),
+    /// The buffer into which a large record was read. Keeping it saves a copy.
+    Buffer(Arc<Vec<u8>>),
 }
 
 impl Payload {
@@ -57,6 +59,7 @@ impl Payload {
         match self {
             Payload::Mapped(slice) => slice.bytes(),
             Payload::Owned(bytes) => bytes,
+            Payload::Buffer(bytes) => bytes,
         }
     }
 }
@@ -470,7 +473,7 @@ impl Store {
             .ok_or(ReadFailure::Defect(Defect::NoHeader))?;
         let header = check_header(head, position, ordinal, published)?;
         let length = header.length as usize;
-        let mut whole;
+        let mut whole = Vec::new();
         let payload = match rest.get(..length) {
             Some(payload) => payload,
             None => {
@@ -488,7 +491,11 @@ impl Store {
             return Err(ReadFailure::Defect(Defect::Checksum));
         }
         let (record, _) = frame::split_time(&header, payload);
-        Ok((Payload::Owned(record.into()), header))
+        if length <= rest.len() {
+            return Ok((Payload::Owned(record.into()), header));
+        }
+        whole.truncate(record.len());
+        Ok((Payload::Buffer(Arc::new(whole)), header))
     }
 
     /// Returns the timestamp in the frame of record `ordinal`, in nanoseconds since the Unix epoch.

@@ -18,9 +18,11 @@ use crate::segment::store::{self, Payload, Store};
 /// stop after a few records.
 const FIRST_WINDOW: usize = 16 << 10;
 /// The window doubles in size with each read, up to this limit. The limit keeps the window small
-/// enough for the CPU cache. The window exceeds the limit only when a single frame needs more
-/// space.
+/// enough for the CPU cache.
 const LARGEST_WINDOW: usize = 256 << 10;
+/// The walk rejects a larger frame that is not in its window yet. The caller then reads it through
+/// the index, which copies its bytes only once.
+const LARGEST_FRAME: usize = 64 << 10;
 /// The size of the first prefetch from a memory map, in bytes. The size doubles with each prefetch,
 /// up to `LARGEST_AHEAD`.
 const FIRST_AHEAD: u64 = 32 << 10;
@@ -157,6 +159,9 @@ impl Walk {
         window.fill(&self.store, self.position, wanted, published)?;
         let frame_bytes = window.frame_bytes(self.position, self.ordinal, published)?;
         if frame_bytes > window.filled {
+            if frame_bytes > LARGEST_FRAME {
+                return None;
+            }
             window.fill(&self.store, self.position, frame_bytes, published)?;
         }
         let bytes = |range| window.bytes(range);
@@ -208,9 +213,7 @@ impl Window {
         let there = usize::try_from(published.checked_sub(position)?).unwrap_or(usize::MAX);
         let length = wanted.min(there);
         self.filled = 0;
-        // Replace the buffer if it is too small, or if it grew beyond `LARGEST_WINDOW` for a large
-        // frame.
-        if length > self.buffer.len() || self.buffer.len() > LARGEST_WINDOW {
+        if length > self.buffer.len() {
             self.buffer = vec![0; length];
         }
         store.read_exact(self.buffer.get_mut(..length)?, position).ok()?;
