@@ -1,4 +1,4 @@
-//! Limits for open files and memory maps. All logs of a process share these limits.
+//! Limits for open files, memory maps and threads. All logs of a process share these limits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,6 +12,7 @@ const MOST_OPEN_FILES: usize = 256;
 const NOT_SET: usize = usize::MAX;
 
 static LIMIT: AtomicUsize = AtomicUsize::new(NOT_SET);
+static WORKERS: AtomicUsize = AtomicUsize::new(16);
 static OPEN_FILES: PerProcess<Arc<Pool>> = PerProcess::new();
 
 /// The pool for the open files of all logs.
@@ -61,5 +62,19 @@ impl OsDisk {
     /// of the program.
     pub fn set_max_maps(maps: usize) {
         map_limit::set_limit(maps);
+    }
+
+    /// Sets the maximum number of background threads that work for all logs of this process
+    /// together. The default is 16, and 0 counts as 1. A thread ends after 5 idle seconds.
+    ///
+    /// A thread syncs one log at a time. So raise the limit if you submit records to many logs at
+    /// once: the disk can then merge more of their syncs.
+    pub fn set_max_workers(threads: usize) {
+        WORKERS.store(threads.max(1), Ordering::Relaxed);
+    }
+
+    #[cfg(not(shuttle))]
+    pub(crate) fn max_workers() -> usize {
+        WORKERS.load(Ordering::Relaxed)
     }
 }

@@ -67,7 +67,9 @@ impl Drop for Use {
         if let Some(place) = state.threads.iter().position(|thread| *thread == me) {
             state.threads.swap_remove(place);
         }
-        drop(state);
-        self.0.left.notify_all();
+        // Only `end` waits. A notification costs a system call, even if nobody waits.
+        if state.ended {
+            self.0.left.notify_all();
+        }
     }
 }

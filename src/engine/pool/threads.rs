@@ -29,7 +29,13 @@ use crate::support::sync::time::Instant;
 use crate::{disk::Origin, support::sync::ArcSwapOption};
 
 /// The maximum number of workers. Stuck workers do not count.
-const MOST_WORKERS: usize = if EXPLORED { 3 } else { 16 };
+fn most_workers() -> usize {
+    #[cfg(shuttle)]
+    return 3;
+    #[cfg(not(shuttle))]
+    return crate::disk::OsDisk::max_workers();
+}
+
 /// A worker counts as stuck after it has spent this much time on one task. If other tasks are
 /// waiting, the supervisor replaces the stuck worker.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -250,12 +256,12 @@ impl State {
     }
 
     /// Marks workers as stuck if their current task has run for at least `PATIENCE`. Stuck workers
-    /// do not count towards `MOST_WORKERS`, so the supervisor can start replacements. A worker
+    /// do not count towards `most_workers`, so the supervisor can start replacements. A worker
     /// stays marked until its task ends. If no task is waiting for a worker, this function does
     /// nothing.
     fn replace_stuck(&mut self, now: Instant) {
         while self.unserved() > 0
-            && self.workers >= MOST_WORKERS
+            && self.workers >= most_workers()
             && self.stuck < MOST_STUCK
             && let Some(longest) = self.running.first_entry()
             && longest.get().checked_add(PATIENCE).is_some_and(|end| end <= now)
@@ -269,7 +275,7 @@ impl State {
     /// Returns the number of new workers that the caller must start. Adds that number to
     /// `self.workers`.
     fn hire(&mut self) -> usize {
-        let hired = self.unserved().min(MOST_WORKERS.saturating_sub(self.workers));
+        let hired = self.unserved().min(most_workers().saturating_sub(self.workers));
         self.workers += hired;
         self.called += hired;
         hired
@@ -296,7 +302,7 @@ impl Shared {
         state.called += usize::from(worker.is_some());
         let thread = worker.or_else(|| {
             let now = Instant::now();
-            let replaced = if state.workers < MOST_WORKERS { Some(now) } else { now.checked_add(PATIENCE) };
+            let replaced = if state.workers < most_workers() { Some(now) } else { now.checked_add(PATIENCE) };
             state.supervisor_by(replaced.unwrap_or(now))
         });
         drop(state);
@@ -410,5 +416,18 @@ impl Shared {
             state = self.run(state, task);
         }
         state.workers -= 1;
+    }
+}
+
+#[cfg(all(test, not(shuttle)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_program_can_raise_the_number_of_workers() {
+        let hired = || State { queue: (0..100).map(|_| Arc::default()).collect(), ..State::default() }.hire();
+        assert_eq!(hired(), 16);
+        crate::disk::OsDisk::set_max_workers(64);
+        assert_eq!(hired(), 64);
     }
 }
