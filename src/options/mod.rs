@@ -2,6 +2,7 @@
 
 pub(crate) mod retention;
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,13 @@ pub const MAX_OFFSET: u64 = 1 << 62;
 /// segments. So a segment can grow to `segment_bytes + MAX_BATCH_BYTES`.
 pub const MAX_BATCH_BYTES: u64 = 512 << 20;
 
+/// The default of [`Options::max_unsynced_bytes`].
+const UNSYNCED_BYTES: u64 = 64 << 20;
+/// The allowed values of [`Options::max_unsynced_bytes`]. The log checks the bound after each write
+/// of about 1 MiB. A recovery copies up to twice the bound into one segment, which must stay below
+/// [`MAX_SEGMENT_BYTES`].
+const UNSYNCED_RANGE: RangeInclusive<u64> = (4 << 20)..=(4 << 30);
+
 /// Decides when an append returns, and which records a crash can lose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
@@ -32,7 +40,8 @@ pub enum Durability {
     /// the process is killed, you lose the records that are still in its write buffer. If the power
     /// fails, you can lose all unsynced records.
     ///
-    /// To keep recovery fast, the log syncs automatically after every 16 MiB.
+    /// To keep recovery fast, the log syncs automatically after every 16 MiB. See
+    /// [`Options::max_unsynced_bytes`].
     Manual,
 }
 
@@ -78,6 +87,7 @@ pub struct Options {
     pub(crate) segment_bytes: u64,
     pub(crate) saves_space: bool,
     pub(crate) durability: Durability,
+    pub(crate) max_unsynced_bytes: u64,
     pub(crate) max_record_bytes: u32,
     pub(crate) verify_reads: bool,
     pub(crate) read_mode: ReadMode,
@@ -104,6 +114,7 @@ impl Options {
             segment_bytes: 64 << 20,
             saves_space: false,
             durability: Durability::Always,
+            max_unsynced_bytes: UNSYNCED_BYTES,
             max_record_bytes: 16 << 20,
             verify_reads: true,
             read_mode: ReadMode::Mapped,
@@ -126,7 +137,8 @@ impl Options {
 
     /// Sets whether the log reserves little disk space in advance: an eighth of its active segment,
     /// and room for a few batches. By default, a busy log reserves up to 72 MiB, so that appends rarely
-    /// wait. Use this option if many logs share a disk.
+    /// wait. Use this option if many logs share a disk. With [`Durability::Always`], the log then
+    /// also keeps no write buffer above 64 KiB between commits.
     pub fn save_space(mut self, save: bool) -> Options {
         self.saves_space = save;
         self
@@ -135,6 +147,21 @@ impl Options {
     /// Sets when an append returns.
     pub fn durability(mut self, durability: Durability) -> Options {
         self.durability = durability;
+        self
+    }
+
+    /// Sets how far appends may run ahead of the disk, with [`Durability::Manual`] and
+    /// [`Durability::Interval`]. At a quarter of this many unsynced bytes, the log starts a sync in
+    /// the background. Above the whole amount, appends wait for the disk. The value must be between
+    /// 4 MiB and 4 GiB, and the default is 64 MiB.
+    ///
+    /// A larger value lets a longer burst run at the speed of memory. But a power cut can lose more
+    /// records, a recovery copies more, and the log reserves more disk space for that copy.
+    ///
+    /// Appends also wait if four full segments are unsynced. So for a value above 256 MiB, set
+    /// [`Options::segment_bytes`] to a quarter of it.
+    pub fn max_unsynced_bytes(mut self, bytes: u64) -> Options {
+        self.max_unsynced_bytes = bytes;
         self
     }
 
@@ -207,6 +234,18 @@ impl Options {
         with_mode.unwrap_or_else(|| self.disk.clone())
     }
 
+    /// The capacity of the largest write buffer that the log may keep for its next write. If many
+    /// logs share a process, their large buffers are better shared through the allocator.
+    pub(crate) fn largest_kept_buffer(&self) -> usize {
+        if self.saves_space && self.durability == Durability::Always { 64 << 10 } else { usize::MAX }
+    }
+
+    /// The number of unsynced bytes at which a sync starts in the background. A raised bound does
+    /// not delay it beyond one segment, so that the sync can end before four segments are full.
+    pub(crate) fn sync_every_bytes(&self) -> u64 {
+        (self.max_unsynced_bytes / 4).min(self.segment_bytes.max(UNSYNCED_BYTES / 4))
+    }
+
     /// Returns an error if an option has an invalid value.
     pub(crate) fn check(&self) -> Result<()> {
         let invalid = |option, why: String| Err(Error::InvalidOption { option, why });
@@ -214,6 +253,13 @@ impl Options {
             return invalid(
                 "segment_bytes",
                 format!("{} is not between {MIN_SEGMENT_BYTES} and {MAX_SEGMENT_BYTES}", self.segment_bytes),
+            );
+        }
+        if !UNSYNCED_RANGE.contains(&self.max_unsynced_bytes) {
+            let (least, most) = UNSYNCED_RANGE.into_inner();
+            return invalid(
+                "max_unsynced_bytes",
+                format!("{} is not between {least} and {most}", self.max_unsynced_bytes),
             );
         }
         if self.max_record_bytes > MAX_PAYLOAD_BYTES {

@@ -42,5 +42,6 @@ mod shelf;
 mod snapshots;
 mod space_ahead_and_behind;
 mod times;
+mod unsynced_bound;
 mod values;
 mod worlds;

@@ -32,12 +32,6 @@ use crate::support::mutant::{self, Mutant};
 use crate::support::sync::atomic::Ordering;
 use crate::support::sync::{MutexGuard, TryLockError, lock};
 
-/// In every durability mode, the log syncs after it has written this many bytes. Limiting the
-/// unsynced data keeps crash recovery fast.
-const SYNC_EVERY_BYTES: u64 = 16 << 20;
-/// When the number of unsynced bytes exceeds this limit, `append` waits for a sync.
-const MOST_UNSYNCED_BYTES: u64 = 4 * SYNC_EVERY_BYTES;
-
 impl Writer {
     /// If an earlier write panicked, this function poisons the log. It returns an error for any
     /// poisoned log.
@@ -199,7 +193,9 @@ impl Writer {
             if stage.dirty.last().is_none_or(|last| !Arc::ptr_eq(last, &chunk.store)) {
                 stage.dirty.push(chunk.store.clone());
             }
-            stage.emptied.keep(chunk.bytes);
+            if chunk.bytes.capacity() <= self.shared.options.largest_kept_buffer() {
+                stage.emptied.keep(chunk.bytes);
+            }
         }
         stage.writing = false;
         self.shared.ends.set_written(taken.end);
@@ -319,7 +315,8 @@ impl Writer {
 
     /// Like [`Writer::write_only`], but commits if too many bytes are unsynced.
     fn write_bounded(&self, wanted: impl FnOnce(&Tail) -> bool) -> Result<()> {
-        if self.write_only(wanted)? > MOST_UNSYNCED_BYTES { self.commit_now() } else { Ok(()) }
+        let most = self.shared.options.max_unsynced_bytes;
+        if self.write_only(wanted)? > most { self.commit_now() } else { Ok(()) }
     }
 
     /// Writes the encoded records without a sync, but only if `wanted` returns `true`. `wanted`
@@ -342,7 +339,7 @@ impl Writer {
         leader.done();
         drop(wakes);
         let (unsynced, is_behind) = outcome?;
-        if unsynced >= SYNC_EVERY_BYTES {
+        if unsynced >= self.shared.options.sync_every_bytes() {
             self.shared.tasks.commit.demand();
         }
         Ok(is_behind)

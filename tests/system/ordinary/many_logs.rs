@@ -50,6 +50,21 @@ fn a_thousand_idle_logs() {
     alone(|place| open_idle_logs(place, 1000));
 }
 
+#[test]
+#[cfg(target_os = "linux")]
+fn logs_that_save_space_keep_no_large_buffers() {
+    alone(|place| {
+        let open = |number: usize| Options::new().save_space(true).open(place.join(number.to_string()));
+        let logs: Vec<Log> = (0..32).map(|number| open(number).unwrap()).collect();
+        let (record, before) = (vec![7; 1 << 20], status("RssAnon"));
+        for log in &logs {
+            log.append(&record).unwrap();
+        }
+        let memory = status("RssAnon").saturating_sub(before);
+        assert!(memory < 16 << 10, "{memory} KiB after 1 MiB to each of 32 logs");
+    });
+}
+
 fn open_idle_logs(place: &Path, count: usize) {
     limit_handles(4096);
     let (handles_before, memory_before, start) = (handles(), status("VmRSS"), Instant::now());
