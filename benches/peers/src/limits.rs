@@ -11,23 +11,30 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use memmap2::Mmap;
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{AtFlags, FallocateFlags, StatxFlags, fallocate, fremovexattr, statx};
 
 use crate::payload::next_random;
 use crate::subject::Kind;
 use crate::subjects::stonelog::Stonelog;
-use crate::task::{MIB, Outcome, Task, fill_and_close, latencies, read_bytes};
+use crate::task::{MIB, Outcome, Task, burst_bytes, fill_and_close, latencies, long_bytes, read_bytes};
 
 /// One basic operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Limit {
     /// Writes buffers of 1 MiB into a new file with write(2), without a sync.
     Write,
+    /// The same, with as many bytes as a long run of appends.
+    WriteLong,
+    /// Like `WriteLong`, while a second thread calls fdatasync again and again. Ends when all bytes
+    /// are on the disk.
+    Disk,
     /// Copies 1 MiB from one buffer to another.
     Memcpy,
     /// Writes 4 KiB and calls fdatasync. The blocks already contain data, so the write does not
     /// change any metadata.
     SyncWrittenBefore,
+    /// The same, followed by the three system calls with which Stonelog checks and marks a sync.
+    SyncChecked,
     /// Writes 4 KiB and calls fdatasync. The blocks were reserved with fallocate.
     SyncFallocated,
     /// Writes 4 KiB at the end of a growing file, and calls fdatasync.
@@ -44,10 +51,13 @@ pub enum Limit {
     CopyAndSync,
 }
 
-const ALL: [Limit; 10] = [
+const ALL: [Limit; 13] = [
     Limit::Write,
+    Limit::WriteLong,
+    Limit::Disk,
     Limit::Memcpy,
     Limit::SyncWrittenBefore,
+    Limit::SyncChecked,
     Limit::SyncFallocated,
     Limit::SyncGrowing,
     Limit::Crc,
@@ -65,8 +75,11 @@ impl Limit {
     pub fn name(self) -> &'static str {
         match self {
             Limit::Write => "write(2), 1 MiB each",
+            Limit::WriteLong => "write(2), long run",
+            Limit::Disk => "write(2) + fdatasync, long run",
             Limit::Memcpy => "memcpy",
             Limit::SyncWrittenBefore => "write + fdatasync 4 KiB, written before",
+            Limit::SyncChecked => "write + fdatasync 4 KiB, with Stonelog's checks",
             Limit::SyncFallocated => "write + fdatasync 4 KiB, fallocated",
             Limit::SyncGrowing => "write + fdatasync 4 KiB, growing",
             Limit::Crc => "crc32fast",
@@ -103,9 +116,11 @@ impl Limit {
         let per_record =
             |bytes_per_second: f64| Outcome::new(None, [("rate", bytes_per_second / size as f64)]);
         Ok(match self {
-            Limit::Write => per_record(write(&path, if task.quick { 16 * MIB } else { 48 * MIB })?),
+            Limit::Write => per_record(write(&path, burst_bytes(task.quick))?),
+            Limit::WriteLong => per_record(write(&path, long_bytes(task.quick))?),
+            Limit::Disk => per_record(write_and_sync(&path, long_bytes(task.quick))?),
             Limit::Memcpy => per_record(memcpy(1024 * MIB)),
-            Limit::SyncWrittenBefore | Limit::SyncFallocated | Limit::SyncGrowing => {
+            Limit::SyncWrittenBefore | Limit::SyncChecked | Limit::SyncFallocated | Limit::SyncGrowing => {
                 self.sync(&path, task)?
             }
             Limit::Crc => per_record(crc(size)),
@@ -117,9 +132,12 @@ impl Limit {
 
     fn sync(self, path: &Path, task: &Task<'_>) -> Result<Outcome> {
         let file = File::create(path)?;
+        let lock = File::create(path.with_extension("lock"))?;
         let length = 16 * MIB;
         match self {
-            Limit::SyncWrittenBefore => write_whole(path, length)?,
+            // Larger writes would fill the page cache with large pages, which are slower to sync.
+            Limit::SyncWrittenBefore | Limit::SyncChecked => (0..length / BLOCK)
+                .try_for_each(|step| file.write_all_at(&[0; BLOCK as usize], step * BLOCK))?,
             Limit::SyncFallocated => fallocate(&file, FallocateFlags::empty(), 0, length)?,
             _ => {}
         }
@@ -133,6 +151,12 @@ impl Limit {
         for step in 0..length / BLOCK {
             file.write_all_at(&block, step * BLOCK)?;
             file.sync_data()?;
+            if self == Limit::SyncChecked {
+                // There is no such attribute, so this call fails, as it does in Stonelog.
+                let _ = fremovexattr(&lock, c"user.none");
+                statx(&file, c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK)?;
+                file.write_all_at(&block[..FRAME_HEADER], (step + 1) * BLOCK)?;
+            }
             let after = Instant::now();
             latencies.saturating_record((after - before).as_nanos() as u64);
             before = after;
@@ -202,6 +226,20 @@ fn write(path: &Path, total: u64) -> Result<f64> {
     for _ in 0..total / MIB {
         file.write_all(black_box(&buffer))?;
     }
+    Ok(total as f64 / start.elapsed().as_secs_f64())
+}
+
+fn write_and_sync(path: &Path, total: u64) -> Result<f64> {
+    let file = File::create(path)?;
+    let start = Instant::now();
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| write_whole(path, total));
+        while !writer.is_finished() {
+            file.sync_data()?;
+        }
+        writer.join().ok().context("the writer panicked")?
+    })?;
+    file.sync_data()?;
     Ok(total as f64 / start.elapsed().as_secs_f64())
 }
 
@@ -290,4 +328,4 @@ fn copy_and_sync(path: &Path) -> Result<f64> {
 }
 
 /// The kind of log that `Limit::Frames` reads.
-pub const KIND: &dyn Kind = &Stonelog;
+pub const KIND: &dyn Kind = &Stonelog { raised_bound: false };

@@ -45,6 +45,7 @@ const fn reads(title: &'static str, row: (&'static str, &'static str), limit: Op
 }
 
 const WRITE: Option<&str> = Some("write(2), 1 MiB each");
+const DISK: Option<&str> = Some("write(2) + fdatasync, long run");
 const FLOOR: Option<&str> = Some("write + fdatasync 4 KiB, written before");
 const FRAMES: Option<&str> = Some("bare loop over frames");
 
@@ -55,6 +56,8 @@ const PANELS: &[Panel] = &[
     panel("Append 1,000 x 128 B batches, unsynced", ("batch-128", "rate"), WRITE),
     panel("Append 100 x 1 KiB batches, unsynced", ("batch-1k", "rate"), WRITE),
     panel("Append 10 x 16 KiB batches, unsynced", ("batch-16k", "rate"), WRITE),
+    panel("Append 512 MiB of 1 KiB, unsynced", ("long-1k", "rate"), DISK),
+    panel("Append 512 MiB of 16 KiB, unsynced", ("long-16k", "rate"), DISK),
     durable("Durable append of 1 KiB, 1 thread: p50", ("durable-1", "p50"), FLOOR),
     durable("Durable appends of 1 KiB, 4 threads", ("durable-4", "rate"), None),
     durable("Durable appends of 1 KiB, 64 threads", ("durable-64", "rate"), None),
@@ -215,6 +218,7 @@ fn bars<'a>(report: &'a Report, panel: &Panel, row: &Row) -> Vec<Bar<'a>> {
     let mut bars: Vec<Bar<'a>> = report
         .subjects
         .iter()
+        .filter(|about| report.cell(row.workload, &about.name).is_some())
         .map(|about| Bar {
             note: if panel.reads && !about.verifies_reads { "*" } else { "" },
             name: &about.name,
@@ -251,7 +255,7 @@ fn scale(bars: &[Bar<'_>], limit: Option<f64>) -> f64 {
 }
 
 fn draw_bar(bar: &Bar<'_>, unit: Unit, scale: f64, y: f64) -> Group {
-    let is_own = bar.name == SUBJECT;
+    let is_own = bar.name.starts_with(SUBJECT);
     let name =
         text(NAME_WIDTH - 6.0, y + 10.5, &format!("{}{}", bar.name, bar.note), INK).set("text-anchor", "end");
     let name = if is_own { name.set("font-weight", "bold").set("fill", OWN) } else { name };
@@ -281,7 +285,7 @@ fn draw_number(bar: &Bar<'_>, unit: Unit, scale: f64, y: f64) -> Text {
         return text(NAME_WIDTH + 6.0, y + 10.5, &bar.instead, QUIET).set("font-style", "italic");
     };
     let x = NAME_WIDTH + (found.best / scale).min(1.0) * BAR_WIDTH + 5.0;
-    let (ink, weight) = if bar.name == SUBJECT { (OWN, "bold") } else { (INK, "normal") };
+    let (ink, weight) = if bar.name.starts_with(SUBJECT) { (OWN, "bold") } else { (INK, "normal") };
     text(x, y + 10.5, &unit.show(found.best), ink)
         .set("font-weight", weight)
         .set("stroke", "#ffffff")

@@ -68,7 +68,8 @@ pub fn run(settings: &Settings) -> Result<Report> {
     let subjects = audits(&kinds, base.path())?;
     let style = ProgressStyle::with_template("{elapsed_precise} {bar:30} {pos}/{len} {msg}")?;
     let turns = |workload: &dyn Workload| {
-        (workload.rounds(settings.rounds) * (kinds.len() + workload.limits().len())) as u64
+        (workload.rounds(settings.rounds) * (taking_part(workload, &kinds).count() + workload.limits().len()))
+            as u64
     };
     let progress =
         ProgressBar::new(workloads.iter().map(|workload| turns(&**workload)).sum()).with_style(style);
@@ -127,6 +128,14 @@ fn chosen_workloads(settings: &Settings) -> Result<Vec<Box<dyn Workload>>> {
     Ok(all.into_iter().filter(|workload| is_chosen(&**workload)).collect())
 }
 
+/// The measured libraries that run `workload`.
+fn taking_part(
+    workload: &dyn Workload,
+    kinds: &[&'static dyn Kind],
+) -> impl Iterator<Item = &'static dyn Kind> {
+    kinds.iter().copied().filter(|kind| workload.has_variants() || !kind.is_variant())
+}
+
 /// Audits each measured library.
 pub fn audits(kinds: &[&'static dyn Kind], base: &Path) -> Result<Vec<About>> {
     let mut abouts = Vec::new();
@@ -148,7 +157,7 @@ pub fn audits(kinds: &[&'static dyn Kind], base: &Path) -> Result<Vec<About>> {
 
 impl Runner<'_> {
     fn workload(&mut self, workload: &dyn Workload, kinds: &[&'static dyn Kind]) -> Result<Vec<Cell>> {
-        let names = kinds.iter().map(|kind| (kind.name().to_string(), false));
+        let names = taking_part(workload, kinds).map(|kind| (kind.name().to_string(), false));
         let limits = workload.limits().into_iter().map(|limit| (limit.name().to_string(), true));
         let mut turns: Vec<Turn> =
             names.chain(limits).map(|(name, is_limit)| self.turn(workload, name, is_limit)).collect();

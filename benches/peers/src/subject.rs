@@ -46,6 +46,11 @@ pub trait Kind: Sync {
     /// Whether reads verify a checksum of the payload.
     fn verifies_reads(&self) -> bool;
 
+    /// Whether this is a library with other settings, which matter only for some workloads.
+    fn is_variant(&self) -> bool {
+        false
+    }
+
     /// Opens or creates the log in this directory. Reads see all appended records.
     fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>>;
 }

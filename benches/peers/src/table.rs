@@ -66,6 +66,11 @@ pub const GROUPS: &[Group] = &[
         ],
     },
     Group {
+        title: "Appends without fsync, single calls, a long run of 512 MiB (records/s)",
+        beside: Beside::Audit,
+        rows: &[row("1 KiB", "long-1k", "rate", Unit::Rate), row("16 KiB", "long-16k", "rate", Unit::Rate)],
+    },
+    Group {
         title: "Durable appends of 1 KiB, by number of threads (records/s)",
         beside: Beside::Audit,
         rows: &[
@@ -348,7 +353,9 @@ fn render_group(report: &Report, group: &Group) -> String {
     let line = |name: &str, beside: String| -> Vec<String> {
         [name.to_string(), beside].into_iter().chain(rows.iter().map(|row| text(report, row, name))).collect()
     };
-    let subjects = report.subjects.iter().map(|about| line(&about.name, group.beside.of(about)));
+    let took_part = |about: &&About| rows.iter().any(|row| report.cell(row.workload, &about.name).is_some());
+    let subjects =
+        report.subjects.iter().filter(took_part).map(|about| line(&about.name, group.beside.of(about)));
     let limits = limits.into_iter().map(|limit| {
         let mut cells = line(limit, "limit".to_string());
         cells[0] = format!("*{limit}*");

@@ -200,7 +200,8 @@ impl Look<'_> {
         which: impl Fn(&About) -> bool,
     ) -> Option<Found> {
         let own = self.own(workload, metric, unit)?;
-        let peers = self.report.subjects.iter().filter(|about| about.name != SUBJECT && which(about));
+        let peers =
+            self.report.subjects.iter().filter(|about| !about.name.starts_with(SUBJECT) && which(about));
         let numbers = peers.filter_map(|about| {
             Some((about.name.as_str(), self.report.best(workload, &about.name, metric, unit.better())?))
         });

@@ -116,6 +116,16 @@ pub fn fill_and_close(task: &Task<'_>, size: usize, bytes: u64) -> Result<Expect
     Ok(Expected::all(size, count))
 }
 
+/// The total size of the payloads in a burst of appends without fsync.
+pub fn burst_bytes(quick: bool) -> u64 {
+    if quick { 16 * MIB } else { 48 * MIB }
+}
+
+/// The total size of the payloads in a long run of appends without fsync.
+pub fn long_bytes(quick: bool) -> u64 {
+    if quick { 128 * MIB } else { 512 * MIB }
+}
+
 /// The total size of the payloads in the logs that are read.
 pub fn read_bytes(quick: bool) -> u64 {
     if quick { 32 * MIB } else { 256 * MIB }

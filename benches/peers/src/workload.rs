@@ -49,6 +49,11 @@ pub trait Workload: Sync {
         true
     }
 
+    /// Whether this workload also measures the variants of a library. See `Kind::is_variant`.
+    fn has_variants(&self) -> bool {
+        false
+    }
+
     fn limits(&self) -> Vec<Limit> {
         Vec::new()
     }

@@ -19,7 +19,8 @@ use crate::subject::Kind;
 /// All peers of this build. Stonelog is the first.
 pub fn all() -> Vec<&'static dyn Kind> {
     vec![
-        &stonelog::Stonelog,
+        &stonelog::Stonelog { raised_bound: false },
+        &stonelog::Stonelog { raised_bound: true },
         &raft_engine::RaftEngine,
         &okaywal::OkayWal,
         &commitlog::Commitlog,

@@ -1,4 +1,7 @@
 //! Stonelog itself. Only the durability differs from the default options.
+//!
+//! The variant `stonelog+4g` raises the bound on unsynced data from 64 MiB to 4 GiB, with segments
+//! of 1 GiB. Like commitlog, it then syncs nothing during a long run of appends.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -10,7 +13,10 @@ use crate::payload::Payloads;
 use crate::subject::{Kind, Mode, Subject};
 
 /// Stonelog as one of the measured libraries.
-pub struct Stonelog;
+pub struct Stonelog {
+    /// Whether the bound on unsynced data has its largest value.
+    pub raised_bound: bool,
+}
 
 struct Open {
     log: Log,
@@ -18,7 +24,11 @@ struct Open {
 
 impl Kind for Stonelog {
     fn name(&self) -> &'static str {
-        "stonelog"
+        if self.raised_bound { "stonelog+4g" } else { "stonelog" }
+    }
+
+    fn is_variant(&self) -> bool {
+        self.raised_bound
     }
 
     fn claims(&self) -> &'static str {
@@ -34,6 +44,11 @@ impl Kind for Stonelog {
             Mode::Unsynced => Options::new().durability(Durability::Manual).readers_see_appended(true),
             // Readers see only durable records. In this mode, every appended record is durable.
             Mode::Durable => Options::new().durability(Durability::Always),
+        };
+        let options = if self.raised_bound {
+            options.max_unsynced_bytes(4 << 30).segment_bytes(1 << 30)
+        } else {
+            options
         };
         Ok(Box::new(Open { log: options.open(directory)? }))
     }

@@ -54,7 +54,9 @@ impl Workload for Durable {
 
     fn limits(&self) -> Vec<Limit> {
         match self.threads * self.batch {
-            1 => vec![Limit::SyncWrittenBefore, Limit::SyncFallocated, Limit::SyncGrowing],
+            1 => {
+                vec![Limit::SyncWrittenBefore, Limit::SyncChecked, Limit::SyncFallocated, Limit::SyncGrowing]
+            }
             _ => Vec::new(),
         }
     }
