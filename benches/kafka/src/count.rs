@@ -27,8 +27,6 @@ const ROUNDS: usize = 5;
 const REQUESTS: usize = 2;
 /// Long enough for the timers to have run.
 const IDLE: Duration = Duration::from_secs(12);
-/// In a debug build, openraft checks its whole state at each access. That would hide all other work.
-const IGNORED: &str = "*Valid<T> as core::ops::deref::Deref>::deref";
 
 /// Prints a name and a count on each line.
 pub fn print(options: &Options) -> Result<()> {
@@ -37,7 +35,6 @@ pub fn print(options: &Options) -> Result<()> {
     let cluster = Cluster::stonelogd(&options.directory, 1, || {
         let mut command = Command::new("valgrind");
         command.args(["--tool=callgrind", "--instr-atstart=no", "--separate-callers=3"]);
-        command.args([&format!("--toggle-collect={IGNORED}"), "--collect-atstart=yes"]);
         command.arg(format!("--callgrind-out-file={}", profile.display()));
         command.arg(&options.stonelogd).env("TOKIO_WORKER_THREADS", "1");
         command

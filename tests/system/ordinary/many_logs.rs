@@ -45,7 +45,7 @@ fn idle_logs_share_a_few_threads_and_take_little_memory() {
 
 #[test]
 #[cfg(target_os = "linux")]
-#[ignore = "takes a minute on a slow disk: the numbers that PERFORMANCE states"]
+#[ignore = "takes a minute on a slow disk"]
 fn a_thousand_idle_logs() {
     alone(|place| open_idle_logs(place, 1000));
 }
