@@ -32,6 +32,8 @@ const FOR_EACH_LOG: [&str; 2] = ["stonelog.cluster.leader", "stonelog.cluster.no
 
 pub async fn run(mut settings: Settings) -> Result<(), String> {
     print_events(settings.log_level);
+    // A thread waits for one sync at a time, and the disk merges those of many partitions.
+    stonelog::disk::OsDisk::set_max_workers(64);
     let metrics = PrometheusBuilder::new().install_recorder().map_err(|error| error.to_string())?;
     let Handles { connections: most, partitions } = share_handles(settings.max_connections);
     let signals = stop_signal().and_then(|stop| Ok((Box::pin(stop), Hangups::new()?)));
