@@ -10,6 +10,7 @@ use super::damage::files;
 use super::scene::{SECOND, Scene, record};
 use super::world::{LOG, World};
 use super::{PLAN, Plan, faults, seeded, seeds, simulate_all};
+use crate::format::ids::LogId;
 use crate::support::rules::{Rule, break_rule};
 use crate::tests::sized;
 use crate::{Error, Node, Retention, Role};
@@ -133,6 +134,27 @@ fn a_new_log_needs_one_election_even_if_a_node_starts_it_late() {
             terms.push(node(&scene.world, late).host.running(name).unwrap().metrics().current_term);
         }
         assert!(terms.iter().filter(|term| **term > 1).count() <= 1, "{terms:?}");
+        (1..=3).for_each(|id| scene.world.crash(id, false));
+    });
+}
+
+#[test]
+fn a_node_below_its_floor_never_campaigns() {
+    needs(Rule::Floor, 1, async || {
+        let mut scene = Scene::new(5).await;
+        let [leader, healing, _] = scene.ids;
+        let last = scene.world.group(healing).unwrap().store.end().0.unwrap();
+        // As if it had acknowledged one more entry, which only the leader still has.
+        let peers = node(&scene.world, healing).host.shared.peers.clone();
+        peers.ledger.set_floor(LOG, Some(LogId::new(*last.committed_leader_id(), last.index() + 1)));
+        peers.save_ledger().await.unwrap();
+        drop(peers);
+        scene.world.crash(healing, false);
+        scene.world.crash(leader, false);
+        scene.world.boot(healing);
+        sleep(10 * SECOND).await;
+        assert!(scene.world.group(healing).unwrap().is_below_floor());
+        assert_eq!(scene.world.leader(), None);
         (1..=3).for_each(|id| scene.world.crash(id, false));
     });
 }
