@@ -27,7 +27,7 @@ use crate::support::rules::{Rule, broken};
 /// A pass leaves the records of this many milliseconds alone, so that a reader at the end of the log
 /// sees every one. It spares no more than a segment of them.
 const HEAD_MILLIS: u64 = if cfg!(test) { 200 } else { 5000 };
-/// The size of a piece while appends wait behind it. In an idle log, it is four times as large.
+/// The size of a piece while a few appends wait behind it. See [`piece_bytes`].
 const PIECE_BYTES: u64 = if cfg!(test) { 256 } else { 256 << 10 };
 /// A large log has larger pieces, because the state lists them all.
 const USUAL_PIECES: u64 = 16 << 10;
@@ -125,32 +125,44 @@ impl Compactor {
             (pass, _) = self.step(pass, |pass, store, now| pass.map(store, now)).await?;
         }
         self.check_room(pass.needs()).await?;
-        let (least, mut next_offset) = (pass.needs() / USUAL_PIECES, 0);
-        loop {
-            let now = self.progress();
-            let is_idle = std::mem::replace(&mut next_offset, now.next_offset) == now.next_offset;
-            let bytes = (PIECE_BYTES << (2 * u32::from(is_idle))).max(least).min(LARGEST_PIECE);
-            let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-            let piece = loop {
-                let copied;
-                (pass, copied) =
-                    self.step(pass, move |pass, store, now| pass.copy(store, now, bytes)).await?;
-                if let Some(piece) = copied.flatten() {
-                    break piece;
-                }
-            };
-            self.propose(piece, term).await?;
-            self.show(Activity::Runs(pass.percent()));
-            if pass.is_done() {
-                break;
-            }
-        }
+        self.copy(pass, term).await?;
         let (end, bytes) = {
             let kept = &self.applied.state().kept;
             (kept.end(), bytes_of(&kept.pieces))
         };
         tracing::debug!(name: "stonelog.cluster.compacted", end, bytes, took = ?started.elapsed(), "a pass has ended");
         Ok(())
+    }
+
+    /// Makes each piece while the one before it is written. It proposes a piece only after that one has
+    /// counted, because the state would take a missing piece for a lost one.
+    async fn copy(&self, pass: Pass, term: u64) -> Result<(), Activity> {
+        let (least, mut seen) = (pass.needs() / USUAL_PIECES, None);
+        let mut next_bytes = || {
+            let dirty = self.applied.state().kept.dirty.0;
+            let appended = seen.replace(dirty).map(|before| dirty.saturating_sub(before));
+            piece_bytes(appended).max(least).min(LARGEST_PIECE)
+        };
+        let (mut pass, mut piece) = self.piece(pass, next_bytes()).await?;
+        while !pass.is_done() {
+            let percent = pass.percent();
+            let (proposed, next) = tokio::join!(self.propose(piece, term), self.piece(pass, next_bytes()));
+            proposed?;
+            self.show(Activity::Runs(percent));
+            (pass, piece) = next?;
+        }
+        self.propose(piece, term).await
+    }
+
+    async fn piece(&self, mut pass: Pass, bytes: u64) -> Result<(Pass, Proposed), Activity> {
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        loop {
+            let copied;
+            (pass, copied) = self.step(pass, move |pass, store, now| pass.copy(store, now, bytes)).await?;
+            if let Some(piece) = copied.flatten() {
+                return Ok((pass, piece));
+            }
+        }
     }
 
     fn term(&self) -> Result<u64, Activity> {
@@ -211,6 +223,18 @@ impl Compactor {
             }
             _ => Err(Activity::Unknown),
         }
+    }
+}
+
+/// The size of the next piece, after producers have `appended` so many bytes since the last one.
+///
+/// Pieces and new records take turns, and nothing is freed until the pass ends. So the pass must write
+/// faster than the producers, or their records would outgrow the survivors many times.
+fn piece_bytes(appended: Option<u64>) -> u64 {
+    match appended {
+        None => PIECE_BYTES,
+        Some(0) => 4 * PIECE_BYTES,
+        Some(bytes) => bytes.saturating_mul(2).clamp(PIECE_BYTES, 16 * PIECE_BYTES),
     }
 }
 

@@ -11,7 +11,7 @@ use super::broken_rules::needs;
 use super::damage::{files, flip_entry};
 use super::faults;
 use super::scene::{SECOND, Scene};
-use super::world::{LOG, Machine};
+use super::world::{LOG, Machine, World};
 use super::{PLAN, Plan, seeded, seeds, simulate_all};
 use crate::format::kept::Kept;
 use crate::format::operation::Operation;
@@ -388,6 +388,55 @@ fn a_pass_waits_for_room_on_the_disk_and_says_so() {
 }
 
 #[test]
+fn a_full_follower_refuses_the_survivors_and_holds_up_no_pass() {
+    seeded(1, async {
+        let mut keyed = Keyed::new(40).await;
+        let [leader, _, full] = keyed.scene.ids;
+        keyed.scene.limit_disk(full, 60 << 10);
+        let is_full = |world: &World| world.machines[full - 1].node().unwrap().status().disk_full;
+        keyed.scene.until("the disk is full", is_full).await;
+        keyed.set(eager()).await;
+        keyed.until(leader, |kept| kept.pending.len() > 8).await;
+        let kept = keyed.scene.world.group(full).unwrap().applied.state().kept.clone();
+        assert_eq!((kept.policy, kept.pending.len()), (Some(eager()), 0));
+        keyed.until_compacted(leader).await;
+        keyed.write([0], true).await;
+        keyed.finish_compacted().await;
+    });
+}
+
+#[test]
+fn a_pass_that_fills_the_disks_of_the_followers_waits_and_says_so() {
+    seeded(1, async {
+        let mut keyed = Keyed::new(60).await;
+        let [leader, followers @ ..] = keyed.scene.ids;
+        followers.into_iter().for_each(|id| keyed.scene.limit_disk(id, 70 << 10));
+        keyed.set(eager()).await;
+        sleep(5 * SECOND).await;
+        let status = keyed.status();
+        assert!(status.is_blocked && status.end < 120, "{status:?}");
+        assert!(status.waits.unwrap().contains("the disk of a member is full"));
+        assert!(keyed.read(leader).await.ends_with(&keyed.survivors()));
+        keyed.finish_compacted().await;
+    });
+}
+
+#[test]
+fn the_status_shows_the_progress_of_a_pass() {
+    seeded(1, async {
+        let keyed = Keyed::new(40).await;
+        keyed.set(eager()).await;
+        let mut shown = Vec::new();
+        for pieces in [2, 9, 16] {
+            keyed.until(keyed.leader(), |kept| kept.pending.len() >= pieces).await;
+            shown.push(keyed.status().percent.unwrap());
+        }
+        assert!(shown.is_sorted_by(|one, next| one < next), "{shown:?}");
+        keyed.finish_compacted().await;
+    });
+}
+
+#[test]
 fn more_keys_than_the_map_holds_take_more_passes() {
     seeded(1, async {
         let keyed = Keyed::new(70).await;
@@ -463,6 +512,24 @@ fn endless_updates_need_only_a_few_times_the_live_data() {
             assert!(bytes < 4 * 30_000 + 4 * (16 << 10), "{bytes} bytes in round {round}");
         }
         keyed.stop();
+    });
+}
+
+#[test]
+fn a_pass_writes_faster_than_a_producer_that_never_pauses() {
+    seeded(1, async {
+        let mut keyed = Keyed::new(60).await;
+        let group = keyed.scene.world.group(keyed.leader()).unwrap();
+        // Each entry now takes much longer to commit than to make.
+        keyed.scene.world.network.set_distance(SECOND / 50);
+        keyed.set(eager()).await;
+        let mut during = 0;
+        while group.applied.state().kept.passes == 0 {
+            during += if group.applied.state().kept.pending.is_empty() { 0 } else { 2 };
+            keyed.write([0, 1], true).await;
+        }
+        assert!((10..=40).contains(&during), "{during} new records beside 60 survivors");
+        keyed.finish_compacted().await;
     });
 }
 
