@@ -36,4 +36,9 @@ class Faust(Counting, Processing):
 
     def start(self, directory):
         worker = "worker", "--without-web", "--loglevel", "info"
+        starts = lambda: self.output.read_text().count("Worker ready")
+        before = starts()
         self.spawn(python(), HERE / "faust_count.py", self.cluster.servers, directory, *worker)
+        # After a recovery, Faust fetches before it seeks and clears its queues. So it can drop or
+        # repeat a word that is waiting at that moment.
+        self.until("Faust is ready", lambda: starts() > before)
