@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 import signal
+import subprocess
 import time
 from pathlib import Path
 
@@ -162,3 +163,54 @@ class Compacted(AdminCase):
         self.assertIn("a lost topic is back", self.node.messages())
         self.assertEqual(self.admin.own("table"), SOON)
         self.append("table"), self.wait_for("table", [21 + it for it in LEFT])
+
+    def test_status_shows_a_running_pass(self):
+        self.fill("t", **SOON)
+        for key in range(8):
+            self.assertEqual(self.cluster.produce("t", [bytes(500_000)], key=b"%d" % key), [None])
+
+        def runs():
+            # Each new record starts a pass, which copies all survivors.
+            self.append("t")
+            pages = (time.sleep(0.005) or self.node.get("/status") for _ in range(50))
+            return any(re.search(r"\n    compaction runs: \d\d? %\n", page) for page in pages)
+
+        until("a pass runs", runs)
+
+
+class Blocked(AdminCase):
+    def start(self, values):
+        """Each value has its own key. The last record replaces the first."""
+        self.cluster.start(1, "--segment-bytes", str(4 << 20)), self.cluster.create("t")
+        self.node = self.cluster.nodes[0]
+        for number, value in enumerate([b"replaced", *values]):
+            self.assertEqual(self.cluster.produce("t", [value], key=b"%d" % (number % len(values))), [None])
+
+    def compact(self):
+        edits = [(name, SET, value) for name, value in SOON.items()]
+        until("the policy changes", lambda: self.connect(self.node).alter("t", *edits) == 0)
+
+    def shows(self, line, gauge):
+        status = lambda: run(STONELOGD, "status", "--server", self.node.address).stdout
+        until(f"status has {line}", lambda: re.search(rf"leads t-0: .*\n    {line}", status()))
+        metric = rf'(?m)^stonelog_cluster_compaction_blocked\S*"t-0"\S* {gauge}$'
+        until(f"the metric is {gauge}", lambda: re.search(metric, self.node.get("/metrics")))
+
+    def test_a_pass_waits_for_room_and_says_so(self):
+        os.mkdir(data := f"{self.cluster.home}/n1")
+        if run("mount", "-t", "tmpfs", "-o", "size=200m", "none", data).returncode != 0:
+            self.assertIn("mounts", os.environ.get("STONELOG_MAY_SKIP", "mounts"), "run as root")
+            self.skipTest("mounting a small disk needs root")
+        self.addCleanup(subprocess.run, ["umount", "--lazy", data])
+        values = [os.urandom(900_000) for _ in range(20)]
+        self.start(values)
+        # This leaves the reserve of 16 MiB free, and half of what the copy needs.
+        (other := Path(data, "other")).write_bytes(bytes(shutil.disk_usage(data).free - (26 << 20)))
+        self.compact()
+        self.shows(r"COMPACTION IS BLOCKED: the disk has no room .* Free \d+ MiB\n", 1)
+        self.assertEqual(self.cluster.produce("t", [b"last"], key=b"last"), [None])
+        self.assertEqual(self.cluster.values("t"), [b"replaced", *values, b"last"])
+        self.assertEqual(self.node.messages().count("compaction waits"), 1)
+        other.unlink()
+        self.shows("compacted below 22 by pass", 0)
+        self.assertEqual(self.cluster.values("t"), [*values, b"last"])

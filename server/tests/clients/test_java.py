@@ -75,6 +75,17 @@ class JavaFeatures(Case):
         self.assert_fails(ended, "UnsupportedVersionException.*group.protocol=classic")
         self.assert_fails(self.step("share", 0, "group.id=s"), "UnsupportedVersionException.*(?i:share)")
 
+    def test_the_group_protocol_of_streams_gets_a_final_error(self):
+        self.cluster.start(1), self.cluster.create("words")
+        self.addCleanup(programs.main, "WordCount", "stop")
+        programs.main("WordCount", "start", self.cluster.servers, f"{self.cluster.home}/state", "streams")
+
+        def failure():
+            ended = programs.main("WordCount", "check")
+            return ended.returncode and ended
+
+        self.assert_fails(until("Streams fails", failure), "UnsupportedVersionException.*STREAMS")
+
     def test_a_static_leader_that_has_restarted_notices_new_partitions(self):
         self.cluster.start(1), self.cluster.create("t")
         static, admin = ("group.instance.id=one", "metadata.max.age.ms=300"), self.cluster.admin()

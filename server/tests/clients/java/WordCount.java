@@ -12,7 +12,7 @@ import org.apache.kafka.streams.processor.StateRestoreListener;
 
 /**
  * Counts words with Kafka Streams, in all and for each hour. It runs between the steps, in Shell.
- * The steps are: start SERVERS DIRECTORY, check, restored, and stop.
+ * The steps are: start SERVERS DIRECTORY [GROUP_PROTOCOL], check, restored, and stop.
  */
 public class WordCount implements StateRestoreListener {
     private static final Map<String, Long> restored = new ConcurrentHashMap<>();
@@ -21,7 +21,7 @@ public class WordCount implements StateRestoreListener {
 
     public static void main(String[] words) throws Throwable {
         switch (words[0]) {
-            case "start" -> start(words[1], words[2]);
+            case "start" -> start(words[1], words[2], words.length > 3 ? words[3] : null);
             case "stop" -> streams.close(
                     CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP));
             case "restored" -> restored.forEach((topic, count) -> System.out.println(topic + " " + count));
@@ -47,7 +47,7 @@ public class WordCount implements StateRestoreListener {
         return builder.build();
     }
 
-    private static void start(String servers, String directory) {
+    private static void start(String servers, String directory, String protocol) {
         var config = new Properties();
         config.putAll(Map.of("application.id", "count", "bootstrap.servers", servers, "state.dir", directory));
         config.put("default.key.serde", Serdes.StringSerde.class);
@@ -57,6 +57,9 @@ public class WordCount implements StateRestoreListener {
         config.put("commit.interval.ms", 200);
         config.put("repartition.purge.interval.ms", 200);
         config.put("enable.metrics.push", false);
+        if (protocol != null) {
+            config.put("group.protocol", protocol);
+        }
         restored.clear();
         failure = null;
         streams = new KafkaStreams(topology(), config);
