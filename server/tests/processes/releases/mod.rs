@@ -4,3 +4,4 @@
 mod data;
 mod f9fe43e2;
 mod stored;
+mod topics;
