@@ -89,6 +89,11 @@ impl Scrub {
         let Some(segment) = segment else { return Ok(false) };
         let end = end_of(core, segment).unwrap_or(from);
         let found = look(core, segment, from.max(segment.base)..end, self.rate)?;
+        if !found.is_empty() {
+            // The writer of a read-only log may have removed the segment. If the MANIFEST cannot tell,
+            // the damage stands.
+            let _ = core.reads.refresh_if_truncated();
+        }
 
         // Discard the result if the segment was truncated during the scrub. Otherwise, the scrub
         // would report the removed records as damaged.

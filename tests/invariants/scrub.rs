@@ -62,6 +62,18 @@ fn a_missing_store_and_an_unreadable_one_are_damage() {
 }
 
 #[test]
+fn a_store_that_the_writer_of_a_read_only_log_has_truncated_is_no_damage() {
+    let (disk, log, stores) = log();
+    let read_only = options(&disk).open_read_only("/log").unwrap();
+    log.truncate_front(stores[1].seal.unwrap()).unwrap();
+    log.close().unwrap();
+    assert!(take_apart(&disk).stores.iter().all(|store| store.name != stores[1].name));
+    disk.remove_file(path(&stores[3].name)).unwrap();
+    let files: Vec<_> = scrubbed(&read_only).into_iter().map(|damage| damage.file).collect();
+    assert_eq!(files, [std::path::Path::new(&path(&stores[3].name))]);
+}
+
+#[test]
 fn a_scrub_can_be_resumed() {
     let (disk, log, stores) = log();
     for store in [&stores[0], &stores[3]] {
