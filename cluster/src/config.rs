@@ -33,6 +33,9 @@ pub struct Config {
     pub(crate) cache_bytes: usize,
     pub(crate) retention: Retention,
     pub(crate) keeps_max_bytes: bool,
+    pub(crate) rack: String,
+    pub(crate) move_rate: u64,
+    pub(crate) max_logs: u32,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) transport: Option<Arc<dyn Transport>>,
 }
@@ -59,6 +62,9 @@ impl Config {
             cache_bytes: 128 << 20,
             retention: Retention::default(),
             keeps_max_bytes: false,
+            rack: String::new(),
+            move_rate: 64 << 20,
+            max_logs: u32::MAX,
             disk: Arc::new(OsDisk),
             transport: None,
         }
@@ -198,6 +204,27 @@ impl Config {
     /// if the rest of the log still has that size. By default, a log is cut to below the limit.
     pub fn keep_max_bytes(mut self) -> Config {
         self.keeps_max_bytes = true;
+        self
+    }
+
+    /// The zone of this node. The cluster keeps the copies of a [placed](crate::Node::log_with) log in
+    /// different zones, as far as it can. Nodes without a rack count as one zone.
+    pub fn rack(mut self, rack: impl Into<String>) -> Config {
+        self.rack = rack.into();
+        self
+    }
+
+    /// The bytes per second that this node sends to new copies of placed logs (64 MiB by default). Records
+    /// that are appended during a move do not count.
+    pub fn move_rate(mut self, bytes_per_second: u64) -> Config {
+        self.move_rate = bytes_per_second;
+        self
+    }
+
+    /// The most logs that this node takes once logs are placed. It never takes more than 1,024, or than
+    /// `ulimit -n` allows.
+    pub fn max_logs(mut self, logs: u32) -> Config {
+        self.max_logs = logs;
         self
     }
 

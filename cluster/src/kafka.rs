@@ -21,6 +21,7 @@ pub use crate::format::kafka::MOST_UNPACKED;
 pub use crate::format::kafka::check::{Invalid, Rules};
 pub use crate::format::kafka::codecs::Codec;
 pub use crate::format::kept::COMPACTION_LEVEL;
+pub use crate::format::placement::PLACEMENT_LEVEL;
 
 /// The format level from which a log stores batches as they are.
 pub const LEVEL: u32 = 5;

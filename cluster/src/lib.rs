@@ -82,11 +82,13 @@ pub use api::follower::Follower;
 pub use api::log::{AppendOptions, MAX_APPEND_BYTES, Position, ReplicatedLog};
 pub use api::messages::Messages;
 pub use api::node::Node;
+pub use api::placement::{Copies, MemberStatus};
 pub use api::record::Record;
 pub use api::status::{FollowerStatus, Health, LogStatus, Role, Status};
 #[doc(hidden)]
 pub use api::stored::{Stored, Wanted};
 pub use api::values::Change;
+pub use api::whereabouts::Placement;
 pub use config::Config;
 pub use support::compaction::Compaction;
 pub use support::error::{Error, Result, Unresolved};

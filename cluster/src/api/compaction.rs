@@ -5,6 +5,7 @@
 use std::sync::PoisonError;
 
 use crate::api::log::ReplicatedLog;
+use crate::format::inquiry::OwnLimits;
 use crate::format::kept::{bytes_of, from_offset};
 use crate::format::operation::Operation;
 use crate::format::state::{CATALOGUE, Outcome};
@@ -96,7 +97,7 @@ impl ReplicatedLog {
     /// # Errors
     /// The same errors as [`ReplicatedLog::read_latest`].
     pub async fn compaction(&self) -> Result<Option<Compaction>> {
-        Ok(self.up_to_date().await?.0.applied.state().kept.policy)
+        Ok(self.limits().await?.compaction)
     }
 
     /// Like [`ReplicatedLog::set_retention_from`], but sets the compaction in the same step. Only
@@ -109,11 +110,7 @@ impl ReplicatedLog {
         &self,
         wanted: impl Future<Output = Result<(Option<Retention>, Option<Compaction>), E>>,
     ) -> Result<bool, E> {
-        let (version, before) = {
-            let (group, _) = self.up_to_date().await?;
-            let state = group.applied.state();
-            (state.retention_version, state.kept.policy)
-        };
+        let OwnLimits { version, compaction: before, .. } = self.limits().await?;
         let (retention, compaction) = wanted.await?;
         retention.as_ref().map_or(Ok(()), Retention::check)?;
         Ok(match compaction.or(before) {

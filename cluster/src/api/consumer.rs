@@ -1,6 +1,7 @@
 //! Consumers: named positions in a log. The positions are replicated together with the log.
 
 use crate::api::log::ReplicatedLog;
+use crate::format::inquiry::Query;
 use crate::format::operation::Operation;
 use crate::format::state::Outcome;
 use crate::host::router::unexpected;
@@ -32,6 +33,10 @@ impl Consumer {
     /// # Errors
     /// Returns [`Error::TimedOut`] if no leader answers.
     pub async fn position(&self) -> Result<Option<u64>> {
+        self.log.anywhere(Query::Consumer(self.name.clone()), || self.position_here()).await
+    }
+
+    pub(super) async fn position_here(&self) -> Result<Option<u64>> {
         let (group, _) = self.log.up_to_date().await?;
         let position = group.applied.state().consumers.get(&self.name).copied();
         Ok(position)

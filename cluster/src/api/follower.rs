@@ -16,6 +16,7 @@ use crate::api::log::ReplicatedLog;
 use crate::api::reading::{failed, refuse_lost, survivors};
 use crate::api::record::{Record, each_record};
 use crate::format::entry::Entry;
+use crate::format::inquiry::{Query, Reached};
 use crate::replica::group::Group;
 use crate::replica::machine::Progress;
 use crate::replica::store::Store;
@@ -93,6 +94,40 @@ impl Position {
                 self.next = record.offset.saturating_add(1);
                 return Ok(record);
             }
+            let (host, key) = (log.host(), log.key());
+            if host.serves(key) {
+                tokio::select! {
+                    biased;
+                    read = self.fill_here(log) => if host.serves(key) { read? },
+                    () = async { Box::pin(host.stops_serving(key)).await } => {}
+                }
+            } else {
+                (self.entry, self.source) = (None, None);
+                Box::pin(self.fill_elsewhere(log)).await?;
+            }
+        }
+    }
+
+    /// Tries to get more records from another node.
+    async fn fill_elsewhere(&mut self, log: &ReplicatedLog) -> Result<()> {
+        let (offset, next_offset) = (self.next, self.next.saturating_add(1));
+        if log.seen().next_offset < next_offset {
+            let wanted = Query::Reach(Reached { next_offset, ..Reached::default() });
+            return match log.elsewhere::<Reached>(&wanted).await {
+                Some(Err(Error::Behind { .. } | Error::TimedOut { .. }) | Ok(_)) | None => Ok(()),
+                Some(Err(error)) => Err(error),
+            };
+        }
+        match log.elsewhere::<Vec<Record>>(&Query::Records { offset, bytes: PIECE_BYTES as u64 }).await {
+            Some(Err(Error::Behind { .. } | Error::TimedOut { .. })) | None => {}
+            Some(records) => self.ready = records?.into(),
+        }
+        Ok(())
+    }
+
+    /// Gets more records from this node.
+    async fn fill_here(&mut self, log: &ReplicatedLog) -> Result<()> {
+        while self.ready.is_empty() {
             let (group, mut progress) = match self.source.take() {
                 Some(source) => source,
                 None => {
@@ -142,6 +177,7 @@ impl Position {
             }
             self.source = Some((group, progress));
         }
+        Ok(())
     }
 
     async fn read(&mut self, group: &Group, now: View, deadline: Instant) -> std::io::Result<()> {

@@ -15,6 +15,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::format::inquiry::{OwnLimits, Query, Reached};
 use crate::format::names::split;
 use crate::format::operation::Operation;
 use crate::format::payloads::Payloads;
@@ -101,9 +102,9 @@ struct Shared {
     window: Arc<Semaphore>,
     session: Mutex<Session>,
     registering: tokio::sync::Mutex<()>,
-    /// The newest offset range that this handle has seen. If the local node lags behind this range,
-    /// a read waits until the node catches up.
-    seen: Mutex<Range<u64>>,
+    /// The newest state that this handle has seen. If a node lags behind it, a read there waits until
+    /// the node catches up.
+    seen: Mutex<Reached>,
 }
 
 /// A producer and the sequence numbers of its writes.
@@ -139,7 +140,7 @@ impl ReplicatedLog {
             window: Arc::new(Semaphore::new(window)),
             session: Mutex::default(),
             registering: tokio::sync::Mutex::default(),
-            seen: Mutex::new(0..0),
+            seen: Mutex::default(),
         };
         ReplicatedLog { shared: Arc::new(shared) }
     }
@@ -304,7 +305,7 @@ impl ReplicatedLog {
         let error = match self.shared.node.propose(self.key(), proposed, deadline, uncertain).await {
             Ok(Outcome::Written(first)) => {
                 let offsets = first..first.saturating_add(u64::from(records));
-                self.saw(0..offsets.end);
+                self.saw(Reached { next_offset: offsets.end, ..Reached::default() });
                 return Ok(offsets);
             }
             Ok(outcome) => unexpected(&outcome),
@@ -335,19 +336,31 @@ impl ReplicatedLog {
         Instant::now() + self.shared.node.timeout()
     }
 
-    fn saw(&self, offsets: Range<u64>) {
-        let mut seen = lock(&self.shared.seen);
-        *seen = seen.start.max(offsets.start)..seen.end.max(offsets.end);
+    pub(super) fn seen(&self) -> Reached {
+        *lock(&self.shared.seen)
     }
 
-    /// Waits until the local log has reached the offsets in `seen`.
+    pub(super) fn saw(&self, reached: Reached) {
+        let mut seen = lock(&self.shared.seen);
+        *seen = seen.and(reached);
+    }
+
+    /// Entries without records matter only if the next read may go to another node.
+    fn saw_here(&self, now: Progress) {
+        let is_placed = self.host().shared.map.get(self.key()).is_some();
+        self.saw(Reached { end: if is_placed { now.end } else { 0 }, ..now.reached() });
+    }
+
+    /// Waits until the local log has reached `seen`.
     pub(crate) async fn caught_up(&self) -> Result<(Arc<Group>, Progress)> {
-        let seen = lock(&self.shared.seen).clone();
-        let reached = |now: &Progress| now.first_offset >= seen.start && now.next_offset >= seen.end;
+        self.reached(self.seen()).await
+    }
+
+    async fn reached(&self, wanted: Reached) -> Result<(Arc<Group>, Progress)> {
+        let reached = |now: &Progress| now.reached().and(wanted) == now.reached();
         let (group, now) = self.shared.node.reach(self.key(), self.deadline(), reached).await?;
-        // Remember these offsets. Even after the log restarts, reads must see this state or a newer
-        // one.
-        self.saw(now.offsets());
+        // Even after the log restarts, reads must see this state or a newer one.
+        self.saw_here(now);
         Ok((group, now))
     }
 
@@ -355,12 +368,39 @@ impl ReplicatedLog {
     /// call.
     pub(crate) async fn up_to_date(&self) -> Result<(Arc<Group>, Progress)> {
         let (group, now) = self.shared.node.latest(self.key(), self.deadline()).await?;
-        self.saw(now.first_offset..now.next_offset);
+        self.saw_here(now);
         Ok((group, now))
     }
 
     pub(crate) async fn group(&self) -> Result<Arc<Group>> {
         self.shared.node.group(self.key(), self.deadline()).await
+    }
+
+    /// Waits until the copy that this handle reads has reached `wanted`.
+    async fn reach(&self, wanted: Reached) -> Result<Reached> {
+        self.anywhere(Query::Reach(wanted), || self.reach_here(wanted)).await
+    }
+
+    pub(super) async fn reach_here(&self, wanted: Reached) -> Result<Reached> {
+        Ok(self.reached(wanted).await?.1.reached())
+    }
+
+    pub(super) async fn latest_here(&self) -> Result<Reached> {
+        Ok(self.up_to_date().await?.1.reached())
+    }
+
+    pub(super) async fn limits(&self) -> Result<OwnLimits> {
+        self.anywhere(Query::Limits, || self.limits_here()).await
+    }
+
+    pub(super) async fn limits_here(&self) -> Result<OwnLimits> {
+        let (group, _) = self.up_to_date().await?;
+        let state = group.applied.state();
+        Ok(OwnLimits {
+            version: state.retention_version,
+            retention: state.retention,
+            compaction: state.kept.policy,
+        })
     }
 
     /// The offset after the last committed record, as far as this node knows.
@@ -379,7 +419,7 @@ impl ReplicatedLog {
     /// [`Error::Unavailable`] if this node does not serve the log. Returns [`Error::Closed`] if
     /// this node was shut down.
     pub async fn offsets(&self) -> Result<Range<u64>> {
-        Ok(self.caught_up().await?.1.offsets())
+        Ok(self.reach(self.seen()).await?.offsets())
     }
 
     /// Waits until this node has every record below `end`. Returns the offsets of the records that
@@ -390,10 +430,7 @@ impl ReplicatedLog {
     /// [`Error::Unavailable`] if this node does not serve the log. Returns [`Error::Closed`] if
     /// this node was shut down.
     pub async fn wait_for(&self, end: u64) -> Result<Range<u64>> {
-        let reached = |now: &Progress| now.next_offset >= end;
-        let (_, now) = self.shared.node.reach(self.key(), self.deadline(), reached).await?;
-        self.saw(now.offsets());
-        Ok(now.offsets())
+        Ok(self.reach(Reached { next_offset: end, ..Reached::default() }).await?.offsets())
     }
 
     /// Returns a token for this handle's current view of the log. Pass the token to
@@ -403,7 +440,7 @@ impl ReplicatedLog {
     /// # Errors
     /// The same errors as [`ReplicatedLog::offsets`].
     pub async fn position(&self) -> Result<Position> {
-        Ok(Position(self.caught_up().await?.1.end))
+        Ok(Position(self.reach(self.seen()).await?.end))
     }
 
     /// Waits until this node has reached `position`. To get the position, call `position()` on
@@ -412,10 +449,7 @@ impl ReplicatedLog {
     /// # Errors
     /// The same errors as [`ReplicatedLog::offsets`].
     pub async fn catch_up(&self, position: Position) -> Result<()> {
-        let reached = |now: &Progress| now.end >= position.0;
-        let (_, now) = self.shared.node.reach(self.key(), self.deadline(), reached).await?;
-        self.saw(now.offsets());
-        Ok(())
+        self.reach(Reached { end: position.0, ..Reached::default() }).await.map(drop)
     }
 
     /// The offsets of the records in the log. The range includes every record that any node
@@ -424,7 +458,7 @@ impl ReplicatedLog {
     /// # Errors
     /// The same errors as [`ReplicatedLog::read_latest`].
     pub async fn latest(&self) -> Result<Range<u64>> {
-        Ok(self.up_to_date().await?.1.offsets())
+        Ok(self.anywhere(Query::Latest, || self.latest_here()).await?.offsets())
     }
 
     /// The size of the log's segments on this node, as [`Retention::max_bytes`] counts it.
@@ -433,7 +467,7 @@ impl ReplicatedLog {
     /// Returns [`Error::Unavailable`] if the log does not run on this node.
     pub async fn bytes(&self) -> Result<u64> {
         let store = self.host().running(self.key())?.store.clone();
-        let sum = store.io.run(move || Ok(store.segments().iter().map(|segment| segment.length).sum()));
+        let sum = store.io.run(move || Ok(store.bytes()));
         sum.await.map_err(Error::io("measuring a log"))
     }
 
@@ -463,7 +497,7 @@ impl ReplicatedLog {
         &self,
         limits: impl Future<Output = Result<Option<Retention>, E>>,
     ) -> Result<bool, E> {
-        let version = self.up_to_date().await?.0.applied.state().retention_version;
+        let version = self.limits().await?.version;
         let retention = limits.await?;
         retention.as_ref().map_or(Ok(()), Retention::check)?;
         Ok(self.retain_if(version, retention).await?)
@@ -495,7 +529,7 @@ impl ReplicatedLog {
     /// # Errors
     /// The same errors as [`ReplicatedLog::read_latest`].
     pub async fn retention(&self) -> Result<Option<Retention>> {
-        Ok(self.up_to_date().await?.0.applied.state().retention)
+        Ok(self.limits().await?.retention)
     }
 
     /// Like [`Node::delete_log`](crate::Node::delete_log), but never deletes a log that was created
@@ -516,7 +550,7 @@ impl ReplicatedLog {
     pub async fn truncate_front(&self, offset: u64) -> Result<()> {
         match self.operate(Operation::TruncateFront { offset }, self.deadline()).await? {
             Outcome::Done => {
-                self.saw(offset..0);
+                self.saw(Reached { first_offset: offset, ..Reached::default() });
                 Ok(())
             }
             outcome => Err(unexpected(&outcome)),

@@ -7,6 +7,7 @@ use stonelog::disk::{Disk, DiskLock, LockAttempt, retry_interrupted};
 use tokio::time::Instant;
 
 use crate::api::log::ReplicatedLog;
+use crate::api::serving::Reads;
 use crate::api::status::Status;
 use crate::config::Config;
 use crate::files::identity::Identity;
@@ -17,7 +18,7 @@ use crate::heal::nursing::announce_generations;
 use crate::host::core::Host;
 use crate::host::service::Requests;
 use crate::host::supervisor::{advertise, attend};
-use crate::host::{deletion, parking};
+use crate::host::{deletion, dropping, parking, placing};
 use crate::net::gate::{Gate, KEYS};
 use crate::net::peers::Peers;
 use crate::net::server::serve;
@@ -25,6 +26,7 @@ use crate::net::tls::Tls;
 use crate::net::transport::reachable_address;
 use crate::replica::group::Shared;
 use crate::replica::recent::Budget;
+use crate::replica::throttle::Rate;
 use crate::support::error::{Error, Result};
 use crate::support::io::Io;
 
@@ -76,10 +78,16 @@ impl Node {
         let space = Arc::new(space);
         let (budget, (scrubbing, scrub_queue)) =
             (Arc::new(Budget::new(config.cache_bytes)), Default::default());
-        let shared = Shared { config, raft, peers, space: space.clone(), scrubbing, scrub_queue, budget };
+        let (map, rate) = (Arc::default(), Arc::new(Rate::new(config.move_rate)));
+        let shared =
+            Shared { config, raft, peers, space: space.clone(), scrubbing, scrub_queue, budget, map, rate };
         let host = Arc::new(Host::new(shared, address, lock));
         let node = Node { host: host.clone() };
-        host.spawn(serve(listener, host.shared.peers.clone(), Arc::new(Requests(Arc::downgrade(&host)))));
+        host.spawn(serve(
+            listener,
+            host.shared.peers.clone(),
+            Arc::new(Reads(Requests(Arc::downgrade(&host)))),
+        ));
         host.spawn(crate::files::space::watch(space, io));
         let founding = match host.clone().enter().await {
             Ok(founding) => founding,
@@ -95,6 +103,8 @@ impl Node {
         host.spawn(parking::ping(Arc::downgrade(&host)));
         host.spawn(parking::wake_all(host.clone()));
         host.spawn(deletion::sweep(host.clone()));
+        host.spawn(dropping::sweep(host.clone()));
+        host.spawn(placing::plan(Arc::downgrade(&host)));
         host.spawn(attend(Arc::downgrade(&host)));
         host.spawn(advertise(Arc::downgrade(&host)));
         host.settle().await?;
@@ -108,7 +118,7 @@ impl Node {
     ///
     /// # Errors
     /// Returns [`Error::Config`] if the name is invalid, or if `ulimit -n` is too low for one more
-    /// log. Returns [`Error::Refused`] if the cluster has 1,024 logs. The other possible errors are
+    /// log. Returns [`Error::Refused`] if a member has 1,024 logs. The other possible errors are
     /// [`Error::TimedOut`] and [`Error::Unavailable`].
     pub async fn log(&self, name: &str) -> Result<ReplicatedLog> {
         Ok(ReplicatedLog::new(self.host.clone(), &self.host.open_log(name, true).await?))
@@ -172,14 +182,16 @@ impl Node {
     }
 
     /// Permanently removes a member from the cluster and from all logs. The removed member cannot
-    /// rejoin with its old data directory.
+    /// rejoin with its old data directory. First, its [placed](Node::log_with) logs move to other nodes.
+    /// That goes on after a timeout.
     ///
     /// If the member is running, stop it only after this call has returned `Ok`. Raft may need that
     /// member's vote to commit the removal.
     ///
     /// # Errors
-    /// Returns [`Error::Refused`] if `id` is the only member, or if no majority of the other members
-    /// answers. Returns [`Error::TimedOut`] if the removal does not finish within the timeout. After
+    /// Returns [`Error::Refused`] if `id` is the only member, if no majority of the other members
+    /// answers, or if they cannot hold its logs.
+    /// Returns [`Error::TimedOut`] if the removal does not finish within the timeout. After
     /// a timeout, repeat the call.
     pub async fn remove_member(&self, id: u64) -> Result<()> {
         self.host.remove_member(id, Instant::now() + self.host.timeout()).await

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::api::log::ReplicatedLog;
 use crate::api::record::{Record, each_kept, each_record, record};
 use crate::format::entry::Entry;
+use crate::format::inquiry::Query;
 use crate::replica::group::Group;
 use crate::replica::machine::Progress;
 use crate::replica::store::Store;
@@ -28,6 +29,10 @@ impl ReplicatedLog {
     /// compaction has removed it, and [`Error::Lost`] if a repair has given it up. Returns
     /// [`Error::Io`] if the record cannot be read. For other errors, see [`ReplicatedLog::offsets`].
     pub async fn read(&self, offset: u64) -> Result<Record> {
+        self.anywhere(Query::Record(offset), || self.read_here(offset)).await
+    }
+
+    pub(super) async fn read_here(&self, offset: u64) -> Result<Record> {
         self.read_with(Some(offset), move |store, now| {
             if offset < now.compacted {
                 return survivor(store, now, offset);
@@ -47,7 +52,7 @@ impl ReplicatedLog {
     /// Returns [`Error::TimedOut`] if no leader answers. For other errors, see
     /// [`ReplicatedLog::read`].
     pub async fn read_latest(&self, offset: u64) -> Result<Record> {
-        self.up_to_date().await?;
+        self.latest().await?;
         self.read(offset).await
     }
 
@@ -58,6 +63,11 @@ impl ReplicatedLog {
     /// # Errors
     /// See [`ReplicatedLog::read`].
     pub async fn read_many(&self, offset: u64, bytes: usize) -> Result<Vec<Record>> {
+        self.anywhere(Query::Records { offset, bytes: bytes as u64 }, || self.read_many_here(offset, bytes))
+            .await
+    }
+
+    pub(super) async fn read_many_here(&self, offset: u64, bytes: usize) -> Result<Vec<Record>> {
         self.read_with(Some(offset), move |store, now| many(store, now, offset, bytes)).await
     }
 

@@ -6,8 +6,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use openraft::EntryPayload;
 
-use crate::format::codec::Malformed;
+use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::entry::Entry;
+use crate::format::inquiry::Wire;
 use crate::format::kafka::records::Fields;
 use crate::format::kafka::{self, Head};
 use crate::format::operation::Operation;
@@ -65,6 +66,18 @@ impl Record {
 impl fmt::Debug for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Record {{ offset: {}, bytes: {} }}", self.offset, self.bytes.len())
+    }
+}
+
+impl Wire for Record {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        bytes.put_u64(self.offset);
+        bytes.put_bytes(&self.attributes);
+        bytes.put_bytes(&self.bytes);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Record, Malformed> {
+        Ok(Record { offset: reader.u64()?, attributes: reader.bytes()?, bytes: reader.bytes()? })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reports the state of a node through the `Status` struct, metrics, and events.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -105,7 +105,8 @@ pub struct Status {
     pub without_key: Vec<u64>,
     /// Whether this node's disk is full, so that it takes no more records.
     pub disk_full: bool,
-    /// The logs, sorted by name.
+    /// The logs that this node holds, sorted by name. [`Node::placements`](crate::Node::placements) has the
+    /// others.
     pub logs: Vec<LogStatus>,
     /// The internal log that lists the members and the logs.
     pub catalogue: LogStatus,
@@ -209,7 +210,13 @@ fn joining(group: &Group, members: &BTreeMap<u64, Member>) -> Vec<u64> {
         true => raft == group.shared.peers.raft(),
         false => sets.iter().any(|voters| !voters.contains(&raft)),
     };
-    members.iter().filter(|(_, member)| is_joining(member.raft)).map(|(id, _)| *id).collect()
+    let placement = group.shared.map.get(&group.name);
+    let is_wanted = |raft: u64| placement.as_ref().is_none_or(|it| it.wish.nodes.contains(&raft));
+    members
+        .iter()
+        .filter(|(_, member)| is_wanted(member.raft) && is_joining(member.raft))
+        .map(|(id, _)| *id)
+        .collect()
 }
 
 /// The state of a log, as far as it does not depend on a running Raft.
@@ -225,10 +232,12 @@ fn stopped_status(node: &Host, name: String, serving: &Serving) -> LogStatus {
         let holes = found.store.as_ref().map_or(0, |store| store.holes.count());
         (holes, wanted.saturating_sub(found.held().next_index()))
     });
+    let is_new_copy =
+        node.shared.map.get(&name).is_some_and(|it| !it.is_complete_on(node.shared.peers.raft()));
     let health = match () {
         () if standing.fence.is_some() => Health::Fenced,
         () if failure.is_some() => Health::Damaged,
-        () if standing.floor.is_some() || holes > 0 || chart.is_mending => Health::Healing,
+        () if (standing.floor.is_some() && !is_new_copy) || holes > 0 || chart.is_mending => Health::Healing,
         () => Health::Intact,
     };
     LogStatus {
@@ -366,9 +375,21 @@ fn report_health(log: &LogStatus, no_redundancy: &mut Streak) {
     }
 }
 
+/// Takes back the role of each log that has left this node. `status` must have all logs.
+fn forget_former<T>(status: &Status, known: &mut BTreeMap<String, T>) {
+    known.retain(|name, _| {
+        let is_here = status.logs.binary_search_by(|log| log.name.cmp(name)).is_ok();
+        for role in Role::ALL.iter().filter(|_| !is_here) {
+            metrics::gauge!("stonelog_cluster_role", "log" => name.clone(), "role" => role.name()).set(0.0);
+        }
+        is_here
+    });
+}
+
 /// Updates the metrics once a second. Emits an event when the leader of a log changes.
 pub(crate) async fn report(node: Weak<Host>) {
-    let (mut leaders, mut spares, mut told) = (BTreeMap::new(), BTreeMap::new(), Told::default());
+    let (mut leaders, mut spares, mut told) =
+        (BTreeMap::new(), BTreeMap::<String, Streak>::new(), Told::default());
     for round in 0_u64.. {
         let Some(inner) = node.upgrade() else { return };
         let is_resting = |group: &Group| group.rest.is_parked_since(PAUSE * 2);
@@ -377,6 +398,14 @@ pub(crate) async fn report(node: Weak<Host>) {
         });
         told.report(&inner, &status);
         inner.observe_replicas();
+        crate::api::whereabouts::report(&inner);
+        let placements = inner.shared.map.all();
+        let moving: BTreeSet<_> =
+            placements.iter().filter(|(_, it)| it.before.is_some()).map(|(key, _)| split(key).0).collect();
+        if round % PARKED_ROUNDS == 0 {
+            forget_former(&status, &mut leaders);
+            spares.retain(|name, _| name == CATALOGUE || leaders.contains_key(name));
+        }
         drop(inner);
         for log in status.logs.iter().chain([&status.catalogue]) {
             report_health(log, spares.entry(log.name.clone()).or_default());
@@ -390,6 +419,10 @@ pub(crate) async fn report(node: Weak<Host>) {
             metrics::gauge!("stonelog_cluster_leader", &labels).set(log.leader.unwrap_or_default() as f64);
             metrics::gauge!("stonelog_cluster_term", &labels).set(log.term as f64);
             metrics::gauge!("stonelog_cluster_next_offset", &labels).set(log.next_offset as f64);
+            if !placements.is_empty() {
+                metrics::gauge!("stonelog_cluster_moving", &labels)
+                    .set(f64::from(moving.contains(&*log.name)));
+            }
             log.compaction.iter().for_each(|compaction| compaction.report(&labels));
             for follower in &log.followers {
                 let labels = [("log", log.name.clone()), ("member", follower.id.to_string())];

@@ -8,6 +8,7 @@ use std::io;
 
 use crate::api::log::ReplicatedLog;
 use crate::format::entry::Entry;
+use crate::format::inquiry::Query;
 use crate::replica::machine::Progress;
 use crate::replica::store::Store;
 use crate::support::error::Result;
@@ -20,6 +21,10 @@ impl ReplicatedLog {
     /// # Errors
     /// See [`ReplicatedLog::read`].
     pub async fn term_at(&self, offset: u64) -> Result<u64> {
+        self.anywhere(Query::TermAt(offset), || self.term_at_here(offset)).await
+    }
+
+    pub(super) async fn term_at_here(&self, offset: u64) -> Result<u64> {
         let (_, now) = self.caught_up().await?;
         if offset >= now.next_offset {
             return Ok(last_term(now));
@@ -50,6 +55,10 @@ impl ReplicatedLog {
     /// # Errors
     /// See [`ReplicatedLog::read_latest`].
     pub async fn end_of_term(&self, term: u64) -> Result<Option<(u64, u64)>> {
+        self.anywhere(Query::EndOfTerm(term), || self.end_of_term_here(term)).await
+    }
+
+    pub(super) async fn end_of_term_here(&self, term: u64) -> Result<Option<(u64, u64)>> {
         let (_, now) = self.up_to_date().await?;
         if term >= last_term(now) {
             return Ok((term == last_term(now)).then_some((term, now.next_offset)));

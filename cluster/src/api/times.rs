@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use crate::api::log::ReplicatedLog;
 use crate::api::record::{Part, Record, each_kept, each_kept_part, each_part, each_record};
 use crate::format::entry::Entry;
+use crate::format::inquiry::Query;
 use crate::format::kept::Piece;
 use crate::format::runs::Run;
 use crate::replica::store::Store;
@@ -24,6 +25,10 @@ impl ReplicatedLog {
     /// # Errors
     /// See [`ReplicatedLog::read_latest`].
     pub async fn find_by_time(&self, timestamp: i64) -> Result<Option<Record>> {
+        self.anywhere(Query::ByTime(timestamp), || self.find_by_time_here(timestamp)).await
+    }
+
+    pub(super) async fn find_by_time_here(&self, timestamp: i64) -> Result<Option<Record>> {
         let latest = self.up_to_date().await?.0.applied.state().latest;
         if latest < Some(timestamp) {
             return Ok(None);
@@ -36,6 +41,10 @@ impl ReplicatedLog {
     /// # Errors
     /// See [`ReplicatedLog::read_latest`].
     pub async fn find_newest(&self) -> Result<Option<Record>> {
+        self.anywhere(Query::Newest, || self.find_newest_here()).await
+    }
+
+    pub(super) async fn find_newest_here(&self) -> Result<Option<Record>> {
         let Some(latest) = self.up_to_date().await?.0.applied.state().latest else { return Ok(None) };
         self.read_with(None, move |store, now| match by_time(store, now, latest)? {
             None => highest_kept(store, now)?.map_or(Ok(None), |time| by_time(store, now, time)),

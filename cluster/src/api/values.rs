@@ -3,12 +3,15 @@
 //! Invariant: a change with a term is made once, by the leader of that term, in the order of the calls.
 //! Any other change is repeated until a leader answers.
 
+use std::sync::Arc;
+
 use crate::api::log::ReplicatedLog;
 use crate::format::operation::Operation;
 use crate::format::state::Outcome;
 use crate::format::values::{MOST_BYTES, Pair};
 use crate::format::wire::Proposed;
 use crate::host::router::unexpected;
+use crate::replica::group::Group;
 use crate::support::error::{Error, Result};
 
 /// An atomic change of named values. See [`ReplicatedLog::change`].
@@ -82,7 +85,7 @@ impl ReplicatedLog {
     /// # Errors
     /// Returns [`Error::Unavailable`] if the log does not run on this node.
     pub fn value(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        Ok(self.host().running(self.key())?.applied.state().values.get(name).cloned())
+        Ok(self.own_copy()?.applied.state().values.get(name).cloned())
     }
 
     /// Like [`ReplicatedLog::value`], for all values whose names begin with `prefix`. They are sorted.
@@ -90,8 +93,19 @@ impl ReplicatedLog {
     /// # Errors
     /// See [`ReplicatedLog::value`].
     pub fn values(&self, prefix: &str) -> Result<Vec<(String, Vec<u8>)>> {
-        let group = self.host().running(self.key())?;
+        let group = self.own_copy()?;
         let state = group.applied.state();
         Ok(state.values.starting_with(prefix).map(|(name, value)| (name.clone(), value.clone())).collect())
+    }
+
+    /// The copy of a placed log counts only if it has what this handle has read on other nodes.
+    fn own_copy(&self) -> Result<Arc<Group>> {
+        let (host, key) = (self.host(), self.key());
+        let group = host.running(key)?;
+        let is_current = || host.serves(key) && group.applied.progress().borrow().end >= self.seen().end;
+        if host.shared.map.get(key).is_none() || is_current() {
+            return Ok(group);
+        }
+        Err(Error::Unavailable { log: self.name().to_string(), why: "its copy is moving".to_string() })
     }
 }

@@ -151,6 +151,8 @@ pub(crate) struct Ledger {
     /// Whether the node has written to a log since its last generation.
     has_written: AtomicBool,
     unsaved: AtomicBool,
+    /// Whether the directory had no ledger. Then the logs of the first version may be there unlisted.
+    pub(crate) is_first: bool,
     /// A thread holds this lock until `unsaved` tells the result of its save.
     saving: Mutex<()>,
 }
@@ -204,6 +206,7 @@ impl Ledger {
             Err(error) if is_damage(&error) => lost("damaged"),
             Err(error) => return Err(error),
         };
+        let is_first = book.runs.is_empty() && book.logs.is_empty();
         book.push(Generation { run, counter: book.generation().counter.saturating_add(1) });
         let book = watch::Sender::new(book);
         Ok(Ledger {
@@ -212,6 +215,7 @@ impl Ledger {
             fencing: watch::Sender::default(),
             has_written: AtomicBool::new(false),
             unsaved: AtomicBool::new(true),
+            is_first,
             saving: Mutex::default(),
         })
     }
@@ -302,7 +306,7 @@ impl Ledger {
         self.change(|book| drop(book.logs.insert(log.to_string(), book.standing(log))));
     }
 
-    /// Forgets a deleted log.
+    /// Forgets a log that is deleted, or has moved away.
     pub(crate) fn unlist(&self, log: &str) {
         self.change(|book| drop(book.logs.remove(log)));
     }
@@ -339,7 +343,7 @@ impl Ledger {
         });
     }
 
-    /// Notes that the log has reached its floor. For the catalogue, `logs` names all its logs.
+    /// Notes that the log has reached its floor. For the catalogue, `logs` names those of this node.
     pub(crate) fn healed(&self, log: &str, logs: Vec<String>) {
         self.change(|book| {
             if book.standing(log).fence.is_some() {

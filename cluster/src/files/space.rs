@@ -80,6 +80,12 @@ impl Space {
         wanted.saturating_sub(free.unwrap_or(u64::MAX))
     }
 
+    /// About how much the node can write, and still take records. Blocks.
+    pub(crate) fn room(&self) -> u64 {
+        let free = retry_interrupted(|| self.disk.free_space(&self.directory)).ok().flatten();
+        free.unwrap_or(u64::MAX).saturating_sub(self.bytes.saturating_mul(2))
+    }
+
     /// Deletes the file `reserve` after a "disk full" error. This makes room for `TruncateFront`
     /// entries, which delete old records.
     pub(crate) fn release(&self) {

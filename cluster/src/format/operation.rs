@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::format::ages::Ages;
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::kept::{COMPACTION_LEVEL, Keep, policy, put_policy};
+use crate::format::placement::{PLACEMENT_LEVEL, Spread};
 use crate::format::senders::Sequence;
 use crate::format::values::{Pair, pairs, put_pairs};
 use crate::support::compaction::Compaction;
@@ -18,7 +20,7 @@ use crate::support::retention::{Limits, Retention};
 /// The highest encoding level (format version) that this build can read. Raise the level when you
 /// add a kind of operation or change the entry format. The catalogue stores each member's level, so
 /// that leaders write only what all members can read.
-pub(crate) const LEVEL: u32 = 6;
+pub(crate) const LEVEL: u32 = 7;
 
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,6 +72,10 @@ pub(crate) enum Operation {
     Compact(Box<Cleanup>),
     /// Appends survivors of compaction again. They have their old offsets, so it counts no records.
     Keep(Box<Keep>),
+    /// Changes where logs are.
+    Spread(Box<Spread>),
+    /// Notes when the entries were written, before a new member copies them.
+    Ages(Ages),
 }
 
 /// A policy, and perhaps the fields of a `RetainIf`. Then both change, or neither.
@@ -81,6 +87,8 @@ const KAFKA: u8 = 17;
 const CLOCK: u8 = 18;
 const COMPACT: u8 = 19;
 pub(crate) const KEEP: u8 = 20;
+const SPREAD: u8 = 21;
+const AGES: u8 = 22;
 
 const WRITE: u8 = 1;
 const REGISTER: u8 = 2;
@@ -136,6 +144,7 @@ impl Operation {
             Operation::RetainIf { .. } => 4,
             Operation::Kafka { .. } | Operation::Clock { .. } => 5,
             Operation::Compact(_) | Operation::Keep(_) => COMPACTION_LEVEL,
+            Operation::Spread(_) | Operation::Ages(_) => PLACEMENT_LEVEL,
         }
     }
 
@@ -146,6 +155,9 @@ impl Operation {
         if let Operation::Put { conditions, changes } = self {
             // A conditional change may be the first step of a deletion.
             return !is_low || !conditions.is_empty() || changes.iter().all(|(_, value)| value.is_none());
+        }
+        if let Operation::Spread(spread) = self {
+            return !matches!(**spread, Spread::Choose { .. } | Spread::Create { .. });
         }
         matches!(
             self,
@@ -158,6 +170,7 @@ impl Operation {
                 | Operation::Retain { .. }
                 | Operation::RetainIf { .. }
                 | Operation::Compact(_)
+                | Operation::Ages(_)
         )
     }
 
@@ -220,6 +233,8 @@ impl Operation {
             Operation::Clock { millis } => put_number(bytes, CLOCK, *millis),
             Operation::Compact(cleanup) => put_cleanup(bytes, cleanup),
             Operation::Keep(keep) => keep.encode(tagged(bytes, KEEP)),
+            Operation::Spread(spread) => spread.encode(tagged(bytes, SPREAD)),
+            Operation::Ages(ages) => ages.encode(tagged(bytes, AGES)),
             Operation::Put { conditions, changes } => {
                 bytes.put_u8(PUT);
                 for all in [conditions, changes] {
@@ -274,9 +289,17 @@ impl Operation {
             CLOCK => Operation::Clock { millis: reader.u64()? },
             COMPACT => Operation::Compact(Box::new(cleanup(reader)?)),
             KEEP => Operation::Keep(Box::new(Keep::decode(reader)?)),
+            SPREAD => Spread::decode(reader)?.into(),
+            AGES => Operation::Ages(Ages::decode(reader)?),
             PUT => Operation::Put { conditions: pairs(reader)?, changes: pairs(reader)? },
             _ => return Err(Malformed("operation: a newer version of Stonelog wrote it. Upgrade this node")),
         })
+    }
+}
+
+impl From<Spread> for Operation {
+    fn from(spread: Spread) -> Operation {
+        Operation::Spread(Box::new(spread))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::format::codec::{Malformed, Put, Reader, length};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) run: u64,
-    /// How often a log has started or stopped in this run.
+    /// How often a log has started or stopped in this run, or a placed one has got or lost this leader.
     pub(crate) changes: u64,
 }
 

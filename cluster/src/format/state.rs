@@ -4,19 +4,21 @@
 //! applied the same entries have the same state. To keep this invariant, the module uses no clock,
 //! no random numbers, and no disk.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, StoredMembership as Stored};
 
+use crate::format::ages::Ages;
+pub(crate) use crate::format::catalogue::{Catalogue, Member};
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, StoredMembership, log_id, membership, put_log_id, put_membership};
 use crate::format::kept::{Floor, Kept};
-use crate::format::names::{self, Deletions};
 use crate::format::operation::{Cleanup, Operation, put_retention, retention};
+pub(crate) use crate::format::outcome::Outcome;
 use crate::format::senders::{Senders, Sequence};
 use crate::format::values::{self, Pair, Values};
 use crate::support::retention::Retention;
@@ -29,29 +31,12 @@ pub(crate) const MAX_UNCONFIRMED: u64 = 1024;
 /// The name of the catalogue. The catalogue is a special log that lists the cluster's members and
 /// logs.
 pub(crate) const CATALOGUE: &str = "_catalogue";
-/// The most logs that a cluster can have.
-pub(crate) const MAX_LOGS: usize = 1024;
 /// The newest format version of an encoded `State`. Version 2 appends the retention and the
 /// deletions, and version 3 the senders, the latest timestamp and the values. Version 4 appends the
-/// version of the limits, version 5 the times of the senders, and version 6 the compaction. A state has
-/// the lowest version that fits, because older members must read its snapshot.
-const VERSION: u8 = 6;
-
-/// The result of an operation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    /// The records were appended. The first record has this offset.
-    Written(u64),
-    /// A new producer was registered with this id. For `Create`: the name was deleted this often.
-    Registered(u64),
-    /// The operation was done.
-    Done,
-    /// The consumer is not at the expected position. The value is its actual position. For
-    /// `Put` and `RetainIf`: a condition does not hold.
-    Moved(Option<u64>),
-    /// The operation cannot be done.
-    Refused(String),
-}
+/// version of the limits, version 5 the times of the senders, version 6 the compaction, and version 7
+/// the placements and the ages. A state has the lowest version that fits, because older members must read
+/// its snapshot.
+const VERSION: u8 = 7;
 
 /// The replicated state of one producer. The leader uses this data to deduplicate retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -63,30 +48,6 @@ pub(crate) struct Producer {
     /// The recent writes, as a map: sequence number -> offset of the write's first record. If the
     /// producer retries a write, the leader answers with the stored offset.
     answers: BTreeMap<u64, u64>,
-}
-
-/// A node of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Member {
-    /// The member's raft id. Each data directory has its own raft id.
-    pub(crate) raft: u64,
-    pub(crate) address: String,
-    /// The highest format version (`LEVEL`) that the node can read.
-    pub(crate) level: u32,
-}
-
-/// The members and logs of the cluster. Only the log `_catalogue` fills this struct.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Catalogue {
-    /// The number of members that must join before logs can be created. The value is 0 until the
-    /// cluster exists.
-    pub(crate) size: u32,
-    pub(crate) members: BTreeMap<u64, Member>,
-    /// The raft ids of former members. No node can join with one of these ids.
-    pub(crate) gone: BTreeSet<u64>,
-    /// Maps each log's key to the raft ids of the log's initial members. Clones share the map.
-    pub(crate) logs: Arc<BTreeMap<String, BTreeSet<u64>>>,
-    pub(crate) deletions: Arc<Deletions>,
 }
 
 /// The replicated state of one log.
@@ -109,6 +70,7 @@ pub(crate) struct State {
     pub(crate) latest: Option<i64>,
     pub(crate) values: Values,
     pub(crate) kept: Kept,
+    pub(crate) ages: Ages,
     next_producer: u64,
     producers: BTreeMap<u64, Producer>,
 }
@@ -226,6 +188,10 @@ impl State {
                 self.senders.set_time(millis);
                 Outcome::Done
             }
+            Operation::Ages(ages) => {
+                self.ages = ages;
+                Outcome::Done
+            }
             Operation::Compact(cleanup) => self.compact(*cleanup),
             Operation::Keep(keep) if self.kept.take(&keep, index, self.next_offset) => Outcome::Done,
             Operation::Keep(_) => Outcome::Moved(None),
@@ -326,9 +292,11 @@ impl State {
         }
     }
 
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let version = if self.kept.is_used() {
+    fn version(&self) -> u8 {
+        if self.catalogue.is_placing() || !self.ages.0.is_empty() {
             VERSION
+        } else if self.kept.is_used() {
+            6
         } else if self.senders.has_times() {
             5
         } else if self.retention_version > 0 {
@@ -337,7 +305,11 @@ impl State {
             3
         } else {
             1 + u8::from(self.retention.is_some() || !self.catalogue.deletions.is_empty())
-        };
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let version = self.version();
         let mut bytes = vec![version];
         put_log_id(&mut bytes, self.applied.as_ref());
         put_log_id(&mut bytes, self.membership.log_id().as_ref());
@@ -384,6 +356,10 @@ impl State {
         }
         if self.senders.has_times() {
             self.senders.encode_times(&mut bytes);
+        }
+        if version > 6 {
+            self.catalogue.encode_placements(&mut bytes);
+            self.ages.encode(&mut bytes);
         }
         bytes
     }
@@ -437,188 +413,11 @@ impl State {
         if version == 5 || (version > 5 && reader.flag()?) {
             state.senders.decode_times(&mut reader)?;
         }
+        if version > 6 {
+            state.catalogue.decode_placements(&mut reader)?;
+            state.ages = Ages::decode(&mut reader)?;
+        }
         reader.end()?;
         Ok(state)
-    }
-}
-
-impl Catalogue {
-    /// The highest format version that all members can read. See `LEVEL`.
-    pub(crate) fn level(&self) -> Option<u32> {
-        self.members.values().map(|member| member.level).min()
-    }
-
-    fn perform(&mut self, operation: Operation) -> Outcome {
-        match operation {
-            Operation::Found { size } => {
-                self.size = size;
-                Outcome::Done
-            }
-            Operation::Join { raft, .. } if self.gone.contains(&raft) => {
-                Outcome::Refused("this data directory belonged to a removed member".to_string())
-            }
-            Operation::Join { level, .. } if self.level().is_some_and(|lowest| level < lowest) => {
-                Outcome::Refused(
-                    "this node's version of Stonelog is too old for the cluster: install the version that the other nodes use"
-                        .to_string(),
-                )
-            }
-            Operation::Join { member, raft, address, level, replaces } => {
-                let current = self.members.get(&member).map(|member| member.raft);
-                match current {
-                    Some(current) if current != raft && replaces != Some(current) => {
-                        return Outcome::Refused(format!(
-                            "node {member} already joined the cluster with a different data directory"
-                        ));
-                    }
-                    Some(current) if current != raft => {
-                        self.gone.insert(current);
-                    }
-                    _ => {}
-                }
-                self.members.insert(member, Member { raft, address, level });
-                if self.members.len() >= self.size as usize {
-                    // All initial members have joined. From now on, logs can be created even if the
-                    // cluster shrinks to one member.
-                    self.size = 1;
-                }
-                Outcome::Done
-            }
-            Operation::Leave { raft } => {
-                if self.members.values().all(|member| member.raft == raft) {
-                    return Outcome::Refused("the last member cannot leave".to_string());
-                }
-                self.members.retain(|_, member| member.raft != raft);
-                self.gone.insert(raft);
-                Outcome::Done
-            }
-            Operation::Create { log } => self.create(&log),
-            Operation::Delete { log } => {
-                if Arc::make_mut(&mut self.logs).remove(&log).is_some() {
-                    let (name, before) = names::split(&log);
-                    Arc::make_mut(&mut self.deletions).insert(name.to_string(), before.saturating_add(1));
-                }
-                Outcome::Done
-            }
-            _ => Outcome::Refused("this operation is unknown here".to_string()),
-        }
-    }
-
-    /// The key that the log `name` has, or would get.
-    pub(crate) fn key(&self, name: &str) -> String {
-        names::key(name, self.deletions.get(name).copied().unwrap_or(0))
-    }
-
-    fn create(&mut self, name: &str) -> Outcome {
-        let (key, joined) = (self.key(name), self.members.len());
-        if !self.logs.contains_key(&key) && joined < self.size as usize {
-            return Outcome::Refused(format!(
-                "only {joined} of the {} initial members have joined: start the others",
-                self.size
-            ));
-        }
-        let members = self.members.values().map(|member| member.raft).collect();
-        Arc::make_mut(&mut self.logs).entry(key).or_insert(members);
-        self.deletions.get(name).map_or(Outcome::Done, |count| Outcome::Registered(*count))
-    }
-
-    fn encode(&self, bytes: &mut Vec<u8>) {
-        bytes.put_u32(self.size);
-        bytes.put_u32(length(self.members.len()));
-        for (id, member) in &self.members {
-            bytes.put_u64(*id);
-            bytes.put_u64(member.raft);
-            bytes.put_bytes(member.address.as_bytes());
-            bytes.put_u32(member.level);
-        }
-        put_set(bytes, &self.gone);
-        bytes.put_u32(length(self.logs.len()));
-        for (name, members) in self.logs.iter() {
-            bytes.put_bytes(name.as_bytes());
-            put_set(bytes, members);
-        }
-    }
-
-    fn decode(reader: &mut Reader) -> Result<Catalogue, Malformed> {
-        let mut catalogue = Catalogue { size: reader.u32()?, ..Catalogue::default() };
-        for _ in 0..reader.count(24)? {
-            let id = reader.u64()?;
-            let member = Member { raft: reader.u64()?, address: reader.string()?, level: reader.u32()? };
-            catalogue.members.insert(id, member);
-        }
-        catalogue.gone = set(reader)?;
-        for _ in 0..reader.count(8)? {
-            Arc::make_mut(&mut catalogue.logs).insert(reader.string()?, set(reader)?);
-        }
-        Ok(catalogue)
-    }
-}
-
-fn put_set(bytes: &mut Vec<u8>, set: &BTreeSet<u64>) {
-    bytes.put_u32(length(set.len()));
-    for value in set {
-        bytes.put_u64(*value);
-    }
-}
-
-fn set(reader: &mut Reader) -> Result<BTreeSet<u64>, Malformed> {
-    (0..reader.count(8)?).map(|_| reader.u64()).collect()
-}
-
-const WRITTEN: u8 = 1;
-const REGISTERED: u8 = 2;
-const DONE: u8 = 3;
-const MOVED: u8 = 4;
-const REFUSED: u8 = 5;
-
-impl Outcome {
-    pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
-        match self {
-            Outcome::Written(first) => {
-                bytes.put_u8(WRITTEN);
-                bytes.put_u64(*first);
-            }
-            Outcome::Registered(producer) => {
-                bytes.put_u8(REGISTERED);
-                bytes.put_u64(*producer);
-            }
-            Outcome::Done => bytes.put_u8(DONE),
-            Outcome::Moved(position) => {
-                bytes.put_u8(MOVED);
-                bytes.put_option(*position);
-            }
-            Outcome::Refused(why) => {
-                bytes.put_u8(REFUSED);
-                bytes.put_bytes(why.as_bytes());
-            }
-        }
-    }
-
-    pub(crate) fn decode(reader: &mut Reader) -> Result<Outcome, Malformed> {
-        Ok(match reader.u8()? {
-            WRITTEN => Outcome::Written(reader.u64()?),
-            REGISTERED => Outcome::Registered(reader.u64()?),
-            DONE => Outcome::Done,
-            MOVED => Outcome::Moved(reader.option()?),
-            REFUSED => Outcome::Refused(reader.string()?),
-            _ => return Err(Malformed("answer: its kind is unknown")),
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_repeated_removal_does_not_remove_the_replacement() {
-        let join =
-            |member, raft| Operation::Join { member, raft, address: String::new(), level: 1, replaces: None };
-        let leave = || Operation::Leave { raft: 20 };
-        let mut catalogue = Catalogue::default();
-        for operation in [join(1, 10), join(2, 20), leave(), join(2, 21), leave()] {
-            assert_eq!(catalogue.perform(operation), Outcome::Done);
-        }
-        assert_eq!(catalogue.members.len(), 2);
     }
 }

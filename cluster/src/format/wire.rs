@@ -13,6 +13,7 @@ use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::entry::Entry;
 use crate::format::health::{HEALING, Question, Remembered, Told};
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
+use crate::format::inquiry::{Inquiry, PLACING, Wire};
 use crate::format::operation::Operation;
 use crate::format::payloads::Payloads;
 use crate::format::pulse::{Mark, Pulse};
@@ -24,7 +25,7 @@ use crate::format::types::Types;
 const MAGIC: u64 = u64::from_le_bytes(*b"STONECLU");
 /// The newest protocol version that this build supports. If two nodes support different versions,
 /// they use the lower version.
-pub(crate) const PROTOCOL: u32 = 4;
+pub(crate) const PROTOCOL: u32 = 5;
 /// The first protocol version in which each message has a checksum.
 pub(crate) const CHECKED: u32 = 3;
 /// The first protocol version in which a leader tells who is in sync.
@@ -161,6 +162,8 @@ pub(crate) enum Request {
     Park { log: String, at: (Vote, Option<u64>), mark: Mark },
     /// Asks the leader of these logs which members are in sync.
     InSync { logs: Vec<String> },
+    /// A question that placement needs.
+    Inquire { log: String, inquiry: Inquiry },
 }
 
 /// An operation for the leader.
@@ -218,6 +221,8 @@ pub(crate) enum Reply {
     Parked,
     /// The member ids for each log of the request. None at all for a log that the node does not lead.
     InSync(Vec<Vec<u64>>),
+    /// The answer to an [`Inquiry`]. The sender of that knows its type.
+    Found(Bytes),
 }
 
 /// The leader's answer to an operation.
@@ -254,6 +259,7 @@ const ASK: u8 = 10;
 const PING: u8 = 11;
 const PARK: u8 = 12;
 const IN_SYNC: u8 = 13;
+const INQUIRE: u8 = 14;
 
 impl Request {
     pub(crate) fn log(&self) -> &str {
@@ -265,6 +271,7 @@ impl Request {
             | Request::Propose { log, .. }
             | Request::Ask { log, .. }
             | Request::Park { log, .. }
+            | Request::Inquire { log, .. }
             | Request::ReadIndex { log } => log,
             Request::Ping { .. } | Request::InSync { .. } => "",
         }
@@ -273,6 +280,7 @@ impl Request {
     /// The first protocol version that has this request. An older peer would close the connection.
     pub(crate) fn protocol(&self) -> u32 {
         match self {
+            Request::Inquire { .. } => PLACING,
             Request::InSync { .. } => TELLS_IN_SYNC,
             Request::Ask { .. } | Request::Ping { .. } | Request::Park { .. } => HEALING,
             _ => 1,
@@ -350,6 +358,10 @@ impl Request {
                 start(&mut bytes, IN_SYNC);
                 put_list(&mut bytes, logs, |bytes, log| bytes.put_bytes(log.as_bytes()));
             }
+            Request::Inquire { inquiry, .. } => {
+                start(&mut bytes, INQUIRE);
+                inquiry.put(&mut bytes);
+            }
         }
         parts.push(bytes.into());
         parts
@@ -403,6 +415,7 @@ impl Request {
                 mark: Mark::decode(&mut reader)?,
             },
             IN_SYNC => Request::InSync { logs: list(&mut reader, 4, Reader::string)? },
+            INQUIRE => Request::Inquire { log, inquiry: Inquiry::take(&mut reader)? },
             _ => return Err(UNKNOWN_REQUEST),
         };
         reader.end()?;
@@ -492,6 +505,10 @@ impl Reply {
                 pulse.encode(&mut bytes);
             }
             Reply::Parked => bytes.put_u8(PARK),
+            Reply::Found(found) => {
+                bytes.put_u8(INQUIRE);
+                bytes.put_bytes(found);
+            }
             Reply::InSync(lists) => {
                 bytes.put_u8(IN_SYNC);
                 put_list(&mut bytes, lists, |bytes, ids| {
@@ -529,6 +546,7 @@ impl Reply {
             ASK => Reply::Told(Told::decode(&mut reader)?),
             PING => Reply::Pulse(Pulse::decode(&mut reader)?),
             PARK => Reply::Parked,
+            INQUIRE => Reply::Found(reader.bytes()?),
             IN_SYNC => Reply::InSync(list(&mut reader, 4, |reader| list(reader, 8, Reader::u64))?),
             _ => return Err(Malformed("reply: its kind is unknown")),
         };

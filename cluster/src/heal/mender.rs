@@ -92,7 +92,7 @@ fn trouble(shared: &Shared, found: &Found, index: u64, reasons: &[String]) -> St
         false => "The log does not get past that entry",
     };
     let repair = |flags| commands("repair", &shared.config.directory, flags);
-    let advice = match shared.peers.others().is_empty() {
+    let advice = match shared.map.others(&found.name, &shared.peers).is_empty() {
         true => format!("there is no other node. {effect}. Stop the node, and run {}", repair("")),
         false => format!(
             "{}. {effect}, and no replica that is behind it can catch up from here. Start a node that has \
@@ -119,7 +119,8 @@ async fn fetch(shared: &Shared, found: &Found, store: &Arc<Store>, start: u64) -
         store.holes.fill(next.into_iter().collect(), is_valid);
         return Ok(Fetched::Upto(start.saturating_add(1)));
     }
-    let (committed, others) = (store.witness.committed().next_index(), shared.peers.others());
+    let (committed, others) =
+        (store.witness.committed().next_index(), shared.map.others(&found.name, &shared.peers));
     let (mut next, mut reasons, mut lacking) = (start, Vec::new(), 0);
     for raft in &others {
         while next < end && store.holes.copied_bytes() < MOST_BYTES {
@@ -168,7 +169,7 @@ pub(crate) fn covers(state: &Bytes, end: u64) -> bool {
 /// gave none.
 pub(crate) async fn fetch_snapshot(shared: &Shared, log: &str, end: u64) -> Result<Bytes, String> {
     let mut reasons = Vec::new();
-    for raft in shared.peers.others() {
+    for raft in shared.map.others(log, &shared.peers) {
         match shared.peers.ask(raft, log, Question::Snapshot { end }).await {
             Ok(Told::Snapshot(state)) if covers(&state, end) => return Ok(state),
             Ok(_) => reasons.push(format!("{} (it sent another snapshot)", shared.peers.name(raft))),

@@ -56,6 +56,7 @@ pub(crate) async fn reach_floor(group: &Group, ward: &Ward) -> Remedy {
     let (peers, name) = (&group.shared.peers, &group.name);
     let floor = peers.ledger.standing(name).floor;
     if peers.ledger.is_healing(name) {
+        let is_new_copy = group.shared.map.get(name).is_some_and(|it| !it.is_complete_on(peers.raft()));
         while group.is_below_floor() {
             sleep(PAUSE / 10).await;
         }
@@ -63,14 +64,17 @@ pub(crate) async fn reach_floor(group: &Group, ward: &Ward) -> Remedy {
         while group.applied.state().applied < floor {
             sleep(PAUSE / 10).await;
         }
-        let logs = group.applied.state().catalogue.logs.keys().cloned().collect();
+        let catalogue = group.applied.state().catalogue.clone();
+        let logs = catalogue.logs.keys().filter(|key| catalogue.holds(key, peers.raft())).cloned().collect();
         let (config, log) = (group.shared.config.clone(), name.clone());
         if let Err(error) = group.io.run(move || discard_damaged(&config, &log)).await {
             tracing::warn!(log = %name, %error, "the damaged files could not be deleted");
         }
         peers.ledger.healed(name, logs);
         let _ = peers.save_ledger().await;
-        ward.healed(name, "the log has caught up after its fence");
+        if !is_new_copy {
+            ward.healed(name, "the log has caught up after its fence");
+        }
     }
     std::future::pending().await
 }

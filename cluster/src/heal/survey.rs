@@ -43,7 +43,7 @@ pub(crate) async fn survey(
         remembers: found.witness.seen().vote.is_some() && !shared.config.strict,
         end: found.store.as_ref().map_or(0, |store| store.indexes().end),
     };
-    let (mut before, mut asked) = (None, shared.peers.others());
+    let (mut before, mut asked) = (None, shared.map.others(&found.name, &shared.peers));
     loop {
         let ours = report(shared, found).await.map_err(|error| Held::Waiting(error.to_string()))?;
         let mut reports = Reports::from([(own.id, ours)]);
@@ -62,7 +62,7 @@ pub(crate) async fn survey(
             }
             Verdict::Rejoin { vote, floor } => return Ok(Way::Rejoin { vote, floor }),
             Verdict::Stranded(removed) => Held::Waiting(stranded(shared, &removed)),
-            Verdict::Gone(held) => Held::Gone(gone(shared, held)),
+            Verdict::Gone(held) => Held::Gone(gone(shared, &found.name, held)),
         };
         return donor(own, &reports, &sets).map(|(donor, last)| Way::Refill { donor, last }).ok_or(held);
     }
@@ -108,9 +108,9 @@ fn stranded(shared: &Shared, removed: &BTreeSet<u64>) -> String {
     )
 }
 
-fn gone(shared: &Shared, held: Option<LogId>) -> String {
+fn gone(shared: &Shared, key: &str, held: Option<LogId>) -> String {
     // `start-alone` would give the lost offsets to new records.
-    let advice = if shared.peers.others().is_empty() {
+    let advice = if shared.map.others(key, &shared.peers).is_empty() {
         let data = shared.config.directory.display();
         format!("Stop the node, and run `stonelogd repair --data {data}` or `stonelog-cluster repair {data}`")
     } else {

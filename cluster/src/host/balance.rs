@@ -1,4 +1,4 @@
-//! Spreads the leaders of many logs evenly over the nodes.
+//! Spreads the leaders of many logs evenly over the nodes. `leads` does that for placed logs.
 //!
 //! Invariant: a node gives a log away only to a node that leads clearly fewer. So a few logs never
 //! move, and many logs come to rest.
@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use crate::format::state::CATALOGUE;
 use crate::host::core::Host;
+use crate::host::leads;
 use crate::support::runtime::random;
 
 /// The nodes may differ by this many logs.
@@ -24,8 +25,10 @@ pub(crate) fn step(host: &Host) {
     let own = peers.raft();
     let mut led: Vec<_> =
         groups.iter().filter(|it| &*it.name != CATALOGUE && it.leader() == Some(own)).collect();
-    let count = led.len() as u64;
     peers.pulses.set_awake(led.iter().filter(|group| group.rest.parked().is_none()).count());
+    leads::step(host, &groups);
+    led.retain(|group| host.shared.map.get(&group.name).is_none());
+    let count = led.len() as u64;
     peers.pulses.set_leading((!is_unfit).then_some(count));
     let others =
         peers.others().into_iter().filter_map(|raft| Some((peers.pulses.heard(raft).leading?, raft)));

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::format::names;
 use crate::format::operation::Operation;
+use crate::format::placement::MAX_LOGS;
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::host::core::{Host, Serving};
 use crate::host::router::unexpected;
@@ -36,7 +37,7 @@ impl Host {
         let key = loop {
             let key = match self.known_key(name) {
                 Some(key) => key,
-                None if may_create => self.create(name, deadline).await?,
+                None if may_create => self.create_everywhere(name, deadline).await?,
                 None => self.latest_key(name, deadline).await?,
             };
             self.opened(&key, deadline).await;
@@ -48,7 +49,7 @@ impl Host {
         let is_stopped = |key| matches!(self.state_of(key), Some(Serving::Waiting(_) | Serving::Failed(_)));
         let can_forward =
             (is_stopped(&key) || is_stopped(CATALOGUE)) && !self.shared.peers.others().is_empty();
-        if !can_forward {
+        if !can_forward && self.serves(&key) {
             self.group(&key, deadline).await?;
         }
         Ok(key)
@@ -60,11 +61,24 @@ impl Host {
         key.ok_or_else(|| Error::NoSuchLog { log: name.to_string() })
     }
 
-    async fn create(&self, name: &str, deadline: Instant) -> Result<String> {
+    /// The most logs that this node takes.
+    pub(crate) fn most_logs(&self) -> u32 {
+        let fit = |most: u64| u32::try_from((most - HANDLES.1.min(most / 4)) / HANDLES.0).unwrap_or(u32::MAX);
+        most_handles().map_or(MAX_LOGS, fit).min(MAX_LOGS).min(self.shared.config.max_logs)
+    }
+
+    async fn create_everywhere(&self, name: &str, deadline: Instant) -> Result<String> {
+        let (catalogue, own) = (self.catalogue(), self.shared.peers.raft());
+        let held = catalogue.logs.keys().filter(|key| catalogue.holds(key, own)).count();
+        check_handles(held as u64 + 1, most_handles())?;
+        self.create(name, Operation::Create { log: name.to_string() }, deadline).await
+    }
+
+    /// Proposes the operation that creates the log `name`. Returns its key.
+    pub(crate) async fn create(&self, name: &str, create: Operation, deadline: Instant) -> Result<String> {
         const PAUSE: Duration = Duration::from_millis(100);
-        check_handles(self.catalogue().logs.len() as u64 + 1, most_handles())?;
         loop {
-            match self.operate(CATALOGUE, Operation::Create { log: name.to_string() }, deadline).await? {
+            match self.operate(CATALOGUE, create.clone(), deadline).await? {
                 Outcome::Done => return Ok(name.to_string()),
                 Outcome::Registered(deletions) => return Ok(names::key(name, deletions)),
                 // This node can be a member a moment before the last initial member has joined.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: after [`Host::stop`], the data directory is unlocked, and no log is ever restarted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -27,6 +27,9 @@ use crate::support::runtime::watch;
 
 /// This many logs start or stop at a time. Too many elections at once would make each other fail.
 const AT_A_TIME: usize = 64;
+
+/// Why a node does not serve a placed log.
+pub(crate) const ELSEWHERE: &str = "the log is placed on other nodes";
 
 /// The state of a log on this node.
 #[derive(Debug, Clone)]
@@ -54,6 +57,8 @@ pub(crate) struct Host {
     pub(crate) address: String,
     /// The deletions that this node has applied. They never go back.
     pub(crate) deletions: watch::Sender<Arc<Deletions>>,
+    /// See [`Host::dropping`].
+    pub(super) dropping: Mutex<BTreeSet<String>>,
     pub(crate) former: Arc<FormerLevels>,
     /// A log holds a permit from its start until it knows its leader.
     pub(crate) starting: Semaphore,
@@ -76,6 +81,7 @@ impl Host {
             lock: Mutex::new(Some(lock)),
             address,
             deletions: watch::Sender::default(),
+            dropping: Mutex::default(),
             former: Arc::default(),
             starting: Semaphore::new(AT_A_TIME),
             must_wake_all: Notify::new(),
@@ -225,7 +231,19 @@ impl Host {
         }
     }
 
-    /// Stops a deleted log, and forgets it.
+    /// Returns the state of the running catalogue, and makes its placements take effect on this node.
+    pub(crate) fn read_catalogue(&self, group: &Group) -> Catalogue {
+        let (catalogue, end) = {
+            let state = group.applied.state();
+            (state.catalogue.clone(), state.end())
+        };
+        if self.shared.map.learn(&catalogue.placements, end) {
+            self.logs.send_modify(|_| {});
+        }
+        catalogue
+    }
+
+    /// Stops a log that is deleted or has moved away, and forgets it.
     pub(crate) async fn retire(&self, key: &str) {
         if let Some(ward) = self.ward(key) {
             ward.retire().await;
@@ -243,6 +261,7 @@ impl Host {
             let is_stopped = |name| matches!(logs.get(name), Some(Serving::Waiting(_) | Serving::Failed(_)));
             self.is_closed()
                 || self.is_deleted(name)
+                || !self.shared.map.holds(name, self.shared.peers.raft())
                 || logs.get(name).map_or(is_stopped(CATALOGUE), |log| !matches!(log, Serving::Starting))
         });
         let _ = tokio::time::timeout_at(deadline, opened).await;
@@ -271,7 +290,8 @@ impl Host {
         let mut logs = self.logs.subscribe();
         let mut closed = self.closed.subscribe();
         let ready = logs.wait_for(|logs| {
-            self.is_deleted(name) || matches!(logs.get(name), Some(Serving::Running(_) | Serving::Failed(_)))
+            let is_decided = matches!(logs.get(name), Some(Serving::Running(_) | Serving::Failed(_)));
+            is_decided || self.is_deleted(name) || !self.shared.map.holds(name, self.shared.peers.raft())
         });
         let unavailable = |why: &str| Error::Unavailable { log: name.to_string(), why: why.to_string() };
         tokio::select! {
@@ -282,7 +302,7 @@ impl Host {
                 Ok(Ok(logs)) => match logs.get(name) {
                     Some(Serving::Running(group)) => Ok(group.clone()),
                     Some(Serving::Failed(why)) => Err(unavailable(why)),
-                    _ => Err(unavailable("the log is starting")),
+                    _ => Err(unavailable(ELSEWHERE)),
                 },
                 Ok(Err(_)) => Err(Error::Closed),
                 Err(_) => match self.state_of(name) {

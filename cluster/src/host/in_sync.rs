@@ -80,7 +80,9 @@ impl Host {
     pub(crate) async fn in_sync_anywhere(&self, keys: &[&str]) -> Vec<Option<Vec<u64>>> {
         let mut by_leader: BTreeMap<u64, (Vec<usize>, Vec<String>)> = BTreeMap::new();
         for (place, key) in keys.iter().enumerate() {
-            if let Some(leader) = self.running(key).ok().and_then(|group| group.leader()) {
+            let own_view =
+                self.running(key).ok().filter(|_| self.serves(key)).and_then(|group| group.leader());
+            if let Some(leader) = own_view.or_else(|| Some(self.known_leader(key)?.0)) {
                 let (places, logs) = by_leader.entry(leader).or_default();
                 places.push(place);
                 logs.push(key.to_string());

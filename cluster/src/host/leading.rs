@@ -14,7 +14,7 @@ use crate::format::names::split;
 use crate::format::senders::Misfit;
 use crate::format::state::Outcome;
 use crate::format::wire::{Answer, Proposed};
-use crate::host::core::{Host, Serving};
+use crate::host::core::{ELSEWHERE, Host, Serving};
 use crate::replica::group::Group;
 use crate::support::error::{Error, Result};
 
@@ -38,18 +38,19 @@ impl Host {
             Some(Serving::Running(group)) => Ok(group),
             _ if self.is_closed() => Err(Error::Closed),
             Some(Serving::Waiting(why) | Serving::Failed(why)) => Err(Error::Unavailable { log: log(), why }),
+            _ if !self.shared.map.holds(key, self.shared.peers.raft()) => {
+                Err(Error::Unavailable { log: log(), why: ELSEWHERE.to_string() })
+            }
             _ => Err(Error::Unavailable { log: log(), why: "the log is starting".to_string() }),
         }
     }
 
-    /// The member id and the term of the leader.
-    pub(crate) fn leader_of(&self, key: &str) -> Option<(u64, u64)> {
-        let (raft, term) = reachable_leader(&*self.running(key).ok()?)?;
-        Some((self.shared.peers.member(raft)?, term))
-    }
-
     pub(crate) fn attempt_here(&self, key: &str, proposed: Proposed) -> Result<Attempt> {
-        let (group, log) = (self.running(key)?, || split(key).0.to_string());
+        let log = || split(key).0.to_string();
+        if !self.shared.map.holds(key, self.shared.peers.raft()) {
+            return Err(Error::NotLeader { log: log() });
+        }
+        let group = self.running(key)?;
         if !leads(&group) {
             return Err(Error::NotLeader { log: log() });
         }
@@ -60,7 +61,7 @@ impl Host {
 
 /// The raft id and the term of the leader. A leader that is cut off never learns of its successor, so
 /// this asks the pings too.
-fn reachable_leader(group: &Group) -> Option<(u64, u64)> {
+pub(super) fn reachable_leader(group: &Group) -> Option<(u64, u64)> {
     let (metrics, pulses) = (group.raft.server_metrics(), &group.shared.peers.pulses);
     let metrics = metrics.borrow_watched();
     let leader = metrics.current_leader.filter(|leader| !pulses.is_down(*leader))?;

@@ -2,7 +2,8 @@
 //!
 //! Invariant: Raft starts only on files that agree with each other, and only after the ledger on
 //! disk lists the log without a fence. Invariant: a node creates a log's files only after an
-//! up-to-date catalogue has confirmed the log.
+//! up-to-date catalogue has confirmed the log. Invariant: a new copy of a log that has moved starts with
+//! the placement's floor, and with that floor's leader as its vote. It may have had a copy before.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::files::ledger::Fence;
 use crate::files::witness::Seen;
 use crate::format::entry::Entry;
+use crate::format::ids::{LogId, Vote};
 use crate::format::state::CATALOGUE;
 use crate::heal::inspect::{self, Found, Need, Usable, accept_loss};
 use crate::heal::mender::{self, Remedy, fetch_snapshot};
@@ -45,6 +47,13 @@ pub(crate) struct Pending {
     usable: Option<Usable>,
 }
 
+/// Whether a run may open the log's files.
+enum Leave {
+    Refused,
+    /// A new copy gets this floor.
+    Given(Option<LogId>),
+}
+
 /// One log of a node.
 pub(crate) struct Run<'a> {
     pub(crate) host: &'a Arc<Host>,
@@ -61,9 +70,7 @@ fn failure(error: io::Error) -> Failure {
 impl Run<'_> {
     /// Runs the log once. `Ok` means that the next run can start at once.
     pub(crate) async fn once(&self, pending: &mut Pending) -> Result<(), Failure> {
-        if !self.may_open().await.map_err(failure)? {
-            return Ok(());
-        }
+        let Leave::Given(floor) = self.may_open().await.map_err(failure)? else { return Ok(()) };
         self.mend(pending).await;
         self.ward.chart().is_mending = false;
         let (config, name) = (self.host.shared.config.clone(), self.name.to_string());
@@ -78,7 +85,7 @@ impl Run<'_> {
             self.ward.healed(self.name, "a damaged state file is built again");
         }
         self.ward.chart().found = Some(found.clone());
-        let ended = self.with_files(&found, pending).await;
+        let ended = self.with_files(&found, pending, floor).await;
         self.ward.chart().found = None;
         self.ward.chart().trouble = None;
         let closed = self.host.on_files(move || {
@@ -90,30 +97,61 @@ impl Run<'_> {
 
     /// Whether this node has the log already, or may create it now. A catalogue that is copied again
     /// passes through old states. It then lists deleted logs, and this node may be their only member.
-    async fn may_open(&self) -> io::Result<bool> {
-        let (host, config) = (self.host, self.host.shared.config.clone());
+    async fn may_open(&self) -> io::Result<Leave> {
+        let (host, ledger) = (self.host, &self.host.shared.peers.ledger);
         // Without its entries, an outgrown log is fenced, so it acknowledges nothing.
-        if host.shared.peers.ledger.lists(self.name) || self.is_outgrown() || broken(Rule::CreationConfirmed)
+        if ledger.lists(self.name)
+            || self.is_outgrown()
+            || self.name == CATALOGUE
+            || broken(Rule::CreationConfirmed)
         {
-            return Ok(true);
+            return Ok(Leave::Given(None));
         }
-        // The first version had no ledger.
-        let manifest = inspect::directory(&config, self.name).join("MANIFEST");
-        if self.name == CATALOGUE
-            || host.on_files(move || retry_interrupted(|| config.disk.exists(&manifest))).await?
-        {
-            return Ok(true);
+        // The first version had no ledger, and a ledger can be lost.
+        let may_be_old = ledger.is_first && host.shared.map.get(self.name).is_none();
+        if (may_be_old || ledger.is_fenced(self.name)) && self.has_file("MANIFEST").await? {
+            return Ok(Leave::Given(None));
         }
         let latest = tokio::select! {
             biased;
-            () = self.ward.retired() => return Ok(false),
-            latest = host.latest_catalogue(Instant::now() + host.timeout()) => latest,
+            () = self.ward.retired() => return Ok(Leave::Refused),
+            latest = host.latest_catalogue(Instant::now() + host.timeout()) => latest.unwrap_or_default(),
         };
-        let is_confirmed = latest.is_ok_and(|catalogue| catalogue.logs.contains_key(self.name));
-        if !is_confirmed {
+        if !latest.logs.contains_key(self.name) || !latest.holds(self.name, host.shared.peers.raft()) {
             sleep(ASK_AGAIN).await;
+            return Ok(Leave::Refused);
         }
-        Ok(is_confirmed)
+        let floor = latest.placements.get(self.name).and_then(|placement| placement.floor);
+        if floor.is_some() && !ledger.is_fenced(self.name) {
+            // A crash may have left some files of the last copy.
+            let (shared, name) = (host.shared.clone(), self.name.to_string());
+            host.on_files(move || {
+                shared.peers.ledger.flush().and_then(|()| inspect::discard_all(&shared.config, &name))
+            })
+            .await?;
+        }
+        Ok(Leave::Given(floor))
+    }
+
+    async fn has_file(&self, name: &str) -> io::Result<bool> {
+        let config = self.host.shared.config.clone();
+        let file = inspect::directory(&config, self.name).join(name);
+        self.host.on_files(move || retry_interrupted(|| config.disk.exists(&file))).await
+    }
+
+    /// Lists a log that this node has not run before, or has dropped since.
+    async fn begin(&self, found: &Found, floor: Option<LogId>) -> io::Result<()> {
+        let ledger = &self.host.shared.peers.ledger;
+        let (Some(floor), Some(store)) = (floor, found.store.clone()) else {
+            ledger.list(self.name);
+            return Ok(());
+        };
+        let leader = *floor.committed_leader_id();
+        if store.vote()?.is_none() && !broken(Rule::ReturnHasVote) {
+            self.host.on_files(move || store.put_vote(Vote::new(leader.term, leader.node_id))).await?;
+        }
+        ledger.set_floor(self.name, Some(floor).filter(|_| !broken(Rule::ReturnHasFloor)));
+        Ok(())
     }
 
     /// Writes the copies that the last run has fetched into the files.
@@ -132,14 +170,19 @@ impl Run<'_> {
         }
     }
 
-    async fn with_files(&self, found: &Arc<Found>, pending: &mut Pending) -> Result<(), Failure> {
+    async fn with_files(
+        &self,
+        found: &Arc<Found>,
+        pending: &mut Pending,
+        floor: Option<LogId>,
+    ) -> Result<(), Failure> {
         let peers = &self.host.shared.peers;
         let is_new = !peers.ledger.lists(self.name);
         if let Some(why) = found.loss.clone().or_else(|| self.would_lead_alone(found).filter(|_| is_new)) {
             let blind = found.witness.seen() == Seen::default() && found.loss.is_some();
             peers.ledger.fence(self.name, Fence { why, blind });
         } else if is_new {
-            peers.ledger.list(self.name);
+            self.begin(found, floor).await.map_err(failure)?;
         }
         let (store, None) = (&found.store, peers.ledger.standing(self.name).fence) else {
             self.rejoin(found).await?;
@@ -151,7 +194,11 @@ impl Run<'_> {
             // A full disk must not keep a listed log from running. Its truncation frees the space.
             let ledger = peers.ledger.clone();
             let flushed = store.io.run(move || ledger.flush()).await;
-            flushed.or_else(|error| if is_new { Err(failure(error)) } else { Ok(()) })?;
+            if let (Err(error), true) = (flushed, is_new) {
+                // After a crash, the files of an unlisted log may be discarded. So it must not run.
+                peers.ledger.unlist(self.name);
+                return Err(failure(error));
+            }
         }
         let (files, aligning) = (found.clone(), store.clone());
         let remedy = match self.host.on_files(move || files.align(&aligning)).await.map_err(failure)? {
@@ -187,7 +234,7 @@ impl Run<'_> {
     /// Whether this node created the log alone, and the cluster has grown since.
     fn is_outgrown(&self) -> bool {
         let is_alone = self.first.is_some_and(|first| first.len() == 1) && self.name != CATALOGUE;
-        is_alone && self.host.catalogue().members.len() > 1
+        is_alone && self.host.shared.map.get(self.name).is_none() && self.host.catalogue().members.len() > 1
     }
 
     /// A log that this node created alone, and that is empty although the cluster has grown since,
@@ -251,8 +298,11 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The raft ids of the cluster's members, as far as this node knows.
+    /// The raft ids of the nodes that may be voters, as far as this node knows.
     fn members(&self) -> BTreeSet<u64> {
+        if let Some(placement) = self.host.shared.map.get(self.name) {
+            return placement.complete().iter().chain(&placement.wish.nodes).copied().collect();
+        }
         let peers = &self.host.shared.peers;
         let listed: BTreeSet<u64> =
             self.host.catalogue().members.values().map(|member| member.raft).collect();

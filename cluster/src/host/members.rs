@@ -1,5 +1,5 @@
 //! The catalogue lists the members of the cluster. This module makes the membership of each log
-//! match the catalogue.
+//! match the catalogue. `moves` does that for placed logs.
 //!
 //! A log's leader adds new members as learners (non-voting members). When the learners are up to
 //! date, the leader switches to the new set of voters in one step. If the leader fails during the
@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use openraft::raft::Precondition;
 use openraft::{ChangeMembers, EmptyNode, LogIdOptionExt, RaftMetrics, ServerState};
 use tokio::time::Instant;
 
@@ -23,6 +24,7 @@ use crate::format::state::{CATALOGUE, Catalogue, Outcome};
 use crate::format::types::Types;
 use crate::format::wire::{REMOVED, Reply, Request};
 use crate::host::core::{Host, Serving};
+use crate::host::moves::{Mover, Trouble};
 use crate::host::router::unexpected;
 use crate::net::peers::Lane;
 use crate::replica::group::Group;
@@ -36,33 +38,47 @@ const CAUGHT_UP: u64 = 64;
 
 /// Updates the members of a log regularly, until the log stops.
 pub(crate) async fn reconcile(node: Weak<Host>, group: Arc<Group>) {
+    let mut mover = Mover::default();
     loop {
         group.rest.awake().await;
         tokio::time::sleep(PAUSE).await;
         let Some(node) = node.upgrade() else { return };
-        if let Err(error) = look(&node, &group).await {
+        let looked = match node.shared.map.get(&group.name) {
+            Some(placement) => mover.look(&node, &group, &placement).await,
+            None => look(&node, &group).await,
+        };
+        if let Err(error) = looked {
             tracing::info!(log = %group.name, %error, "the change of members will continue later");
         }
     }
 }
 
-fn wanted(node: &Host) -> BTreeSet<u64> {
-    node.catalogue().members.values().map(|member| member.raft).collect()
+fn members_of(catalogue: &Catalogue) -> BTreeSet<u64> {
+    catalogue.members.values().map(|member| member.raft).collect()
 }
 
-/// Whether the log has exactly the members of the catalogue, and all of them vote.
-pub(crate) fn is_settled(node: &Host, metrics: &RaftMetrics<Types>) -> bool {
-    let (wanted, membership) = (wanted(node), metrics.membership_config.membership());
+/// Whether the log has exactly the `wanted` members, and all of them vote.
+fn is_settled(wanted: BTreeSet<u64>, metrics: &RaftMetrics<Types>) -> bool {
+    let membership = metrics.membership_config.membership();
     let has_no_others = membership.nodes().all(|(id, _)| wanted.contains(id));
     wanted.is_empty() || (has_no_others && *membership.get_joint_config() == [wanted])
 }
 
-async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    if group.raft.as_leader().is_err() {
+/// Whether the leader has nothing to do about the members. A move does not end while a voter is down.
+pub(crate) fn can_rest(node: &Host, group: &Group, metrics: &RaftMetrics<Types>) -> bool {
+    let Some(placement) = node.shared.map.get(&group.name) else {
+        return is_settled(members_of(&node.catalogue()), metrics);
+    };
+    let must_wait = placement.wish.nodes.iter().any(|raft| node.shared.peers.pulses.is_down(*raft));
+    (placement.before.is_none() || must_wait) && is_settled(placement.wish.voters(), metrics)
+}
+
+async fn look(node: &Host, group: &Group) -> Result<(), Trouble> {
+    let Ok(committed_leader_id) = group.raft.as_leader().map(|it| it.to_committed_leader_id()) else {
         return Ok(());
-    }
+    };
     let metrics = group.metrics();
-    if metrics.state != ServerState::Leader || is_settled(node, &metrics) {
+    if metrics.state != ServerState::Leader || is_settled(members_of(&node.catalogue()), &metrics) {
         return Ok(());
     }
     let membership = metrics.membership_config.membership();
@@ -70,12 +86,13 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).collect();
     // This node's copy of the catalogue may be outdated, so wait for the newest entries.
-    node.latest(CATALOGUE, Instant::now() + Duration::from_secs(2)).await?;
-    let wanted = wanted(node);
-    if is_settled(node, &metrics) {
+    let catalogue = node.latest_catalogue(Instant::now() + Duration::from_secs(2)).await?;
+    let wanted = members_of(&catalogue);
+    let (key, is_catalogue) = (&*group.name, &*group.name == CATALOGUE);
+    let is_everywhere = catalogue.logs.contains_key(key) && !catalogue.placements.contains_key(key);
+    if is_settled(wanted.clone(), &metrics) || !(is_catalogue || is_everywhere) {
         return Ok(());
     }
-    let is_catalogue = &*group.name == CATALOGUE;
     // A removed node gets no more entries of the other logs, so it cannot tell when it has left them.
     if is_catalogue && !joint && !voters.contains(&metrics.id) && !wanted.contains(&metrics.id) {
         let heir = group.lively_voters(&group.metrics(), false).into_iter().max_by_key(|(_, end)| *end);
@@ -86,14 +103,16 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
     // The member may still be the leader of one of those logs. It stays the leader until it sees
     // its own removal in the catalogue.
     let mut former: BTreeSet<u64> = &(&nodes - &wanted) - &voters;
-    let logs = node.catalogue().logs;
-    former.retain(|raft| !is_catalogue || !logs.keys().any(|log| node.may_be_in(log, *raft)));
+    former.retain(|raft| !is_catalogue || !catalogue.logs.keys().any(|log| node.may_be_in(log, *raft)));
     if !former.is_empty() && !joint {
         group.raft.change_membership(ChangeMembers::RemoveNodes(former), false).await?;
         return Ok(());
     }
+    // Under another leader, the log may have been placed meanwhile.
+    let same_leader = || [Precondition::CommittedLeaderId { committed_leader_id }];
     for newcomer in wanted.difference(&nodes) {
-        group.raft.add_learner(*newcomer, EmptyNode {}, false).await?;
+        let add = ChangeMembers::AddNodes([(*newcomer, EmptyNode {})].into());
+        group.raft.change_membership_if(add, true, same_leader()).await?;
     }
     let metrics = group.metrics();
     let caught_up = |id: u64| {
@@ -109,14 +128,14 @@ async fn look(node: &Host, group: &Group) -> Result<(), Box<dyn std::error::Erro
             log = %group.name, members = wanted.len(),
             "changing the log's voting members"
         );
-        group.raft.change_membership(wanted, is_catalogue).await?;
+        group.raft.change_membership_if(wanted, is_catalogue, same_leader()).await?;
     }
     Ok(())
 }
 
 impl Host {
     pub(crate) async fn latest_catalogue(&self, deadline: Instant) -> Result<Catalogue> {
-        Ok(self.latest(CATALOGUE, deadline).await?.0.applied.state().catalogue.clone())
+        Ok(self.read_catalogue(&self.latest(CATALOGUE, deadline).await?.0))
     }
 
     /// Removes a member from the catalogue, and waits until the member has left every log.
@@ -133,6 +152,10 @@ impl Host {
             };
             if let Some(raft) = raft {
                 self.check_majority_without(raft, deadline).await?;
+                if self.shared.map.all().values().any(|placement| placement.holders.contains(&raft)) {
+                    self.drain(raft, deadline).await?;
+                    self.check_majority_without(raft, deadline).await?;
+                }
                 match self.operate(CATALOGUE, Operation::Leave { raft }, deadline).await? {
                     Outcome::Done => {}
                     outcome => return Err(unexpected(&outcome)),
@@ -226,6 +249,9 @@ impl Host {
     }
 
     fn may_be_in(&self, log: &str, raft: u64) -> bool {
+        if let Some(placement) = self.shared.map.get(log) {
+            return placement.holders.contains(&raft);
+        }
         match self.state_of(log) {
             Some(Serving::Running(group)) => {
                 let committed = group.applied.state().membership.clone();

@@ -62,7 +62,7 @@ fn followers_to_park(host: &Host, group: &Group) -> Option<Vec<u64>> {
     let is_durable = group.store.witness.seen().last.index() == metrics.last_log_index;
     let is_done = is_durable
         && metrics.last_applied.index() == metrics.last_log_index
-        && members::is_settled(host, &metrics);
+        && members::can_rest(host, group, &metrics);
     if metrics.state != ServerState::Leader || must_hand_over || !is_done {
         return None;
     }
@@ -108,7 +108,7 @@ pub(crate) async fn ping(node: Weak<Host>) {
 
 /// Pings one node while it is a peer. Each has its own pace, so that a silent one delays no other.
 async fn ping_peer(node: Weak<Host>, raft: u64) {
-    let (mut misses, mut since) = (0, Instant::now());
+    let (mut misses, mut since, mut leads) = (0, Instant::now(), None);
     while let Some(host) = node.upgrade().filter(|host| host.shared.peers.others().contains(&raft)) {
         let (peers, election, begun) =
             (host.shared.peers.clone(), host.shared.config.election, Instant::now());
@@ -123,6 +123,7 @@ async fn ping_peer(node: Weak<Host>, raft: u64) {
             Ok(Reply::Pulse(pulse)) => {
                 (misses, since) = (0, begun);
                 host.hear(raft, &pulse, begun.elapsed());
+                host.hear_leads(raft, &mut leads).await;
             }
             Err(error) if error.kind() == ErrorKind::Unsupported => host.hear_old_version(raft),
             _ => {

@@ -128,9 +128,12 @@ impl Host {
 
     async fn attempt(&self, log: &str, proposed: &Proposed, hint: Option<u64>, sent: &AtomicBool) -> Attempt {
         let group = match self.state_of(log) {
+            _ if !self.serves(log) => return self.forward(log, proposed, hint, sent).await,
             Some(Serving::Running(group)) if !group.is_stalled.load(Ordering::Relaxed) => group,
             Some(Serving::Running(group)) if hint == Some(self.shared.peers.raft()) => group,
-            Some(Serving::Running(group)) if self.shared.peers.others().is_empty() => group,
+            Some(Serving::Running(group)) if self.shared.map.others(log, &self.shared.peers).is_empty() => {
+                group
+            }
             _ => return self.forward(log, proposed, hint, sent).await,
         };
         let own = self.shared.peers.raft();
@@ -161,11 +164,12 @@ impl Host {
     /// Sends an operation to another node, because this node's replica cannot name the leader.
     async fn forward(&self, log: &str, proposed: &Proposed, hint: Option<u64>, sent: &AtomicBool) -> Attempt {
         let leaders = || self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
-        let others = self.shared.peers.others();
-        let any =
-            || others.iter().copied().min_by_key(|raft| (!self.shared.peers.pulses.is_up(*raft), random()));
+        let others = self.shared.map.others(log, &self.shared.peers);
         let known = hint.or_else(|| leaders().get(log).copied());
-        let Some(target) = known.filter(|raft| others.contains(raft)).or_else(any) else {
+        let Some(target) = known
+            .filter(|raft| others.contains(raft))
+            .or_else(|| self.contact(log, random().is_multiple_of(4)))
+        else {
             return Attempt::Missed;
         };
         let attempt = self.ask(target, log, proposed, sent).await;

@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::format::health::{Question, Report, Told};
+use crate::format::inquiry::{Inquiry, Wire};
 use crate::format::operation::Operation;
 use crate::format::state::CATALOGUE;
 use crate::format::wire::{Answer, Hello, Reply, Request, STOPPING};
@@ -63,6 +64,9 @@ impl Service for Requests {
                 Reply::InSync(node.in_sync_here(&logs))
             });
         }
+        if let Request::Inquire { inquiry, .. } = request {
+            return Box::pin(async move { inform(&node, inquiry).await });
+        }
         let serving = node.state_of(request.log());
         // A leader repeats its entries anyway. The other requests have somebody waiting.
         if matches!(serving, Some(Serving::Starting)) && !matches!(request, Request::Append { .. }) {
@@ -87,6 +91,18 @@ impl Service for Requests {
     }
 }
 
+async fn inform(node: &Host, inquiry: Inquiry) -> Reply {
+    node.shared.peers.connected().await;
+    match inquiry {
+        Inquiry::Leads => Reply::Found(node.shared.map.led_by(node.shared.peers.raft()).encoded()),
+        Inquiry::Usage => match node.usage().await {
+            Ok(usage) => Reply::Found(usage.encoded()),
+            Err(error) => Reply::Failed(error.to_string()),
+        },
+        Inquiry::Read { .. } => Reply::Failed(STOPPING.to_string()),
+    }
+}
+
 /// Answers a question that healing needs.
 async fn tell(node: &Host, peer: &Hello, log: &str, question: Question) -> io::Result<Told> {
     let peers = &node.shared.peers;
@@ -103,11 +119,13 @@ async fn tell(node: &Host, peer: &Hello, log: &str, question: Question) -> io::R
         }
         (Some(found), question) => answer(&node.shared, found, peer.member, question).await,
         // A node that has never started the log has never voted in it. Only the running catalogue
-        // shows that: a ledger that was just created lists no log yet.
+        // shows that: a ledger that was just created lists no log yet. A catalogue that heals may
+        // not list a log yet that this node has dropped.
         (None, Question::Report)
             if node.ward(log).is_none()
                 && !peers.ledger.lists(log)
                 && !node.is_deleted(log)
+                && !peers.ledger.is_healing(CATALOGUE)
                 && matches!(node.state_of(CATALOGUE), Some(Serving::Running(_)))
                 && !node.catalogue().logs.contains_key(log) =>
         {

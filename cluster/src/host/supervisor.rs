@@ -1,7 +1,7 @@
 //! Starts the logs of this node, and restarts them after temporary failures.
 //!
-//! The catalogue is a special replicated log that lists all logs of the cluster. Every member runs
-//! a replica of each of these logs. Invariant: a replica that contradicts its leader never
+//! The catalogue is a special replicated log that lists all logs of the cluster. A member runs a
+//! replica of each log that it holds. Invariant: a replica that contradicts its leader never
 //! restarts. Its files may be the only proof of what was committed.
 
 use std::collections::BTreeSet;
@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::format::operation::LEVEL;
+use crate::format::placement::Placements;
 use crate::format::state::{CATALOGUE, Catalogue};
 use crate::host::core::{Host, Serving};
 use crate::host::lifecycle::{Pending, Run};
@@ -29,15 +30,19 @@ const REPLACE: &str = "If the other members have all records of this log, empty 
 
 impl Host {
     /// Starts every log listed in the catalogue. Skips the logs that this node has already started.
-    fn start_logs(self: &Arc<Self>, catalogue: &Catalogue) {
-        let own = self.shared.peers.raft();
+    pub(crate) fn start_logs(self: &Arc<Self>, catalogue: &Catalogue) {
+        let (own, dropping) = (self.shared.peers.raft(), self.dropping());
+        // A copy runs until the newest catalogue says that it can go.
+        let is_due = |name: &String| {
+            (self.state_of(name).is_none() && !self.is_deleted(name) && !dropping.contains(name))
+                && (self.holds(name) || self.shared.peers.ledger.lists(name))
+        };
         let is_member = catalogue.members.values().any(|member| member.raft == own);
         // The catalogue may stay fenced for long. The other logs need not wait for it.
         let has_failed = matches!(self.state_of(CATALOGUE), Some(Serving::Failed(_)));
         if has_failed || self.shared.peers.ledger.is_fenced(CATALOGUE) {
             let logs = self.shared.peers.ledger.logs().into_iter();
-            logs.filter(|name| self.state_of(name).is_none() && !self.is_deleted(name))
-                .for_each(|name| self.clone().supervise(name, None));
+            logs.filter(is_due).for_each(|name| self.clone().supervise(name, None));
         }
         // Start the logs even if this node was removed from the cluster. Each log may need this
         // node's vote to complete the removal.
@@ -45,9 +50,21 @@ impl Host {
             return;
         }
         for (name, first) in catalogue.logs.iter() {
-            if self.state_of(name).is_none() && !self.is_deleted(name) {
+            if is_due(name) {
                 self.clone().supervise(name.clone(), first.contains(&own).then(|| first.clone()));
             }
+        }
+    }
+
+    /// Wakes the logs that this node leads, if their placement differs from the one in `before`.
+    fn wake_placed(&self, before: &Placements, now: &Placements) {
+        let is_changed =
+            |key: &str| before.get(key).map(|it| it.version) != now.get(key).map(|it| it.version);
+        if !Arc::ptr_eq(before, now) {
+            self.groups()
+                .iter()
+                .filter(|group| is_changed(&group.name) && group.raft.as_leader().is_ok())
+                .for_each(|group| _ = group.rest.wake());
         }
     }
 
@@ -117,7 +134,7 @@ impl Host {
 /// Watches the catalogue for changes. Starts newly listed logs, and updates this node's list of
 /// peers.
 pub(crate) async fn attend(node: Weak<Host>) {
-    let (mut seen, mut concerns_all) = (None, Default::default());
+    let (mut seen, mut concerns_all, mut placements) = (None, Default::default(), Placements::default());
     while let Some(host) = node.upgrade().filter(|host| !host.is_closed()) {
         let changed = host.reach(CATALOGUE, Instant::now() + RECHECK, |now| Some(now.end) != seen);
         match changed.await {
@@ -125,14 +142,16 @@ pub(crate) async fn attend(node: Weak<Host>) {
             Err(Error::Behind { .. }) => {}
             Err(_) => tokio::time::sleep(RESTART).await,
         }
-        let catalogue = host.catalogue();
+        let mut catalogue = Catalogue::default();
         // A removal can raise the cluster's level, so this comes first.
         if let Some(Serving::Running(group)) = host.state_of(CATALOGUE) {
+            catalogue = host.read_catalogue(&group);
             host.former.recall(&catalogue.gone, &group.store).await;
         }
         host.shared.peers.learn(&catalogue);
         host.note_deletions(&catalogue);
         host.start_logs(&catalogue);
+        host.wake_placed(&std::mem::replace(&mut placements, host.shared.map.all()), &placements);
         let now = (
             catalogue.members.values().map(|member| member.raft).collect::<Vec<_>>(),
             host.shared.space.is_full(),
@@ -144,7 +163,7 @@ pub(crate) async fn attend(node: Weak<Host>) {
     }
 }
 
-/// Tells the cluster that this node has a new address or format version. Repeats the request until
+/// Tells the cluster that this node has a new address, format version or rack. Repeats the request until
 /// the catalogue contains the change.
 pub(crate) async fn advertise(node: Weak<Host>) {
     while let Some(host) = node.upgrade() {
@@ -153,6 +172,7 @@ pub(crate) async fn advertise(node: Weak<Host>) {
         if member.is_some_and(|member| member.address != host.address || member.level != LEVEL) {
             host.moved().await;
         }
+        host.describe(&host.catalogue()).await;
         drop(host);
         tokio::time::sleep(RECHECK).await;
     }

@@ -99,6 +99,11 @@ impl Pulses {
         state.changed.insert(log.to_string(), number);
     }
 
+    /// Makes the other nodes ask which placed logs this node leads.
+    pub(crate) fn note_leads(&self) {
+        self.state().changes += 1;
+    }
+
     /// Forgets a deleted log.
     pub(crate) fn forget(&self, log: &str) {
         self.state().changed.remove(log);

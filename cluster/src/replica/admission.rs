@@ -3,7 +3,7 @@
 //! Invariant: an answer that depends on the new entry, or that a deposed leader could get wrong in a
 //! way that makes a client write twice, is *held* until that entry is committed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tokio::sync::oneshot;
 
@@ -14,8 +14,9 @@ use crate::format::kafka::{self, Head};
 use crate::format::operation::Operation;
 use crate::format::payloads::{Attributes, Payloads};
 use crate::format::senders::{Misfit, Sender, Sequence, misfit};
-use crate::format::state::{Known, MAX_LOGS, Outcome, State};
+use crate::format::state::{Catalogue, Known, Outcome, State};
 use crate::format::wire::{Answer, Proposed};
+use crate::replica::layout::admit;
 
 /// A queued operation, together with the channel for its answer.
 #[derive(Debug)]
@@ -82,7 +83,8 @@ pub(crate) struct Gathered {
     senders: BTreeMap<u64, Sender>,
     /// How many of them the state does not know.
     new_senders: usize,
-    created: BTreeSet<String>,
+    /// The catalogue with the logs that the entry creates or places.
+    catalogue: Option<Box<Catalogue>>,
     latest: Option<i64>,
 }
 
@@ -98,8 +100,8 @@ enum Check {
 /// immediately, unless the answer must be held.
 pub(crate) fn gather(state: &State, proposals: Vec<Proposal>, limits: Limits) -> Gathered {
     let mut entry = Gathered { latest: state.latest, ..Gathered::default() };
-    for Proposal { proposed, answer } in proposals {
-        match entry.check(state, &proposed, limits) {
+    for Proposal { mut proposed, answer } in proposals {
+        match entry.check(state, &mut proposed, limits) {
             Check::Answer(known) => drop(answer.send(known)),
             Check::Hold(known) => entry.held.push((known, answer)),
             Check::Same(operation) => entry.writers.push((operation, answer)),
@@ -151,7 +153,7 @@ impl Gathered {
         index
     }
 
-    fn check(&mut self, state: &State, proposed: &Proposed, limits: Limits) -> Check {
+    fn check(&mut self, state: &State, proposed: &mut Proposed, limits: Limits) -> Check {
         let refused = |why: &str| Check::Answer(Answer::Outcome(Outcome::Refused(why.to_string())));
         let full = limits.full && !proposed.operation.may_use_reserve(limits.low);
         match proposed.operation {
@@ -175,8 +177,13 @@ impl Gathered {
                 self.check_send(state, (sequence, records), proposed.resumes, limits)
             }
             _ if full => Check::Answer(Answer::NoSpace),
-            _ if is_one_too_many(state, &mut self.created, &proposed.operation) => {
-                refused(&format!("the cluster has {MAX_LOGS} logs, which is the limit. Delete a log first"))
+            Operation::Create { .. } | Operation::Spread(_) => {
+                let catalogue = self.catalogue.get_or_insert_with(|| Box::new(state.catalogue.clone()));
+                if let Err(why) = admit(catalogue, &mut proposed.operation) {
+                    return refused(&why);
+                }
+                catalogue.perform(proposed.operation.clone());
+                Check::Append
             }
             _ => Check::Append,
         }
@@ -240,15 +247,6 @@ fn lacks_key(proposed: &Proposed) -> bool {
     }
 }
 
-/// Whether `operation` would create a log above the limit. `created` collects the new logs of this
-/// entry. The leader checks this, because older members would apply the entry without a limit.
-fn is_one_too_many(state: &State, created: &mut BTreeSet<String>, operation: &Operation) -> bool {
-    let Operation::Create { log } = operation else { return false };
-    let catalogue = &state.catalogue;
-    let is_new = !catalogue.logs.contains_key(&catalogue.key(log)) && !created.contains(log);
-    is_new && (catalogue.logs.len() + created.len() >= MAX_LOGS || !created.insert(log.clone()))
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests {
@@ -294,11 +292,15 @@ mod tests {
     #[test]
     fn a_log_above_the_limit_is_refused_even_within_one_entry() {
         let mut state = State::default();
-        state.catalogue.logs =
-            Arc::new((1..MAX_LOGS).map(|log| (log.to_string(), BTreeSet::new())).collect());
-        let mut created = BTreeSet::new();
-        let refused = ["last", "last", "1", "extra"]
-            .map(|log| is_one_too_many(&state, &mut created, &Operation::Create { log: log.to_string() }));
+        state.catalogue.logs = Arc::new((1..1024).map(|log| (log.to_string(), Default::default())).collect());
+        let mut entry = Gathered::default();
+        let refused = ["last", "last", "1", "extra"].map(|log| {
+            let mut create = Proposed::alone(Operation::Create { log: log.to_string() });
+            !matches!(
+                entry.check(&state, &mut create, Limits { level: 1, ..Limits::default() }),
+                Check::Append
+            )
+        });
         assert_eq!(refused, [false, false, false, true]);
     }
 

@@ -31,11 +31,13 @@ use crate::replica::elections::{Elections, Start};
 use crate::replica::founding::{Founding, first_candidate};
 use crate::replica::levels::FormerLevels;
 use crate::replica::machine::{Applied, Closer, Files, Machine, Raft};
+use crate::replica::map::Map;
 use crate::replica::network::Network;
 use crate::replica::proposer::{Proposer, QUEUE};
 use crate::replica::recent::Budget;
 use crate::replica::rest::Rest;
 use crate::replica::store::Store;
+use crate::replica::throttle::{Rate, Throttle};
 use crate::replica::trust::Trust;
 use crate::replica::{duties, expiry};
 use crate::support::io::{Io, damaged};
@@ -63,6 +65,9 @@ pub(crate) struct Group {
     pub(super) elections: Arc<Elections>,
     /// The node that should lead this log, because this node leads too many.
     pub(crate) heir: watch::Sender<Option<u64>>,
+    /// When the log was last offered to its preferred leader.
+    pub(crate) offered: Mutex<Option<Instant>>,
+    pub(crate) throttle: Arc<Throttle>,
     /// While the disk is full: the leader's commit position, and when it last changed.
     refusing: Mutex<Option<(Option<LogId>, Instant)>>,
     /// A snapshot holds this lock for writing, and new entries hold it for reading.
@@ -87,6 +92,8 @@ pub(crate) struct Shared {
     /// earliest time of the next one.
     pub(crate) scrub_queue: Arc<tokio::sync::Mutex<Option<Instant>>>,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) map: Arc<Map>,
+    pub(crate) rate: Arc<Rate>,
 }
 
 impl Group {
@@ -103,8 +110,8 @@ impl Group {
         let machine = Machine::new(store.clone(), files.clone(), applied.clone());
         let closer = Arc::new(machine.closer());
         let name: Arc<str> = name.into();
-        let network =
-            Network { log: name.clone(), peers: shared.peers.clone(), acknowledged: Arc::default() };
+        let network = Network::new(name.clone(), shared.peers.clone(), shared.rate.clone());
+        let throttle = network.throttle.clone();
         let floor = shared.peers.ledger.standing(&name).floor.filter(|_| !broken(Rule::Floor));
         let start = begin(shared, &name, &store, members).await?;
         let raft = Raft::new(shared.peers.raft(), shared.raft.clone(), network, store.clone(), machine);
@@ -148,6 +155,8 @@ impl Group {
             rest,
             elections,
             heir: watch::Sender::default(),
+            offered: Mutex::default(),
+            throttle,
             refusing: Mutex::default(),
             installing: tokio::sync::RwLock::default(),
             closer,
@@ -168,7 +177,12 @@ impl Group {
         T: Send + 'static,
         W: Fn(&Store) -> io::Result<T> + Clone + Send + 'static,
     {
-        self.store.until(work, || Instant::now() < deadline && !self.shared.peers.others().is_empty()).await
+        self.store
+            .until(work, || {
+                Instant::now() < deadline
+                    && !self.shared.map.others(&self.name, &self.shared.peers).is_empty()
+            })
+            .await
     }
 
     pub(crate) fn metrics(&self) -> RaftMetrics<Types> {
@@ -275,9 +289,11 @@ impl Group {
                 Ok(end) => Reply::ReadIndex(end),
                 Err(leader) => Reply::Answer(Answer::NotLeader(leader)),
             }),
-            Request::Ask { .. } | Request::Ping { .. } | Request::Park { .. } | Request::InSync { .. } => {
-                Err(io::Error::other("the node answers this request, not the log"))
-            }
+            Request::Ask { .. }
+            | Request::Ping { .. }
+            | Request::Park { .. }
+            | Request::InSync { .. }
+            | Request::Inquire { .. } => Err(io::Error::other("the node answers this request, not the log")),
         };
         answered.unwrap_or_else(|error| Reply::Failed(error.to_string()))
     }
@@ -436,8 +452,10 @@ async fn begin(
         members.iter().copied().filter(|raft| !shared.peers.pulses.is_down(*raft)).collect();
     let founding = Founding { key: key.clone(), own, members, now_millis };
     let is_new = store.io.run(move || founding.begin(&store).map_err(|error| store.failed(error))).await?;
+    let preferred =
+        shared.map.get(key).and_then(|it| it.wish.nodes.iter().copied().find(|it| alive.contains(it)));
     Ok(match is_new {
-        true if first_candidate(key, &alive) == Some(own) => Start::AsCandidate,
+        true if preferred.or_else(|| first_candidate(key, &alive)) == Some(own) => Start::AsCandidate,
         true => Start::AsVoter,
         false => Start::Again,
     })

@@ -19,6 +19,7 @@ use stonelog::disk::Disk;
 
 use crate::files::sidecar::Sidecar;
 use crate::format::ids::{LeaderId, LogId, StoredMembership};
+use crate::format::inquiry::Reached;
 use crate::format::state::State;
 use crate::format::types::Types;
 use crate::replica::store::Store;
@@ -75,6 +76,10 @@ impl Progress {
     /// The first offset that is read from an ordinary entry.
     pub(crate) fn front(&self) -> u64 {
         self.first_offset.max(self.compacted)
+    }
+
+    pub(crate) fn reached(&self) -> Reached {
+        Reached { first_offset: self.first_offset, next_offset: self.next_offset, end: self.end }
     }
 
     /// The offsets of the records that can be read.
@@ -230,6 +235,7 @@ impl Machine {
     /// Creates the state machine. `applied` holds the state from one of the `files`.
     pub(crate) fn new(store: Arc<Store>, files: Files, applied: Arc<Applied>) -> Machine {
         let io = store.io;
+        store.ages().clone_from(&applied.state().ages);
         Machine { applied, store, files, io, since: 0, since_bytes: 0 }
     }
 
@@ -310,6 +316,7 @@ impl RaftStateMachine<Types> for Machine {
             }
             self.since += 1;
         }
+        self.store.ages().clone_from(&self.applied.state().ages);
         self.checkpoint().await;
         Ok(())
     }
@@ -337,6 +344,7 @@ impl RaftStateMachine<Types> for Machine {
             })
             .await?;
         self.store.installed(applied, state.next_offset);
+        self.store.ages().clone_from(&state.ages);
         let mut current = self.applied.state();
         self.applied.publish(&state);
         *current = state;

@@ -11,6 +11,9 @@
 //! `founding` begins a new log. `elections` runs the timers, by the rules of `trust`.
 //!
 //! `compactor` drives a `pass` of compaction, which maps `keys`. `view` reads the survivors.
+//!
+//! `planner` chooses the moves of placed logs, from the `layout` of the members. `map` knows where they
+//! are, and `throttle` limits the rate of moves.
 
 pub(crate) mod admission;
 pub(crate) mod compactor;
@@ -24,10 +27,13 @@ pub(crate) mod handover;
 pub(crate) mod holes;
 pub(crate) mod keys;
 pub(crate) mod landmarks;
+pub(crate) mod layout;
 pub(crate) mod levels;
 pub(crate) mod machine;
+pub(crate) mod map;
 pub(crate) mod network;
 pub(crate) mod pass;
+pub(crate) mod planner;
 pub(crate) mod proposer;
 pub(crate) mod recent;
 pub(crate) mod rest;
@@ -35,6 +41,7 @@ pub(crate) mod search;
 pub(crate) mod spans;
 pub(crate) mod storage;
 pub(crate) mod store;
+pub(crate) mod throttle;
 pub(crate) mod times;
 pub(crate) mod trust;
 pub(crate) mod view;

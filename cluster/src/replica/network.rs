@@ -28,6 +28,7 @@ use crate::format::types::Types;
 use crate::format::wire::{Reply, Request};
 use crate::net::link::Link;
 use crate::net::peers::{Lane, Peers};
+use crate::replica::throttle::{Rate, Throttle};
 use crate::support::io::damaged;
 
 /// The maximum number of in-flight AppendEntries requests per node. Each request carries at most
@@ -49,17 +50,24 @@ type Appended = Result<StreamAppendResult<Types>, RpcError>;
 /// Creates connections to the other nodes. Each log has its own `Network`.
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
-    pub(crate) log: Arc<str>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) acknowledged: Acknowledged,
+    log: Arc<str>,
+    peers: Arc<Peers>,
+    acknowledged: Acknowledged,
+    pub(crate) throttle: Arc<Throttle>,
+}
+
+impl Network {
+    pub(crate) fn new(log: Arc<str>, peers: Arc<Peers>, rate: Arc<Rate>) -> Network {
+        Network { log, peers, acknowledged: Arc::default(), throttle: Arc::new(Throttle::new(rate)) }
+    }
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: u64, _node: &openraft::EmptyNode) -> Connection {
-        let acknowledged = self.acknowledged.clone();
-        Connection { log: self.log.clone(), peers: self.peers.clone(), acknowledged, target }
+        let Network { log, peers, acknowledged, throttle } = self.clone();
+        Connection { log, peers, acknowledged, throttle, target }
     }
 }
 
@@ -69,6 +77,7 @@ pub(crate) struct Connection {
     log: Arc<str>,
     peers: Arc<Peers>,
     acknowledged: Acknowledged,
+    throttle: Arc<Throttle>,
     target: u64,
 }
 
@@ -204,6 +213,7 @@ impl Connection {
         link: &Link,
         request: AppendEntriesRequest<Types>,
     ) -> Result<BoxFuture<'static, Appended>, RpcError> {
+        self.throttle.pass(self.target, &request.entries).await;
         let sent = self.sending(&request);
         let request = Request::Append { log: self.log.to_string(), request };
         let pending = match tokio::time::timeout(SILENCE, link.begin(&request)).await {

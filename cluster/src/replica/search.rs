@@ -4,7 +4,9 @@
 //! Invariant: a guess only chooses which entry to read next. A wrong guess costs time, never a result.
 
 use std::io;
+use std::time::Duration;
 
+use crate::format::ages::{Ages, Mark};
 use crate::format::entry::Entry;
 use crate::replica::landmarks::Place;
 use crate::replica::machine::Progress;
@@ -37,6 +39,24 @@ impl Store {
             _ if index <= self.indexes().start => now.first_offset,
             _ => intact(self.entry(index))?.map_or(now.first_offset, |entry| entry.first_offset),
         })
+    }
+
+    /// Marks when the entries with the records of `now` were written. A record seems younger by at most
+    /// one step of the time between the oldest and the newest.
+    pub(crate) fn sample_ages(&self, now: Progress) -> io::Result<Ages> {
+        const STEPS: u64 = 128;
+        let (first, mut marks) = (self.find(now.front(), now.end)?, Vec::<Mark>::new());
+        let written =
+            |index: u64| self.written_millis(index).ok_or_else(|| io::Error::other("an entry has no time"));
+        let (oldest, newest) = (written(first)?, written(now.end.saturating_sub(1))?);
+        for step in 0..=STEPS {
+            let time = oldest.saturating_add(newest.saturating_sub(oldest).saturating_mul(step) / STEPS);
+            let end = self.written_since(Duration::from_millis(time.saturating_add(1)))?.min(now.end);
+            if end > marks.last().map_or(first, |last| last.end) {
+                marks.push(Mark { end, millis: written(end - 1)? });
+            }
+        }
+        Ok(Ages(marks.into()))
     }
 
     /// Speeds up a later search for a record in `entry`, or just after it.

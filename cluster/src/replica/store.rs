@@ -17,6 +17,7 @@ use openraft::entry::RaftEntry;
 use stonelog::{Change, Log, SegmentInfo, Ticket};
 
 use crate::files::witness::Witness;
+use crate::format::ages::Ages;
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
@@ -40,6 +41,8 @@ pub(crate) struct Store {
     pub(crate) holes: Holes,
     pub(crate) growth: Growth,
     pub(super) landmarks: Landmarks,
+    /// A copy of `State::ages`.
+    ages: Mutex<Ages>,
     tail: Mutex<Tail>,
     failure: Mutex<Option<Failure>>,
 }
@@ -128,6 +131,7 @@ impl Store {
             witness,
             holes: Holes::default(),
             landmarks: Landmarks::default(),
+            ages: Mutex::default(),
             tail: Mutex::new(tail),
             failure: Mutex::default(),
         })
@@ -195,15 +199,25 @@ impl Store {
         self.log.segments()
     }
 
-    /// Returns the index of the first entry that this node wrote at or after `time`. `time` is a
-    /// Unix timestamp.
-    pub(crate) fn written_since(&self, time: Duration) -> io::Result<u64> {
-        self.log.offset_at(UNIX_EPOCH + time).map_err(io::Error::from)
+    pub(crate) fn bytes(&self) -> u64 {
+        self.segments().iter().map(|segment| segment.length).sum()
     }
 
-    /// When this node wrote the entry at `index`, in milliseconds since the Unix epoch.
+    pub(super) fn ages(&self) -> MutexGuard<'_, Ages> {
+        self.ages.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the index of the first entry that was written at or after `time`, here or before a move.
+    /// `time` is a Unix timestamp.
+    pub(crate) fn written_since(&self, time: Duration) -> io::Result<u64> {
+        let before_move = self.ages().end_before(millis(time));
+        Ok(self.log.offset_at(UNIX_EPOCH + time)?.max(before_move))
+    }
+
+    /// When the entry at `index` was written, in milliseconds since the Unix epoch.
     pub(crate) fn written_millis(&self, index: u64) -> Option<u64> {
-        Some(millis(self.log.written_at(index).ok()??.duration_since(UNIX_EPOCH).ok()?))
+        let here = millis(self.log.written_at(index).ok()??.duration_since(UNIX_EPOCH).ok()?);
+        Some(self.ages().written_by(index).map_or(here, |before_move| before_move.min(here)))
     }
 
     /// Every entry below this index is on disk.

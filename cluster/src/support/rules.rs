@@ -79,6 +79,18 @@ pub(crate) enum Rule {
     SurvivorsOutliveSnapshot,
     /// Survivors expire by the time of their first append.
     SurvivorsExpire,
+    /// A move ends only when every new voter has the whole log.
+    CopiesComplete,
+    /// A node stops its copy before it reads the catalogue that lets it drop the log.
+    StopBeforeDrop,
+    /// A new copy of a log that has moved neither campaigns nor votes below the placement's floor.
+    ReturnHasFloor,
+    /// Such a copy refuses the leaders from before that floor.
+    ReturnHasVote,
+    /// A read on another node waits for what its handle has seen.
+    ReadsCarrySeen,
+    /// A new copy knows when its entries were first written.
+    AgesMove,
 }
 
 #[cfg(not(test))]

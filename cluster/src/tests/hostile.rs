@@ -8,8 +8,10 @@ use super::cluster::Cluster;
 use crate::format::entry::{Batch, Entry};
 use crate::format::health::{Question, Report, Told};
 use crate::format::ids::{LeaderId, LogId, Vote};
+use crate::format::inquiry::{Inquiry, Query, Reached};
 use crate::format::operation::Operation;
 use crate::format::payloads::{Payloads, put_record};
+use crate::format::placement::{Spread, Wish};
 use crate::format::pulse::{Mark, Pulse};
 use crate::format::senders::Sequence;
 use crate::format::state::{Outcome, State};
@@ -139,6 +141,8 @@ fn decoders_do_not_panic_on_corrupt_input() {
         entries: vec![entry()],
         leader_commit: None,
     };
+    let inquiry = Inquiry::Read { seen: Reached::default(), query: Query::Consumer(log()) };
+    let place = Spread::Place { key: log(), version: 1, wish: Wish { nodes: vec![1, 2], ..Wish::default() } };
     let valid = [
         entry().encode(),
         newer_entry().encode(),
@@ -148,6 +152,8 @@ fn decoders_do_not_panic_on_corrupt_input() {
         Request::ReadIndex { log: log() }.encode(),
         Reply::Failed("why".into()).encode(),
         Reply::ReadIndex(7).encode(),
+        Request::Inquire { log: log(), inquiry }.encode(),
+        Request::Propose { log: log(), proposal: Proposed::alone(place.into()) }.encode(),
         Request::Ask {
             log: log(),
             question: Question::Entries { start: 1, end: 2, anchor: entry().log_id, committed: 1 },

@@ -16,6 +16,7 @@ mod directory;
 mod healing;
 mod hostile;
 mod mending;
+mod planning;
 #[path = "../../tests/processes/ports.rs"]
 mod ports;
 mod promises;

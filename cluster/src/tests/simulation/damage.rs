@@ -102,11 +102,11 @@ fn destroy(disk: &SimDisk, fault: Fault, old: &SimDisk) {
 }
 
 /// Reads all files of a node, as they would be after a kill. An error names the first damage.
-fn check_files(disk: &SimDisk) -> Result<(), String> {
+fn check_files(disk: &SimDisk, logs: &[&str]) -> Result<(), String> {
     let disk = disk.fork();
     disk.process_crash();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    for log in [CATALOGUE, LOG] {
+    for log in logs {
         let opened = Options::new().disk(shared.clone()).open_read_only(format!("data/logs/{log}"));
         let opened = opened.map_err(|error| error.to_string())?;
         opened.records(..).try_for_each(|record| record.map(drop)).map_err(|error| error.to_string())?;
@@ -133,16 +133,20 @@ impl World {
     /// Checks that a node runs both logs, knows of no damage, and has none in its files.
     pub(super) fn check_whole(&self, id: usize) -> Result<(), String> {
         let machine = &self.machines[id - 1];
-        let node = machine.node().filter(|node| node.host.groups().len() >= 2).ok_or("it does not run")?;
+        let node = machine.node().ok_or("it does not run")?;
+        let has_log = node.host.holds(LOG) || node.host.shared.peers.ledger.lists(LOG);
+        let logs = &[CATALOGUE, LOG][..1 + usize::from(has_log)];
+        logs.iter().try_for_each(|log| node.host.running(log).map(drop).map_err(|_| "it does not run"))?;
         let status = node.status();
         match status.logs.iter().chain([&status.catalogue]).find(|log| log.health != Health::Intact) {
             Some(log) => Err(format!("{log:?}")),
-            None => check_files(&machine.disk),
+            None => check_files(&machine.disk, logs),
         }
     }
 
     pub(super) async fn all_whole(&self) {
-        while (1..=self.plan.nodes).any(|id| self.check_whole(id).is_err()) {
+        while self.check_placed(LOG).is_err() || (1..=self.plan.nodes).any(|id| self.check_whole(id).is_err())
+        {
             sleep(Duration::from_millis(500)).await;
         }
     }
@@ -172,7 +176,8 @@ impl World {
     pub(super) fn margin(&mut self) -> usize {
         let hurt = std::mem::take(&mut self.hurt);
         self.hurt = hurt.into_iter().filter(|id| self.check_whole(*id).is_err()).collect();
-        ((self.plan.nodes - 1) / 2).saturating_sub(self.hurt.len() + usize::from(!self.all_vote()))
+        ((self.plan.factor.unwrap_or(self.plan.nodes) - 1) / 2)
+            .saturating_sub(self.hurt.len() + usize::from(!self.all_vote()))
     }
 
     /// Notes that a node is about to be damaged. Makes its witnesses durable, because damage to the
@@ -293,9 +298,10 @@ impl World {
             .unwrap_or_default();
         let Some(spread) = end.checked_sub(start + groups.len() as u64) else { return };
         let first = start + random() % (spread + 1);
-        for (group, node) in groups.iter().zip(1..) {
+        for (group, index) in groups.iter().zip(first..) {
+            let node = group.shared.config.id as usize;
             self.mark_hurt(node);
-            flip_entry(&self.machine(node).disk, group, first + node as u64 - 1);
+            flip_entry(&self.machine(node).disk, group, index);
             // A running node would read the entry from its memory.
             self.crash(node, false);
         }

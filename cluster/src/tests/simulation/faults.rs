@@ -127,6 +127,9 @@ impl World {
         let choices = self.plan.faults;
         let fault = choices[random() as usize % choices.len()];
         self.begin(fault).await;
+        if self.plan.factor.is_some() && chance(2) {
+            self.start_move();
+        }
         let mut leader_lost = false;
         if chance(3) {
             sleep(between(1, 500)).await;
@@ -142,7 +145,7 @@ impl World {
 
     async fn begin(&mut self, fault: Fault) {
         let nodes = self.plan.nodes;
-        let id = 1 + random() as usize % nodes;
+        let id = self.victim().unwrap_or_else(|| 1 + random() as usize % nodes);
         let other = 1 + (id + random() as usize % (nodes - 1).max(1)) % nodes;
         match fault {
             PowerCut => {

@@ -17,6 +17,8 @@
 //! | `reserve` | a disk that another program has filled |
 //! | `compaction` | compaction under all faults, and its bad days |
 //! | `model` | the clients of a compacted log, and what judges them |
+//! | `placed` | moves under all faults, and the check that a log is where it should be |
+//! | `stage`, `moves`, `scaling` | a cluster of any size, the bad days of a move, and the planner |
 //! | `panics` | notices a panic in any task |
 //! | `clients` | the clients |
 //! | `history` | records what the clients saw, and checks it |
@@ -35,11 +37,15 @@ mod many_logs;
 mod members;
 mod messages;
 mod model;
+mod moves;
 mod network;
 mod panics;
+mod placed;
 mod reserve;
+mod scaling;
 mod scenarios;
 mod scene;
+mod stage;
 mod world;
 
 use std::collections::BTreeMap;
@@ -73,6 +79,8 @@ struct Plan {
     is_quiet: bool,
     /// Whether the log is compacted, and has the clients of `model`.
     compacts: bool,
+    /// If the log moves: the fewest copies that it has.
+    factor: Option<usize>,
 }
 
 /// Three nodes with clients, and no faults.
@@ -85,6 +93,7 @@ const PLAN: Plan = Plan {
     idle: false,
     is_quiet: false,
     compacts: false,
+    factor: None,
 };
 
 fn chance(one_in: u64) -> bool {
@@ -118,7 +127,11 @@ async fn run(plan: Plan) -> Result<Report, String> {
         return Err(format!("the cluster was not created: {}", world.states()));
     }
     for _ in 0..plan.rounds {
+        world.start_move();
         sleep(between(50, if plan.is_quiet { 3000 } else { 500 })).await;
+        if plan.factor.is_some() {
+            sleep(between(0, 1200)).await;
+        }
         world.cause_fault().await;
         if let Some(violation) = world.history.violation() {
             return Err(violation);
@@ -188,7 +201,7 @@ fn seeds(usual: u64, full: u64) -> Range<u64> {
 
 /// Runs the simulation with many seeds, and prints how often each fault happened. A small run has only
 /// two faults for each seed.
-fn simulate_all(plan: Plan, seeds: Range<u64>) {
+fn simulate_all(plan: Plan, seeds: impl IntoIterator<Item = u64> + Clone + std::fmt::Debug) {
     let (nodes, mut acknowledged, mut damages, mut stops) = (plan.nodes, 0, 0, 0);
     let mut faults: BTreeMap<Fault, (u32, u32)> = BTreeMap::new();
     let mut failures = Vec::new();

@@ -328,7 +328,9 @@ impl World {
         let passes = |id| self.group(id).map_or(0, |group| group.applied.state().kept.passes);
         let before = (1..=self.plan.nodes).map(passes).max().unwrap();
         for (log, id) in self.logs().await.iter().zip(1..) {
-            while passes(id) <= before || !matches!(self.model.scan(log, &self.history).await, Ok(true)) {
+            while log.host().holds(LOG)
+                && (passes(id) <= before || !matches!(self.model.scan(log, &self.history).await, Ok(true)))
+            {
                 sleep(Duration::from_millis(50)).await;
             }
         }

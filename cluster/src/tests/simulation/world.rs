@@ -18,12 +18,15 @@ use crate::api::status::Role;
 use crate::format::state::CATALOGUE;
 use crate::support::runtime::{Tasks, random};
 use crate::tests::sized;
-use crate::{Config, Error, Node, ReplicatedLog};
+use crate::{Config, Copies, Error, Node, ReplicatedLog};
 
 /// The log that the clients use.
 pub(super) const LOG: &str = "orders";
 /// The polling interval while a test waits for an event.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// Changes the configuration of the node with this id.
+pub(super) type Tune = fn(Config, usize) -> Config;
 
 pub(super) struct World {
     pub(super) plan: Plan,
@@ -37,6 +40,13 @@ pub(super) struct World {
     pub(super) hurt: BTreeSet<usize>,
     /// How often a node was damaged.
     pub(super) damages: usize,
+    /// The nodes up to this one create the cluster.
+    pub(super) founders: usize,
+    pub(super) tune: Tune,
+    /// Where the log begins. `None` means on all nodes.
+    pub(super) copies: Option<Copies>,
+    /// The nodes that the log was sent to, oldest first.
+    pub(super) lists: Vec<Vec<u64>>,
 }
 
 pub(super) struct Machine {
@@ -50,6 +60,7 @@ pub(super) struct Machine {
     /// Whether the node starts with `Config::fence_at_start`.
     pub(super) is_strict: bool,
     pub(super) reserve_bytes: u64,
+    copies: Option<Copies>,
     /// Whether a fault has destroyed data on this disk. No other node may ever be fenced.
     pub(super) was_damaged: Arc<AtomicBool>,
 }
@@ -82,7 +93,7 @@ impl Machine {
     pub(super) async fn log(&self) -> ReplicatedLog {
         loop {
             if let Some(node) = self.node()
-                && let Ok(log) = self.tasks.run(open(node)).await
+                && let Ok(log) = self.tasks.run(open(node, self.copies.clone())).await
             {
                 return log;
             }
@@ -91,9 +102,13 @@ impl Machine {
     }
 }
 
-async fn open(node: Arc<Node>) -> ReplicatedLog {
+async fn open(node: Arc<Node>, copies: Option<Copies>) -> ReplicatedLog {
     loop {
-        match node.log(LOG).await {
+        let opened = match copies.clone() {
+            Some(copies) => node.log_with(LOG, copies).await,
+            None => node.log(LOG).await,
+        };
+        match opened {
             Ok(log) => return log,
             Err(_) => sleep(PAUSE).await,
         }
@@ -125,6 +140,7 @@ impl World {
             running: false,
             is_strict: false,
             reserve_bytes: 64 << 10,
+            copies: None,
             was_damaged: Arc::default(),
         };
         let machines = (1..=plan.nodes).map(machine).collect();
@@ -138,6 +154,10 @@ impl World {
             faults: Vec::new(),
             hurt: BTreeSet::new(),
             damages: 0,
+            founders: plan.nodes,
+            tune: |config, _| config,
+            copies: plan.factor.filter(|_| !chance(4)).map(|factor| Copies::Factor(factor as u32)),
+            lists: Vec::new(),
         }
     }
 
@@ -147,16 +167,17 @@ impl World {
 
     /// Starts a node and its clients.
     pub(super) fn boot(&mut self, id: usize) {
-        let plan = self.plan;
+        let (plan, founders, tune, copies) = (self.plan, self.founders, self.tune, self.copies.clone());
         let (network, history, model) = (self.network.clone(), self.history.clone(), self.model.clone());
         let machine = self.machine(id);
         machine.tasks = Arc::default();
         machine.node = Arc::default();
         machine.running = true;
-        let mut config = Config::new("data")
+        machine.copies.clone_from(&copies);
+        let mut config = tune(Config::new("data"), id)
             .id(id as u64)
             .advertise(id)
-            .peers(1..=plan.nodes)
+            .peers(1..=founders)
             .replace_member()
             .segment_bytes(16 << 10)
             .timeout(Duration::from_secs(5))
@@ -180,9 +201,9 @@ impl World {
             forbid_fences(&node, id, &history, &was_damaged);
             if plan.compacts {
                 crate::support::runtime::spawn(model::observe(Arc::downgrade(&node), disk, model.clone()));
-                return model::start(&open(node).await, &model, &history, plan.truncate);
+                return model::start(&open(node, copies).await, &model, &history, plan.truncate);
             }
-            let log = open(node.clone()).await;
+            let log = open(node.clone(), copies).await;
             if plan.idle {
                 return;
             }
@@ -191,7 +212,14 @@ impl World {
             if plan.is_quiet {
                 return clients::start_quiet(&node, &log, &history, id);
             }
-            clients::start(&log, &history, id, if is_long { sized(20, 6) } else { sized(8, 1) });
+            let pace = if is_long { sized(20, 6) } else { sized(8, 1) };
+            // Moves take time too, and there are more nodes with clients.
+            clients::start(
+                &log,
+                &history,
+                id,
+                if plan.factor.is_some() { pace + plan.nodes as u32 } else { pace },
+            );
             if plan.truncate {
                 crate::support::runtime::spawn(clients::truncate(log, history));
             }
@@ -258,6 +286,9 @@ impl World {
         let catalogues: Vec<_> = nodes.iter().map(|node| node.host.catalogue().logs).collect();
         let others = catalogues.iter().flat_map(|logs| logs.keys().map(String::as_str));
         [CATALOGUE, LOG].into_iter().chain(others).all(|log| {
+            if let Some(has_all) = self.has_all_copies(&wanted).filter(|_| log == LOG) {
+                return has_all;
+            }
             nodes.iter().flat_map(|node| node.host.groups()).any(|group| {
                 let metrics = group.metrics();
                 let membership = &metrics.membership_config;
@@ -332,6 +363,7 @@ impl World {
             }
             None => format!("\nnode {} has not started: {:?}", machine.id, machine.error.lock().unwrap()),
         };
-        format!("{:?}{}", self.faults, self.machines.iter().map(status).collect::<String>())
+        let placed = (self.placement(LOG), self.check_placed(LOG));
+        format!("{:?} {placed:?}{}", self.faults, self.machines.iter().map(status).collect::<String>())
     }
 }

@@ -1,0 +1,187 @@
+//! Lets a program choose where a log is, and shows the share of each member.
+//!
+//! Invariant: users name nodes by their member ids. A replacement has the same id, but another raft id.
+
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+
+use crate::api::log::ReplicatedLog;
+use crate::api::node::Node;
+use crate::api::whereabouts::{self, Placement};
+use crate::format::placement::{self, Spread, Wish};
+use crate::format::state::Catalogue;
+use crate::replica::layout::Layout;
+use crate::support::error::{Error, Result};
+
+/// Which nodes keep a log. See [`Node::log_with`] and [`ReplicatedLog::place`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Copies {
+    /// This many nodes, or all if there are fewer. The cluster chooses them, and keeps its nodes balanced.
+    Factor(u32),
+    /// The nodes with these ids. The first one leads when it can. Only the removal of one of these nodes
+    /// moves the log.
+    On(Vec<u64>),
+}
+
+/// The share of a member. See [`Node::members`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberStatus {
+    /// The member's id.
+    pub id: u64,
+    /// See [`Config::rack`](crate::Config::rack).
+    pub rack: Option<String>,
+    /// Whether its logs move away, because [`Node::remove_member`] was called.
+    pub is_leaving: bool,
+    /// The number of logs that it holds.
+    pub logs: u32,
+    /// Those of them that are placed. A removal moves these.
+    pub placed_logs: u32,
+    /// See [`Config::max_logs`](crate::Config::max_logs).
+    pub most_logs: u32,
+}
+
+impl Copies {
+    fn check(&self) -> Result<()> {
+        match self {
+            Copies::Factor(1..) => Ok(()),
+            Copies::On(ids) if !ids.is_empty() => Ok(()),
+            _ => Err(Error::Config("a log needs at least one copy".to_string())),
+        }
+    }
+}
+
+fn pinned(catalogue: &Catalogue, ids: &[u64]) -> Result<Wish> {
+    if ids.iter().collect::<BTreeSet<_>>().len() < ids.len() {
+        return Err(Error::Refused(format!("the list {ids:?} names a node twice")));
+    }
+    let raft = |id: &u64| match catalogue.members.get(id) {
+        Some(member) => Ok(member.raft),
+        None => Err(Error::Refused(format!("node {id} is no member of the cluster"))),
+    };
+    let factor = u32::try_from(ids.len()).unwrap_or(u32::MAX);
+    Ok(Wish { factor, is_pinned: true, nodes: ids.iter().map(raft).collect::<Result<_>>()? })
+}
+
+impl Node {
+    /// Like [`Node::log`], but a new log is only on the nodes that `copies` asks for. An existing log stays
+    /// where it is.
+    ///
+    /// Every node can append to the log, read it and follow it. Only [`ReplicatedLog::value`],
+    /// [`ReplicatedLog::values`] and [`ReplicatedLog::bytes`] need a copy.
+    ///
+    /// # Errors
+    /// Returns [`Error::Refused`] while a member has a format level below 7, and if the nodes cannot take
+    /// the log. For other errors, see [`Node::log`].
+    pub async fn log_with(&self, name: &str, copies: Copies) -> Result<ReplicatedLog> {
+        copies.check()?;
+        match self.existing_log(name).await {
+            Err(Error::NoSuchLog { .. }) => {}
+            opened => return opened,
+        }
+        let (host, log) = (&self.host, name.to_string());
+        let deadline = Instant::now() + host.timeout();
+        let catalogue = host.placing_catalogue(deadline).await?;
+        let create = match copies {
+            Copies::On(ids) => Spread::Create { log, wish: pinned(&catalogue, &ids)? },
+            Copies::Factor(factor) => {
+                let facts = host.facts(&catalogue);
+                let unfit = facts.down.union(&facts.full).copied();
+                Spread::Choose {
+                    log,
+                    factor,
+                    avoid: unfit.filter(|raft| catalogue.is_member(*raft)).collect(),
+                }
+            }
+        };
+        host.create(name, create.into(), deadline).await?;
+        self.existing_log(name).await
+    }
+
+    /// The placed logs of the whole cluster, sorted by name. All other logs are on every node. The list
+    /// may be stale, unless you call [`Node::logs`] first.
+    pub fn placements(&self) -> Vec<Placement> {
+        whereabouts::placements(&self.host)
+    }
+
+    /// The members, each with its share of the logs. The list may be stale.
+    pub fn members(&self) -> Vec<MemberStatus> {
+        let catalogue = self.host.catalogue();
+        let unplaced = u32::try_from(catalogue.unplaced()).unwrap_or(u32::MAX);
+        let members = Layout::of(&catalogue).0.into_values().map(|load| MemberStatus {
+            id: load.id,
+            rack: Some(load.site.rack).filter(|rack| !rack.is_empty()),
+            is_leaving: load.site.is_leaving,
+            logs: load.held,
+            placed_logs: load.held.saturating_sub(unplaced),
+            most_logs: load.site.most_logs,
+        });
+        let mut members: Vec<_> = members.collect();
+        members.sort_by_key(|member| member.id);
+        members
+    }
+
+    /// The id and the rack of each member that has one. This call is cheap.
+    pub fn racks(&self) -> Vec<(u64, String)> {
+        let Catalogue { members, sites, .. } = self.host.catalogue();
+        let racks =
+            members.iter().filter_map(|(id, member)| Some((*id, sites.get(&member.raft)?.rack.clone())));
+        racks.filter(|(_, rack)| !rack.is_empty()).collect()
+    }
+
+    /// Keeps a member whose logs are still moving away after [`Node::remove_member`]. It takes its share
+    /// again.
+    ///
+    /// # Errors
+    /// Returns [`Error::Refused`] if `id` is no member, and [`Error::TimedOut`] if no majority answers.
+    pub async fn cancel_removal(&self, id: u64) -> Result<()> {
+        let deadline = Instant::now() + self.host.timeout();
+        let catalogue = self.host.latest_catalogue(deadline).await?;
+        for raft in pinned(&catalogue, &[id])?.nodes.into_iter().filter(|raft| catalogue.is_leaving(*raft)) {
+            self.host.set_leaving(raft, false, deadline).await?;
+        }
+        Ok(())
+    }
+}
+
+impl ReplicatedLog {
+    /// Changes which nodes keep the log. The call returns before the copies move. The log takes appends
+    /// and reads all the time.
+    ///
+    /// # Errors
+    /// See [`Node::log_with`].
+    pub async fn place(&self, copies: Copies) -> Result<()> {
+        copies.check()?;
+        let decide = |catalogue: &Catalogue, old: &placement::Placement| {
+            let wish = match &copies {
+                Copies::On(ids) => pinned(catalogue, ids)?,
+                Copies::Factor(factor) => {
+                    let nodes = old.wish.nodes.iter().copied().filter(|raft| catalogue.is_member(*raft));
+                    Wish { factor: *factor, is_pinned: false, nodes: nodes.collect() }
+                }
+            };
+            Ok(Some(wish).filter(|wish| old.version == 0 || *wish != old.wish))
+        };
+        self.host().place(self.key(), decide).await.map(drop)
+    }
+
+    /// Takes back the move that is under way. Returns `false` if there is none.
+    ///
+    /// # Errors
+    /// Returns [`Error::Refused`] if the log is leaving a node that is no member any more. For other
+    /// errors, see [`Node::log_with`].
+    pub async fn cancel_move(&self) -> Result<bool> {
+        let back = |_: &Catalogue, old: &placement::Placement| {
+            Ok(old.before.clone().filter(|before| before.voters() != old.wish.voters()))
+        };
+        self.host().place(self.key(), back).await
+    }
+
+    /// Where the log is. `None` if it is on every node, because it was never placed. The result may be
+    /// stale, unless you call [`Node::logs`] first.
+    pub fn placement(&self) -> Option<Placement> {
+        whereabouts::placement(self.host(), self.key())
+    }
+}

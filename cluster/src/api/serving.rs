@@ -1,0 +1,69 @@
+//! Answers the reads of nodes that have no copy of a log. `host::service` answers all other requests.
+//!
+//! Invariant: such a read is never passed on again.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use tokio::time::timeout;
+
+use crate::api::log::ReplicatedLog;
+use crate::api::remote::{ATTEMPT, is_about_records};
+use crate::format::inquiry::{Inquiry, Query, Wire};
+use crate::format::wire::{Answer, Hello, Reply, Request};
+use crate::host::service::Requests;
+use crate::net::server::Service;
+use crate::support::error::Result;
+
+/// An answer must fit into one message, together with a first record of any size.
+const MOST_BYTES: u64 = 8 << 20;
+
+#[derive(Debug)]
+pub(crate) struct Reads(pub(crate) Requests);
+
+impl Service for Reads {
+    fn answer(&self, peer: &Arc<Hello>, request: Request) -> BoxFuture<'static, Reply> {
+        let Request::Inquire { log, inquiry: Inquiry::Read { seen, query } } = &request else {
+            return self.0.answer(peer, request);
+        };
+        let Some(host) = self.0.0.upgrade().filter(|_| peer.cluster.is_some()) else {
+            return self.0.answer(peer, request);
+        };
+        let (log, query) = (ReplicatedLog::new(host, log), query.clone());
+        log.saw(*seen);
+        Box::pin(async move {
+            let (host, key) = (log.host(), log.key());
+            if host.shared.peers.connected().await || !host.serves(key) || host.running(key).is_err() {
+                return Reply::Failed("the log does not run there".to_string());
+            }
+            timeout(ATTEMPT, log.answer(query)).await.unwrap_or(Reply::Answer(Answer::Busy))
+        })
+    }
+}
+
+impl ReplicatedLog {
+    async fn answer(&self, query: Query) -> Reply {
+        match query {
+            Query::Reach(wanted) => self.reply(self.reach_here(wanted.and(self.seen())).await),
+            Query::Latest => self.reply(self.latest_here().await),
+            Query::Record(offset) => self.reply(self.read_here(offset).await),
+            Query::Records { offset, bytes } => {
+                let bytes = usize::try_from(bytes.min(MOST_BYTES)).unwrap_or_default();
+                self.reply(self.read_many_here(offset, bytes).await)
+            }
+            Query::Consumer(name) => self.reply(self.consumer(name).position_here().await),
+            Query::Limits => self.reply(self.limits_here().await),
+            Query::TermAt(offset) => self.reply(self.term_at_here(offset).await),
+            Query::EndOfTerm(term) => self.reply(self.end_of_term_here(term).await),
+            Query::ByTime(time) => self.reply(self.find_by_time_here(time).await),
+            Query::Newest => self.reply(self.find_newest_here().await),
+        }
+    }
+
+    fn reply<T: Wire>(&self, read: Result<T>) -> Reply {
+        match read {
+            Err(error) if !is_about_records(&error) => Reply::Failed(error.to_string()),
+            read => Reply::Found((self.seen(), read).encoded()),
+        }
+    }
+}
