@@ -35,8 +35,10 @@ pub const SPARE_CONNECTIONS: usize = 8;
 pub const SLOW_CLIENT: Duration = Duration::from_secs(30);
 pub const IDLE_CLIENT: Duration = Duration::from_secs(600);
 
-/// A cluster has 1,024 logs, and the registry is one of them.
-pub const PARTITIONS: u32 = 1023;
+/// A node has 1,024 logs, and the registry is one of them.
+pub const NODE_PARTITIONS: u32 = 1023;
+/// The partitions of all topics. One request can name them all.
+pub const PARTITIONS: u32 = 16_000;
 pub const GROUPS: usize = 10_000;
 /// The length of the id of a group, a member, an instance or a protocol.
 pub const NAME_BYTES: usize = 255;
@@ -59,7 +61,7 @@ impl Handles {
         let connections = u64::from(connections).min(handles / 4);
         let logs = (handles - connections - (handles / 2).min(400)) / 3;
         // The catalogue and the registry are logs too.
-        let partitions = u32::try_from(logs.saturating_sub(2)).unwrap_or(u32::MAX).clamp(1, PARTITIONS);
+        let partitions = u32::try_from(logs.saturating_sub(2)).unwrap_or(u32::MAX).clamp(1, NODE_PARTITIONS);
         Handles { connections: usize::try_from(connections).unwrap_or(usize::MAX), partitions }
     }
 }

@@ -7,7 +7,7 @@
 //! | `serve`, `remote`, `offline` | the subcommands |
 //! | `recovery` | what the first start after a restore or a repair does |
 //! | `net` | connections, authentication and HTTP |
-//! | `api`, `status` | the answers to requests |
+//! | `api`, `status`, `removal` | the answers to requests |
 //! | `broker`, `settings` | what all connections share |
 //! | `groups`, `topics` | consumer groups, and the logs of topics |
 //! | `registry` | the log that stores groups, topics and addresses |
@@ -28,6 +28,7 @@ mod protocol;
 mod recovery;
 mod registry;
 mod remote;
+mod removal;
 mod security;
 mod serve;
 mod settings;
@@ -59,14 +60,26 @@ struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Shows the nodes, their leaders, the lag of followers and groups, and what is healing
+    /// Shows the nodes, where the logs are, the lag of followers and groups, and what is healing
     Status(Remote),
     /// Runs a node with an empty directory in the place of the member with the same --id
     Replace(Box<Flags>),
-    /// Removes a member for good. If it still runs, stop it afterwards
+    /// Moves the logs of a member to the others, and removes it for good. Stop it afterwards
     Remove {
         /// The --id of the member
         id: u64,
+        /// Ends a removal whose logs still move. The member stays
+        #[arg(long)]
+        cancel: bool,
+        #[command(flatten)]
+        remote: remote::Target,
+    },
+    /// Gives a topic a replication factor, and lets the cluster choose the nodes of its partitions
+    SetFactor {
+        /// The topic's name
+        topic: String,
+        /// The number of copies. 1 and 2 are raised to 3
+        factor: u32,
         #[command(flatten)]
         remote: remote::Target,
     },
@@ -101,7 +114,9 @@ async fn run(arguments: Arguments) -> Result<ExitCode, String> {
         None => serve::run(arguments.flags.check()?).await,
         Some(Command::Replace(flags)) => serve::run(flags.check_replacement()?).await,
         Some(Command::Status(remote)) => remote.status().await,
-        Some(Command::Remove { id, remote }) => remote.remove(id).await,
+        Some(Command::Remove { id, cancel: false, remote }) => remote.remove(id).await,
+        Some(Command::Remove { id, cancel: true, remote }) => remote.cancel_removal(id).await,
+        Some(Command::SetFactor { topic, factor, remote }) => remote.set_factor(&topic, factor).await,
         Some(Command::AddUser { name, users }) => security::users::add(&users, &name, &password()?),
         Some(Command::Repair(repair)) => return Ok(repair.run().into()),
         Some(Command::Offline(command)) => command.run().map_err(|error| error.to_string()),

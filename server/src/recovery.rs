@@ -17,7 +17,6 @@ use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, 
 use crate::registry;
 use crate::topics::TOPIC;
 use crate::topics::recovered::Doubtful;
-use crate::topics::topic::log_prefix;
 
 /// What a value of the registry means to the operator. `None` if it comes back by itself.
 pub fn describe(name: &str) -> Option<String> {
@@ -96,11 +95,12 @@ async fn reconcile(broker: &Broker, doubtful: &Doubtful) -> Answer<()> {
 /// because the recovered log may never reach it, and clients would ignore its leader.
 async fn move_into_partition(broker: &Broker, key: &str, committed: &Committed) -> Answer<()> {
     let Some((group, name, partition)) = parse_offset_key(key) else { return Ok(()) };
-    let is_current =
-        broker.topics.known(name)?.is_some_and(|it| it.id == committed.topic && it.has(partition));
-    let (true, Ok(old)) = (is_current, u64::try_from(committed.offset)) else { return Ok(()) };
-    let open = async { broker.node.log(&format!("{}{partition}", log_prefix(name))).await?.latest().await };
-    let offsets = registry::soon(open).await?;
+    let current =
+        broker.topics.stored(name)?.filter(|it| it.topic.id == committed.topic && it.topic.has(partition));
+    let (Some(stored), Ok(old)) = (current, u64::try_from(committed.offset)) else { return Ok(()) };
+    let log =
+        registry::soon(broker.topics.create_log(name, &stored.layout, partition.cast_unsigned())).await?;
+    let offsets = registry::soon(log.latest()).await?;
     let new = old.clamp(offsets.start, offsets.end);
     let moved = Committed { offset: new.cast_signed(), epoch: -1, ..committed.clone() };
     if moved != *committed {

@@ -11,11 +11,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::net::frames::Socket;
+use crate::removal::{NO_SUCH_MEMBER, STILL_LEAVING, progress, removed};
 use crate::security::tls;
-use crate::status::{NO_SUCH_MEMBER, STILL_LEAVING, removed};
+use crate::topics::topic::check_name;
 
 const MOST_BYTES: u64 = 16 << 20;
-/// `remove` asks this often while the logs change their members. The node answers every ten seconds.
+/// After the moves, `remove` asks this often while the other logs change their members. The node answers
+/// every ten seconds.
 const REMOVAL_ATTEMPTS: usize = 30;
 
 /// The arguments of `status`.
@@ -26,6 +28,9 @@ pub struct Remote {
     /// Also fails if a node is unhealthy, or has a damaged, fenced or leaderless partition
     #[arg(long)]
     strict: bool,
+    /// Lists every log and every group, each on one line
+    #[arg(long)]
+    all: bool,
 }
 
 /// A running node, and how to log in there.
@@ -60,12 +65,13 @@ fn print(text: &str) -> Result<(), String> {
 impl Remote {
     /// Shows each node. Fails if one of them does not answer.
     pub async fn status(&self) -> Result<(), String> {
-        let target = &self.target;
+        let (target, query) = (&self.target, if self.all { "" } else { "?brief" });
+        let page = format!("GET /status{query}");
         let members = match target.call(&target.server, "GET /members", 5).await {
             Ok(members) => members,
             // A node that is too damaged to list the members can still say what helps.
             Err(why) => {
-                if let Ok(status) = target.call(&target.server, "GET /status", 5).await {
+                if let Ok(status) = target.call(&target.server, &page, 5).await {
                     print(&format!("node at {}\n{status}", target.server))?;
                 }
                 return Err(why);
@@ -76,7 +82,7 @@ impl Remote {
             let [id, address, peer] = member.split(' ').collect::<Vec<_>>()[..] else { continue };
             let status = match address {
                 "-" => Err("it is joining, and has no address for clients yet".to_string()),
-                address => target.call(address, "GET /status", 5).await,
+                address => target.call(address, &page, 5).await,
             };
             silent += usize::from(status.is_err());
             if self.strict && status.is_ok() {
@@ -84,6 +90,10 @@ impl Remote {
             }
             let status = status.unwrap_or_else(|why| format!("  no answer: {why}\n"));
             print(&format!("node {id}: clients {address}, peers {peer}\n{status}"))?;
+        }
+        // An older release lacks this page, and has every log on every node.
+        if let Ok(placement) = target.call(&target.server, &format!("GET /placement{query}"), 5).await {
+            print(&placement)?;
         }
         match (silent, unhealthy, members.lines().count()) {
             (0, 0, _) => Ok(()),
@@ -95,17 +105,34 @@ impl Remote {
 
 impl Target {
     pub async fn remove(&self, id: u64) -> Result<(), String> {
-        let (request, mut attempts) = (format!("DELETE /members/{id}"), 1);
+        let (mut query, mut attempts, mut is_told) = ("", 1, false);
         loop {
-            match self.call(&self.server, &request, 30).await {
-                Err(why) if why.contains(STILL_LEAVING) && attempts < REMOVAL_ATTEMPTS => {
-                    print(&format!("Node {id} {STILL_LEAVING}.\n"))?;
-                }
-                Err(why) if why.contains(NO_SUCH_MEMBER) && attempts > 1 => return print(&removed(id)),
+            let why = match self.call(&self.server, &format!("DELETE /members/{id}{query}"), 30).await {
+                Err(why) if why.contains(NO_SUCH_MEMBER) && !query.is_empty() => return print(&removed(id)),
+                Err(why) if why.contains(STILL_LEAVING) && attempts < REMOVAL_ATTEMPTS => why,
                 answer => return print(&answer?),
+            };
+            query = "?repeated";
+            let Some(progress) = progress(&why) else {
+                print(&format!("Node {id} {STILL_LEAVING}.\n"))?;
+                attempts += 1;
+                continue;
+            };
+            if !std::mem::replace(&mut is_told, true) {
+                print(&format!("Node {id} is leaving. To keep it, run `stonelogd remove {id} --cancel`.\n"))?;
             }
-            attempts += 1;
+            print(&format!("{progress}\n"))?;
         }
+    }
+
+    /// An older release takes this path for an unknown member. It would ignore a query, and remove the node.
+    pub async fn cancel_removal(&self, id: u64) -> Result<(), String> {
+        print(&self.call(&self.server, &format!("DELETE /members/{id}/removal"), 30).await?)
+    }
+
+    pub async fn set_factor(&self, topic: &str, factor: u32) -> Result<(), String> {
+        check_name(topic).map_err(|refusal| refusal.message)?;
+        print(&self.call(&self.server, &format!("PUT /topics/{topic}/factor/{factor}"), 300).await?)
     }
 
     async fn call(&self, address: &str, request: &str, seconds: u64) -> Result<String, String> {

@@ -36,6 +36,8 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     stonelog::disk::OsDisk::set_max_workers(64);
     let metrics = PrometheusBuilder::new().install_recorder().map_err(|error| error.to_string())?;
     let Handles { connections: most, partitions } = share_handles(settings.max_connections);
+    // The registry is a log too.
+    settings.node = settings.node.max_logs(partitions + 1);
     let signals = stop_signal().and_then(|stop| Ok((Box::pin(stop), Hangups::new()?)));
     let (mut stop, hangups) = signals.map_err(|error| format!("cannot wait for signals: {error}"))?;
     let sockets = bind(&mut settings.listeners).await?;

@@ -62,6 +62,8 @@ flags! {
     advertised_listeners: Addresses = "STONELOGD_ADVERTISED_LISTENERS", "LIST";
     /// This node's number in its cluster [default: 1]
     id: u32 = "STONELOGD_ID", "NUMBER";
+    /// This node's zone. The copies of a partition go to different zones
+    rack: String = "STONELOGD_RACK", "NAME";
     /// The addresses for peers of the other nodes, with commas. The list may include this node
     #[arg(value_parser = with_commas)]
     peers: Addresses = "STONELOGD_PEERS", "LIST";
@@ -86,6 +88,10 @@ flags! {
     auto_create: bool = "STONELOGD_AUTO_CREATE", "BOOL";
     /// The partitions of a new topic [default: 1]
     partitions: u32 = "STONELOGD_PARTITIONS", "NUMBER";
+    /// The replication factor of a new topic that names none [default: every node]
+    default_replication_factor: u32 = "STONELOGD_DEFAULT_REPLICATION_FACTOR", "NUMBER";
+    /// The bytes per second that this node sends to new copies [default: 67108864]
+    move_rate: u64 = "STONELOGD_MOVE_RATE", "NUMBER";
     /// The retention.ms of a new topic [default: -1, for ever]
     #[arg(allow_negative_numbers = true)]
     retention_ms: i64 = "STONELOGD_RETENTION_MS", "NUMBER";
@@ -107,11 +113,13 @@ pub struct Settings {
     pub node: Config,
     pub data: PathBuf,
     pub id: u64,
+    pub rack: Option<String>,
     pub listeners: Listeners,
     pub tls: Option<Arc<Certificates>>,
     pub users: Option<Arc<UsersFile>>,
     pub auto_create: bool,
     pub partitions: i32,
+    pub factor: Option<u32>,
     pub kept: Kept,
     pub offsets_retention: Duration,
     pub max_connections: Option<u32>,
@@ -123,6 +131,8 @@ pub fn in_flags(message: &str) -> String {
     let names = [
         ("Config::replace_member", "`stonelogd replace`"),
         ("Config::advertise", "--peer-advertise"),
+        ("Config::rack", "--rack"),
+        ("Config::move_rate", "--move-rate"),
         ("Config::tls", "--peer-ca"),
         ("Config::insecure", "--insecure"),
     ];
@@ -196,7 +206,7 @@ impl Flags {
         let days =
             within("offsets-retention-days", flags.offsets_retention_days.unwrap_or(30), 1, 1_000_000)?;
         let level = flags.log_level.as_deref().unwrap_or("info");
-        let mut node = flags.node(listeners.first.bound, &listeners.first.host)?.id(id);
+        let mut node = flags.placed(flags.node(listeners.first.bound, &listeners.first.host)?.id(id))?;
         if let Some(users) = users.clone() {
             node = node.peer_secrets(move || users.current().secrets());
         }
@@ -204,10 +214,15 @@ impl Flags {
             node,
             data: flags.data().to_path_buf(),
             id,
+            rack: flags.rack().map(String::from),
             listeners,
             tls,
             auto_create: flags.auto_create.unwrap_or(true),
             partitions: within("partitions", flags.partitions.unwrap_or(1), 1, PARTITIONS)?.cast_signed(),
+            factor: flags
+                .default_replication_factor
+                .map(|it| within("default-replication-factor", it, 1, i16::MAX.unsigned_abs().into()))
+                .transpose()?,
             kept: Kept {
                 millis: limit("retention-ms", flags.retention_ms)?,
                 bytes: limit("retention-bytes", flags.retention_bytes)?,
@@ -226,6 +241,25 @@ impl Flags {
 
     fn data(&self) -> &Path {
         self.data.as_deref().unwrap_or(Path::new("data"))
+    }
+
+    /// An empty variable names no rack.
+    fn rack(&self) -> Option<&str> {
+        self.rack.as_deref().filter(|rack| !rack.is_empty())
+    }
+
+    /// Adds the settings for moving logs.
+    fn placed(&self, mut config: Config) -> Result<Config, String> {
+        if let Some(rate) = self.move_rate {
+            config = config.move_rate(within("move-rate", rate, 1 << 10, 1 << 40)?);
+        }
+        match self.rack() {
+            Some(rack) if rack.len() > 64 || rack.contains(char::is_control) => {
+                Err("--rack takes a name of at most 64 bytes, without control characters".to_string())
+            }
+            Some(rack) => Ok(config.rack(rack)),
+            None => Ok(config),
+        }
     }
 
     fn listeners(&self) -> Result<Listeners, String> {

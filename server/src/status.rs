@@ -1,21 +1,45 @@
-//! Describes a running node in text, for `/health`, `/members` and `/status`.
+//! Describes a running node in text, for `/health`, `/status`, `/placement` and `/metrics`.
 //!
 //! Invariant: text from clients is escaped, because it ends up in terminals. `/health` is open to
 //! strangers, so its text names no topic.
 
+mod groups;
+mod length;
+mod placement;
+mod series;
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::path::Path;
 
-use stonelog_cluster::{CompactionStatus, FollowerStatus, Health, LogStatus, Role, Status};
+use stonelog_cluster::{CompactionStatus, FollowerStatus, Health, LogStatus, Node, Role, Status};
 
 use crate::broker::Broker;
 use crate::registry;
+pub use groups::of_groups;
+pub use length::Length;
+pub use placement::of_cluster;
 
-/// Parts of the answers to a removal. The command `remove` looks for them.
-pub const STILL_LEAVING: &str = "is leaving, but some logs still need it";
-pub const NO_SUCH_MEMBER: &str = "there is no such member";
+/// The state of the node, in which each placed log is judged by its own nodes. A copy that is still
+/// arriving is left out unless it is damaged, because nothing depends on it yet.
+pub fn judged(node: &Node) -> Status {
+    let (mut status, placements) = (node.status(), node.placements());
+    let placements: HashMap<&str, _> = placements.iter().map(|it| (it.log.as_str(), it)).collect();
+    let (own, down) = (status.id, &status.down);
+    status.logs.retain_mut(|log| {
+        let Some(placement) = placements.get(log.name.as_str()) else { return true };
+        log.joining.clear();
+        log.leader.take_if(|_| placement::lacks_majority(placement, down));
+        !placement.adding.contains(&own) || log.health == Health::Damaged
+    });
+    status
+}
 
-pub fn removed(id: u64) -> String {
-    format!("Node {id} is no longer a member. Stop it now.\n")
+/// The page of the recorder, without the series of logs that have left this node.
+pub fn current_metrics(node: &Node, page: &str) -> String {
+    let status = node.status();
+    let followers = |log: &LogStatus| log.followers.iter().map(|follower| follower.id).collect();
+    series::current(page, &all_logs(&status).map(|log| (log.name.as_str(), followers(log))).collect())
 }
 
 fn all_logs(status: &Status) -> impl Iterator<Item = &LogStatus> {
@@ -37,7 +61,7 @@ pub fn unhealthy_partitions(status: &Status) -> usize {
 
 /// Fails while this node cannot take records. If `is_strict`, it fails for any log in trouble.
 pub fn health(broker: &Broker, is_strict: bool) -> Result<String, String> {
-    let status = broker.node.status();
+    let status = if is_strict { judged(&broker.node) } else { broker.node.status() };
     let unhealthy = all_logs(&status).filter(|log| !is_healthy(&status, log)).count();
     if !status.has_majority || broker.registry.log.leader().is_none() {
         Err("this node reaches no majority, or its registry is healing".to_string())
@@ -56,7 +80,7 @@ fn nodes(ids: &[u64]) -> String {
     format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, list.join(", "))
 }
 
-fn led(status: &Status, log: &LogStatus) -> String {
+fn led(status: &Status, log: &LogStatus, length: Length) -> String {
     let lag = |it: &FollowerStatus| match it.id {
         id if status.down.contains(&id) => format!("node {id} down"),
         id if !it.voter || log.joining.contains(&id) => format!("node {id} {} (joining)", it.lag),
@@ -65,7 +89,21 @@ fn led(status: &Status, log: &LogStatus) -> String {
     let lags: Vec<String> = log.followers.iter().map(lag).collect();
     let lags = if lags.is_empty() { String::new() } else { format!(", lag: {}", lags.join(", ")) };
     let compaction = log.compaction.as_ref().map(compaction).unwrap_or_default();
-    format!("  leads {}: offsets {}..{}{lags}\n{compaction}", log.name, log.first_offset, log.next_offset)
+    let line = format!("leads {}: offsets {}..{}{lags}", log.name, log.first_offset, log.next_offset);
+    length.line(2, &line) + &compaction
+}
+
+/// The logs that this node leads. If the list is cut, the registry and the logs that need a look stay.
+fn all_led(status: &Status, length: Length) -> String {
+    let leads = |log: &&LogStatus| log.role == Role::Leader && status.has_majority && log.leader.is_some();
+    let mut logs: Vec<&LogStatus> = status.logs.iter().filter(leads).collect();
+    if length.cuts(logs.len()) {
+        logs.sort_by_key(|log| {
+            let is_blocked = log.compaction.as_ref().is_some_and(|it| it.is_blocked);
+            Reverse((log.name == registry::NAME, is_blocked, log.followers.iter().map(|it| it.lag).max()))
+        });
+    }
+    length.list(2, logs.into_iter().map(|log| led(status, log, length)).collect())
 }
 
 /// The result of the last pass, and what the next one does.
@@ -163,7 +201,7 @@ fn advice(status: &Status, data: &Path) -> Option<String> {
 }
 
 /// The logs that are in trouble, what helps, and the logs that this node leads.
-pub fn of_node(status: &Status, data: &Path) -> String {
+pub fn of_node(status: &Status, data: &Path, length: Length) -> String {
     let mut text = format!(
         "  {} logs, {} repairs since the start{}\n",
         status.logs.len(),
@@ -171,25 +209,14 @@ pub fn of_node(status: &Status, data: &Path) -> String {
         if status.disk_full { ", THE DISK IS FULL" } else { "" }
     );
     text += &of_members(status);
-    text.extend(all_logs(status).filter_map(|log| trouble(status, log)));
-    text.extend(advice(status, data).map(|advice| format!("  {advice}\n")));
-    let leads = |log: &&LogStatus| log.role == Role::Leader && status.has_majority;
-    text.extend(status.logs.iter().filter(leads).map(|log| led(status, log)));
-    text
-}
-
-/// The lag of each group, if this node is the coordinator.
-pub async fn of_groups(broker: &Broker, status: &Status) -> String {
-    let mut text = String::new();
-    for group in broker.groups.each(|name, _| name.to_string()).await.unwrap_or_default() {
-        let members = broker.groups.with(&group, |group, _| group.members.len()).await.unwrap_or(0);
-        let lag = |crate::groups::Offset { topic, partition, committed }| {
-            let name = format!("{}{partition}", crate::topics::topic::log_prefix(&topic));
-            let end = status.logs.iter().find(|log| log.name == name).map_or(0, |log| log.next_offset);
-            end.saturating_sub(committed.offset.max(0).cast_unsigned())
-        };
-        let lag: u64 = broker.groups.known_offsets(&group).unwrap_or_default().into_iter().map(lag).sum();
-        text += &format!("  coordinates group {group:?}: {members} members, {lag} records behind\n");
+    let mut troubled: Vec<&LogStatus> = all_logs(status).collect();
+    troubled.sort_by_key(|log| log.health == Health::Intact);
+    text += &length.list(2, troubled.into_iter().filter_map(|log| trouble(status, log)).collect());
+    if let Some(advice) = advice(status, data) {
+        // A command must stay on one line.
+        let (words, command) = advice.split_once('\n').map_or((&*advice, None), |it| (it.0, Some(it.1)));
+        text += &length.line(2, words);
+        text.extend(command.map(|command| format!("{command}\n")));
     }
-    text
+    text + &all_led(status, length)
 }

@@ -24,6 +24,7 @@ pub(super) struct Nodes {
     /// The nodes that are alive, with their addresses for this client.
     pub live: Vec<Address>,
     pub dead: Vec<i32>,
+    racks: Vec<(u64, String)>,
 }
 
 impl Nodes {
@@ -35,7 +36,11 @@ impl Nodes {
         let dead: Vec<i32> =
             broker.node.dead_members().into_iter().filter_map(|id| id.try_into().ok()).collect();
         let live = caller.brokers()?.into_iter().filter(|it| !dead.contains(&it.id)).collect();
-        Ok(Nodes { live, dead })
+        Ok(Nodes { live, dead, racks: broker.node.racks() })
+    }
+
+    pub fn rack(&self, id: i32) -> Option<String> {
+        self.racks.iter().find(|(member, _)| i32::try_from(*member) == Ok(id)).map(|(_, rack)| rack.clone())
     }
 
     /// The id of this leader, if the client can reach it.
@@ -73,7 +78,7 @@ async fn describe_brokers(
         broker_id: id,
         host,
         port: port.into(),
-        rack: None,
+        rack: nodes.rack(id),
         is_fenced: nodes.dead.contains(&id),
     });
     let is_asked = request.include_cluster_authorized_operations;

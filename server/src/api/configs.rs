@@ -11,6 +11,8 @@ use crate::limits;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::topics::configs::{Defaults, Edit};
+use crate::topics::layout::Layout;
+use crate::topics::placement::Placements;
 use crate::topics::table::{TABLE, types};
 use crate::topics::topic::{Stored, check_name};
 use crate::topics::unknown;
@@ -23,8 +25,8 @@ const OF_TOPIC: i8 = 1;
 const OF_NODE: i8 = 4;
 const OF_DEFAULT: i8 = 5;
 
-/// One request can describe every topic and every node. More would only waste memory.
-const MOST_DESCRIBED: usize = 2 * limits::PARTITIONS as usize;
+/// What `kafka-reassign-partitions --throttle` sets on each broker.
+const THROTTLES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 
 type Config = DescribeConfigsResourceResult;
 
@@ -61,7 +63,7 @@ pub(super) fn of_topic(stored: &Stored, defaults: Defaults) -> Vec<Config> {
 
 /// The configs of Kafka's broker that have a meaning here.
 fn of_broker(broker: &Broker, defaults: Defaults) -> Vec<Config> {
-    use types::{BOOLEAN, INT, LIST, LONG, SHORT};
+    use types::{BOOLEAN, INT, LIST, LONG, SHORT, STRING};
     let (settings, listeners, data) =
         (&broker.settings, &broker.registry.listeners, super::cluster::data(broker));
     // Rounded up, so that only a limit of 0 shows as 0.
@@ -76,10 +78,12 @@ fn of_broker(broker: &Broker, defaults: Defaults) -> Vec<Config> {
         ("log.dirs", LIST, data),
         ("node.id", INT, settings.id.to_string()),
     ];
+    let rack = settings.rack.clone().map(|rack| ("broker.rack", STRING, rack));
+    let factor = defaults.allowed(Layout::of_factor(settings.factor)).count(0, defaults.nodes);
     let general = [
         ("auto.create.topics.enable", BOOLEAN, settings.auto_create.to_string()),
         ("connections.max.idle.ms", LONG, limits::IDLE_CLIENT.as_millis().to_string()),
-        ("default.replication.factor", INT, defaults.nodes.to_string()),
+        ("default.replication.factor", INT, factor.to_string()),
         ("delete.topic.enable", BOOLEAN, true.to_string()),
         ("fetch.max.bytes", INT, limits::FETCH_BYTES.to_string()),
         ("group.max.size", INT, limits::GROUP_MEMBERS.to_string()),
@@ -94,11 +98,13 @@ fn of_broker(broker: &Broker, defaults: Defaults) -> Vec<Config> {
     let for_topics = TABLE.iter().filter(|it| !it.of_broker.is_empty());
     let for_topics = for_topics.map(|it| (it.of_broker, it.kind.code(), defaults.of(it)));
     let all = general.into_iter().chain(for_topics).map(|it| (it, OF_DEFAULT));
-    let all = all.chain(of_node.map(|it| (it, OF_NODE))).map(|((name, kind, value), source)| Config {
-        read_only: true,
-        synonyms: vec![synonym(name, &value, source)],
-        ..config(name, &value, kind, source)
-    });
+    let all = all.chain(of_node.into_iter().chain(rack).map(|it| (it, OF_NODE))).map(
+        |((name, kind, value), source)| Config {
+            read_only: true,
+            synonyms: vec![synonym(name, &value, source)],
+            ..config(name, &value, kind, source)
+        },
+    );
     all.collect()
 }
 
@@ -116,14 +122,15 @@ fn find(
     broker: &Broker,
     resource: &DescribeConfigsResource,
     defaults: Defaults,
-    now: &Answer<()>,
+    now: &Answer<Placements>,
 ) -> Answer<Vec<Config>> {
     let name = &resource.resource_name;
     match resource.resource_type {
         TOPIC => {
-            check_name(name).and(now.clone())?;
+            let placements = check_name(name).and(now.as_ref().map_err(Refusal::clone))?;
             let stored = broker.topics.stored(name)?.filter(|it| !it.topic.is_going()).ok_or_else(unknown)?;
-            Ok(of_topic(&stored, defaults))
+            let nodes = placements.copies(name, &stored, defaults.nodes);
+            Ok(of_topic(&stored, Defaults { nodes, ..defaults }))
         }
         // Kafka lists only the defaults that clients have set.
         BROKER if name.is_empty() => Ok(Vec::new()),
@@ -132,15 +139,23 @@ fn find(
     }
 }
 
+/// One request can describe every topic and every node. More would only waste memory.
+fn most_described(broker: &Broker, wanted: usize) -> usize {
+    let usual = limits::NODE_PARTITIONS as usize;
+    let topics = if wanted > 2 * usual { broker.topics.all().map_or(0, |all| all.len()) } else { 0 };
+    usual + usual.max(topics)
+}
+
 pub async fn describe(caller: &Caller<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let (broker, mut results, mut described) = (caller.broker, Vec::new(), 0);
     let has_topics = request.resources.iter().any(|resource| resource.resource_type == TOPIC);
     let now = if has_topics { broker.registry.catch_up().await } else { Ok(()) };
-    let defaults = broker.topics.defaults();
+    let now = now.map(|()| broker.topics.placements());
+    let (defaults, most) = (broker.topics.defaults(), most_described(broker, request.resources.len()));
     for resource in request.resources {
-        let found = match described {
-            ..MOST_DESCRIBED => find(broker, &resource, defaults, &now),
-            _ => Err(wrong(format!("one request can describe {MOST_DESCRIBED} resources"))),
+        let found = match described < most {
+            true => find(broker, &resource, defaults, &now),
+            false => Err(wrong(format!("one request can describe {most} resources"))),
         };
         described += usize::from(found.is_ok());
         let (error_code, error_message) = (code_of(&found), message_of(&found));
@@ -218,6 +233,10 @@ fn check<'a>(broker: &Broker, wish: &'a Wish) -> Answer<Option<&'a [(String, Edi
             check_broker(broker, &wish.name)?;
             // No client has set a config of a broker, so each is as good as deleted.
             match edits.iter().find(|(_, edit)| *edit != Edit::Delete) {
+                Some((name, _)) if THROTTLES.contains(&name.as_str()) => Err(wrong(
+                    "clients cannot set a throttle. Leave out --throttle: the flag --move-rate of stonelogd \
+                     limits all moves",
+                )),
                 Some((name, _)) => Err(wrong(format!(
                     "clients cannot change the broker's config {name:?}. Set the config of each topic, or \
                      restart stonelogd with other flags"

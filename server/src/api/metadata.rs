@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use stonelog_cluster::ReplicatedLog;
-use tokio::time::{Instant, sleep, timeout_at};
+use stonelog_cluster::{Placement, ReplicatedLog};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::cluster::{CLUSTER_OPERATIONS, Nodes};
 use super::{Caller, distinct};
@@ -16,8 +16,10 @@ use crate::protocol::codes::{self, Answer, Code, Refusal};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
 use crate::registry::Address;
-use crate::topics::changes::NewTopic;
+use crate::topics::changes::{NewTopic, Shape};
 use crate::topics::configs::Configs;
+use crate::topics::layout::Layout;
+use crate::topics::placement::{ids, replicas};
 use crate::topics::topic::{Topic, check_name, is_internal, is_reserved};
 
 /// One request spends at most this long on creating and opening topics.
@@ -58,11 +60,11 @@ pub async fn metadata(caller: &Caller<'_>, request: MetadataRequest) -> Answer<M
         topic_authorized_operations: operations,
     });
     let controller_id = nodes.controller(broker);
-    let brokers = nodes.live.into_iter().map(|Address { id, host, port }| MetadataResponseBroker {
+    let brokers = nodes.live.iter().cloned().map(|Address { id, host, port }| MetadataResponseBroker {
         node_id: id,
         host,
         port: port.into(),
-        rack: None,
+        rack: nodes.rack(id),
     });
     let is_asked = request.include_cluster_authorized_operations;
     Ok(MetadataResponse {
@@ -141,10 +143,14 @@ async fn find_names(broker: &Broker, names: &[String], may_create: bool, deadlin
 
 /// Finishes the topics that are `begun`, and creates the `new` ones. Returns the final errors.
 async fn make(broker: &Broker, begun: &[&str], new: &[&str]) -> Vec<(String, Code)> {
-    let partitions = broker.settings.partitions;
+    let shape =
+        Shape { partitions: broker.settings.partitions, layout: Layout::of_factor(broker.settings.factor) };
+    if !new.is_empty() && !shape.layout.is_everywhere() {
+        broker.topics.learn_level().await;
+    }
     let mut wishes = Vec::new();
     for name in new {
-        wishes.push(NewTopic { name, configs: Ok(Configs::default()), partitions: Ok(partitions) });
+        wishes.push(NewTopic { name, configs: Ok(Configs::default()), shape: Ok(shape.clone()) });
     }
     let (settled, created) = tokio::join!(broker.topics.settle(begun), broker.topics.create(&wishes, false));
     let failures = settled.into_iter().map(Result::err).chain(created.into_iter().map(Result::err));
@@ -174,32 +180,70 @@ async fn partitions(
     for (name, topic) in topics {
         for index in 0..topic.map_or(0, |topic| topic.partitions.cast_signed()) {
             let log = timeout_at(begun + PATIENCE, elected(broker, name, index, begun + ELECTION)).await;
-            all.push((index, log.ok().flatten()));
+            all.push((name, index, log.ok().flatten()));
         }
     }
-    let logs: Vec<ReplicatedLog> = all.iter().filter_map(|(_, log)| log.clone()).collect();
+    let logs: Vec<ReplicatedLog> = all.iter().filter_map(|(_, _, log)| log.clone()).collect();
+    if logs.iter().any(|log| log.placement().is_some()) {
+        // A tool that has seen a move end must get the new replicas. Without a catalogue, partitions go on.
+        let _ = timeout(ELECTION, broker.node.logs()).await;
+    }
     let mut in_sync = broker.node.in_sync(&logs).await.into_iter();
-    let replicas: Vec<i32> = broker.registry.brokers()?.iter().map(|it| it.id).collect();
-    let (offline, alive): (Vec<i32>, Vec<i32>) = replicas.iter().partition(|id| nodes.dead.contains(id));
-    let partitions = all.into_iter().map(|(partition_index, log)| {
-        let in_sync = log.as_ref().and_then(|_| in_sync.next()?);
-        let leader = log.and_then(|log| log.leader());
-        let id = nodes.listed(leader);
-        // Without a word from the leader, only the dead nodes are known to be behind.
-        let keeps_up = |node: &i32| {
-            Some(*node) == id || in_sync.as_ref().is_none_or(|ids| ids.contains(&node.cast_unsigned().into()))
+    let everywhere: Vec<i32> = broker.registry.brokers()?.iter().map(|it| it.id).collect();
+    let unopened = (logs.len() < all.len()).then(|| broker.topics.placements());
+    let partitions = all.into_iter().map(|(name, index, log)| {
+        let seen = match log {
+            Some(log) => {
+                Seen { placement: log.placement(), leader: log.leader(), in_sync: in_sync.next().flatten() }
+            }
+            None => {
+                let placement =
+                    unopened.as_ref().and_then(|all| all.of_topic(name).get(&index.cast_unsigned()));
+                Seen { placement: placement.cloned(), leader: None, in_sync: None }
+            }
         };
-        MetadataResponsePartition {
-            error_code: id.map_or(codes::LEADER_NOT_AVAILABLE, |_| codes::NONE),
-            partition_index,
-            leader_id: id.unwrap_or(-1),
-            leader_epoch: id.and(leader).map_or(-1, |(_, term)| broker.epoch(term)),
-            replica_nodes: replicas.clone(),
-            isr_nodes: alive.iter().copied().filter(keeps_up).collect(),
-            offline_replicas: offline.clone(),
-        }
+        seen.describe(broker, nodes, index, &everywhere)
     });
     Ok(partitions.collect())
+}
+
+/// What this node knows about one partition.
+struct Seen {
+    placement: Option<Placement>,
+    /// Its id and its term.
+    leader: Option<(u64, u64)>,
+    in_sync: Option<Vec<u64>>,
+}
+
+impl Seen {
+    fn describe(
+        self,
+        broker: &Broker,
+        nodes: &Nodes,
+        index: i32,
+        everywhere: &[i32],
+    ) -> MetadataResponsePartition {
+        let (id, in_sync) = (nodes.listed(self.leader), self.in_sync.as_deref().map(ids));
+        let (replica_nodes, adding) = match &self.placement {
+            Some(placement) => (replicas(placement), ids(&placement.adding)),
+            None => (everywhere.to_vec(), Vec::new()),
+        };
+        let (offline_replicas, mut isr_nodes): (Vec<i32>, Vec<i32>) =
+            replica_nodes.iter().partition(|id| nodes.dead.contains(id));
+        // Without a word from the leader, only dead nodes and new copies are known to be behind.
+        isr_nodes.retain(|node| {
+            Some(*node) == id || in_sync.as_ref().map_or(!adding.contains(node), |ids| ids.contains(node))
+        });
+        MetadataResponsePartition {
+            error_code: id.map_or(codes::LEADER_NOT_AVAILABLE, |_| codes::NONE),
+            partition_index: index,
+            leader_id: id.unwrap_or(-1),
+            leader_epoch: id.and(self.leader).map_or(-1, |(_, term)| broker.epoch(term)),
+            replica_nodes,
+            isr_nodes,
+            offline_replicas,
+        }
+    }
 }
 
 /// The log of a partition. Waits until `deadline` for it to have a leader.

@@ -12,6 +12,7 @@ mod list_offsets;
 mod metadata;
 pub mod offsets;
 pub mod produce;
+mod reassignments;
 pub mod session;
 mod topics;
 
@@ -82,7 +83,8 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         CreatePartitions => topics::create_partitions,
         DeleteTopics => topics::delete,
         DeleteRecords => topics::delete_records,
-        ListPartitionReassignments => topics::list_reassignments,
+        AlterPartitionReassignments => reassignments::alter,
+        ListPartitionReassignments => reassignments::list,
         DescribeConfigs => configs::describe,
         AlterConfigs => configs::alter,
         IncrementalAlterConfigs => configs::alter_incrementally,

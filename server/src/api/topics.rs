@@ -11,9 +11,11 @@ use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
-use crate::topics::changes::NewTopic;
+use crate::settings::Settings;
+use crate::topics::changes::{NewTopic, Shape};
 use crate::topics::configs::{Configs, Defaults, Edit};
 use crate::topics::ids::unknown_id;
+use crate::topics::layout::{Layout, check_lists, misplaced};
 use crate::topics::table::invalid;
 use crate::topics::topic::Stored;
 
@@ -28,28 +30,20 @@ fn named_twice<T>() -> Answer<T> {
     Err(Refusal::new(codes::INVALID_REQUEST, "the request names this topic more than once"))
 }
 
-fn misplaced(why: String) -> Refusal {
-    Refusal::new(codes::INVALID_REPLICA_ASSIGNMENT, why)
-}
-
-/// Checks explicit lists of replicas as Kafka does. Every node gets a copy anyway.
-fn check_replicas<'a>(lists: impl Iterator<Item = &'a Vec<i32>>, nodes: &[i32]) -> Answer<()> {
-    let mut length = None;
-    for list in lists {
-        if let Some(id) = list.iter().find(|id| !nodes.contains(id)) {
-            return Err(misplaced(format!("a list of replicas has node {id}, but the nodes are {nodes:?}")));
-        }
-        if list.is_empty() || list.iter().collect::<BTreeSet<_>>().len() < list.len() {
-            return Err(misplaced("a list of replicas is empty, or has a node twice".to_string()));
-        }
-        if *length.get_or_insert(list.len()) != list.len() {
-            return Err(misplaced("the lists of replicas differ in length".to_string()));
-        }
+fn shape_of_lists(lists: &[CreatableReplicaAssignment], nodes: &[i32]) -> Answer<Shape> {
+    check_lists(lists.iter().map(|list| &list.broker_ids), nodes)?;
+    let indexes: BTreeSet<i32> = lists.iter().map(|list| list.partition_index).collect();
+    let partitions = i32::try_from(lists.len()).unwrap_or(i32::MAX);
+    if !indexes.into_iter().eq(0..partitions) {
+        let last = partitions - 1;
+        return Err(misplaced(format!("each partition from 0 to {last} needs one list of replicas")));
     }
-    Ok(())
+    let factor = lists.first().and_then(|list| list.broker_ids.len().try_into().ok());
+    let lists = lists.iter().map(|list| (list.partition_index.cast_unsigned(), list.broker_ids.clone()));
+    Ok(Shape { partitions, layout: Layout { factor, lists: lists.collect() } })
 }
 
-fn partitions_of(topic: &CreatableTopic, nodes: &[i32], default: i32) -> Answer<i32> {
+fn shape_of(topic: &CreatableTopic, nodes: &[i32], settings: &Settings) -> Answer<Shape> {
     let (partitions, factor, lists) = (topic.num_partitions, topic.replication_factor, &topic.assignments);
     if !lists.is_empty() {
         if (partitions, factor) != (-1, -1) {
@@ -57,31 +51,21 @@ fn partitions_of(topic: &CreatableTopic, nodes: &[i32], default: i32) -> Answer<
                 "with lists of replicas, the number of partitions and the replication factor must be -1";
             return Err(Refusal::new(codes::INVALID_REQUEST, why));
         }
-        check_replicas(lists.iter().map(|list| &list.broker_ids), nodes)?;
-        let indexes: BTreeSet<i32> = lists.iter().map(|list| list.partition_index).collect();
-        let count = i32::try_from(lists.len()).unwrap_or(i32::MAX);
-        return match indexes.into_iter().eq(0..count) {
-            true => Ok(count),
-            false => {
-                Err(misplaced(format!("each partition from 0 to {} needs one list of replicas", count - 1)))
-            }
-        };
+        return shape_of_lists(lists, nodes);
     }
     let wrong_factor = || {
-        let why = format!(
-            "the replication factor must be -1, or from 1 to {}. Every node gets a copy",
-            nodes.len()
-        );
+        let why = format!("the replication factor must be -1, or from 1 to {}", nodes.len());
         Err(Refusal::new(codes::INVALID_REPLICATION_FACTOR, why))
     };
+    let layout = Layout::of_factor(u32::try_from(factor).ok().or(settings.factor));
     match (factor, partitions) {
         (..=-2 | 0, _) => wrong_factor(),
         (_, ..=-2 | 0) => {
             Err(Refusal::new(codes::INVALID_PARTITIONS, "the number of partitions must be -1, or above 0"))
         }
         _ if usize::try_from(factor).is_ok_and(|factor| factor > nodes.len()) => wrong_factor(),
-        (_, -1) => Ok(default),
-        _ => Ok(partitions),
+        (_, -1) => Ok(Shape { partitions: settings.partitions, layout }),
+        _ => Ok(Shape { partitions, layout }),
     }
 }
 
@@ -97,26 +81,46 @@ fn configs_of(topic: &CreatableTopic, defaults: Defaults) -> Answer<Configs> {
 
 pub async fn create(caller: &Caller<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let broker = caller.broker;
-    if request.topics.iter().any(|topic| !topic.configs.is_empty()) {
+    let is_plain =
+        |it: &CreatableTopic| it.configs.is_empty() && it.assignments.is_empty() && it.replication_factor < 0;
+    if broker.settings.factor.is_some() || !request.topics.iter().all(is_plain) {
         broker.topics.learn_level().await;
     }
     let (nodes, defaults) = (broker.topics.nodes(), broker.topics.defaults());
     let (unique, repeated) = split_repeated(request.topics, |topic| topic.name.clone());
     let mut new = Vec::new();
     for topic in &unique {
-        let partitions = partitions_of(topic, &nodes, broker.settings.partitions);
-        new.push(NewTopic { name: &topic.name, configs: configs_of(topic, defaults), partitions });
+        let shape = shape_of(topic, &nodes, &broker.settings);
+        let layout = shape.as_ref().map(|shape| defaults.allowed(shape.layout.clone())).unwrap_or_default();
+        let configs = configs_of(topic, Defaults { nodes: layout.count(0, defaults.nodes), ..defaults });
+        new.push(NewTopic { name: &topic.name, configs, shape });
     }
     let made = broker.topics.create(&new, request.validate_only).await;
+    if !request.validate_only {
+        tell_of_raised(&unique, &made, defaults.nodes);
+    }
     let all = unique.into_iter().zip(made).chain(repeated.into_iter().map(|topic| (topic, named_twice())));
     let topics = all.map(|(topic, made)| created(topic.name, &made, defaults)).collect();
     CreateTopicsResponse { topics, ..Default::default() }
+}
+
+/// Few clients show the factor of the answer. One request can have thousands of topics, so this names one.
+fn tell_of_raised(wanted: &[CreatableTopic], made: &[Answer<Stored>], nodes: usize) {
+    let raised = wanted.iter().zip(made).find_map(|(topic, made)| {
+        let layout = &made.as_ref().ok()?.layout;
+        let (asked, factor) = (layout.factor?, layout.count(0, nodes));
+        (factor > asked as usize).then_some((&topic.name, asked, factor))
+    });
+    if let Some((topic, asked, factor)) = raised {
+        tracing::info!(topic, asked, factor, "the replication factor is raised, so that damage can heal");
+    }
 }
 
 fn created(name: String, made: &Answer<Stored>, defaults: Defaults) -> CreatableTopicResult {
     let (error_code, error_message, configs) = (code_of(made), message_of(made), Some(Vec::new()));
     let result = CreatableTopicResult { name, error_code, error_message, configs, ..Default::default() };
     let Ok(stored) = made else { return result };
+    let defaults = Defaults { nodes: stored.layout.count(0, defaults.nodes), ..defaults };
     let configs = of_topic(stored, defaults).into_iter().map(|config| CreatableTopicConfigs {
         name: config.name,
         value: config.value,
@@ -132,24 +136,39 @@ fn created(name: String, made: &Answer<Stored>, defaults: Defaults) -> Creatable
     }
 }
 
+/// Kafka wants lists as long as that of partition 0, which has `now` replicas. A client may also go by
+/// the factor that it has asked for. That is unknown for a topic on every node.
+fn check_length(length: usize, layout: &Layout, now: usize) -> Answer<()> {
+    match layout.factor.is_none_or(|asked| length == asked as usize) || length == now {
+        true => Ok(()),
+        false => Err(misplaced(format!("a list has {length} replicas, but the topic has {now}"))),
+    }
+}
+
 pub async fn create_partitions(
     caller: &Caller<'_>,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let nodes = caller.broker.topics.nodes();
     let (unique, repeated) = split_repeated(request.topics, |topic| topic.name.clone());
     let wanted: Vec<(&str, i32)> = unique.iter().map(|topic| (topic.name.as_str(), topic.count)).collect();
-    let placed: BTreeMap<&str, _> =
-        unique.iter().filter_map(|it| Some((it.name.as_str(), it.assignments.as_ref()?))).collect();
-    let check = |name: &str, added: u32| match placed.get(name) {
+    let lists = |all: &[CreatePartitionsAssignment]| all.iter().map(|it| it.broker_ids.clone()).collect();
+    let placed: BTreeMap<&str, Vec<Vec<i32>>> =
+        unique.iter().filter_map(|it| Some((it.name.as_str(), lists(it.assignments.as_ref()?)))).collect();
+    if !placed.is_empty() {
+        caller.broker.topics.learn_level().await;
+    }
+    let (nodes, placements) = (caller.broker.topics.nodes(), caller.broker.topics.placements());
+    let check = |name: &str, layout: &Layout, added: u32| match placed.get(name) {
         Some(lists) if lists.len() == added as usize => {
-            check_replicas(lists.iter().map(|it| &it.broker_ids), &nodes)
+            check_lists(lists, &nodes)?;
+            let now = placements.of_topic(name).get(&0).map_or(nodes.len(), |first| first.nodes.len());
+            check_length(lists.first().map_or(0, Vec::len), layout, now).map(|()| lists.clone())
         }
         // Kafka refuses an empty list, but programs for our releases may send one.
         Some(lists) if !lists.is_empty() => {
             Err(misplaced(format!("{added} new partitions have {} lists of replicas", lists.len())))
         }
-        _ => Ok(()),
+        _ => Ok(Vec::new()),
     };
     let grown = caller.broker.topics.grow(&wanted, check, request.validate_only).await;
     let all = repeated.into_iter().map(|topic| (topic, named_twice())).chain(unique.into_iter().zip(grown));
@@ -236,12 +255,4 @@ async fn trim(broker: &Broker, name: &str, partition: i32, offset: i64) -> Answe
     }
     log.truncate_front(offset).await?;
     Ok(offset.max(offsets.start))
-}
-
-/// Partitions never move.
-pub async fn list_reassignments(
-    _: &Caller<'_>,
-    _: ListPartitionReassignmentsRequest,
-) -> ListPartitionReassignmentsResponse {
-    ListPartitionReassignmentsResponse::default()
 }

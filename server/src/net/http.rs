@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use stonelog_cluster::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -17,24 +16,37 @@ use super::shared::{Port, Stage};
 use crate::api::Hangup;
 use crate::broker::Broker;
 use crate::limits::{STRANGER_BYTES, STRANGER_TIME};
+use crate::protocol::codes::{
+    INVALID_REPLICATION_FACTOR, POLICY_VIOLATION, Refusal, UNKNOWN_TOPIC_OR_PARTITION,
+};
 use crate::registry::Address;
+use crate::removal;
 use crate::security::users::Users;
-use crate::status;
+use crate::status::{self, Length};
 
 /// `/health` waits this long for the state of the node, and the other pages for the node's start.
 const HEALTH_TIME: Duration = Duration::from_secs(1);
 const START_TIME: Duration = Duration::from_secs(3);
 
+const NOT_FOUND: &str = "404 Not Found";
 const UNAVAILABLE: &str = "503 Service Unavailable";
 
 /// The parts of a request that matter.
 struct Asked {
     method: String,
     path: String,
-    is_strict: bool,
+    query: String,
     /// The user and the password, with a colon between them.
     login: Option<String>,
     is_from_web_page: bool,
+}
+
+impl Asked {
+    /// Whether the query turns this option on.
+    fn has(&self, option: &str) -> bool {
+        let mut values = self.query.split('&').filter_map(|it| it.strip_prefix(option));
+        values.any(|value| ["", "=", "=1", "=true"].contains(&value))
+    }
 }
 
 pub fn begins_with(start: [u8; 4]) -> bool {
@@ -84,9 +96,7 @@ async fn read(socket: &mut Socket, start: [u8; 4]) -> Option<Asked> {
             return Some(Asked {
                 method: request.method?.to_string(),
                 path: path.to_string(),
-                is_strict: query
-                    .split('&')
-                    .any(|it| ["strict", "strict=", "strict=1", "strict=true"].contains(&it)),
+                query: query.to_string(),
                 login: login.and_then(|login| String::from_utf8(login).ok()),
                 is_from_web_page: header("origin").is_some(),
             });
@@ -106,29 +116,66 @@ async fn is_allowed(port: &Port, login: Option<String>) -> bool {
 }
 
 async fn answer(port: &Port, asked: Asked) -> (&'static str, String) {
+    let length = if asked.has("brief") { Length::Brief } else { Length::Full };
     let outcome = match (asked.method.as_str(), asked.path.as_str()) {
-        ("GET" | "HEAD", "/health") => health(port, asked.is_strict).await,
+        ("GET" | "HEAD", "/health") => health(port, asked.has("strict")).await,
         // A page in a browser can reach a server on loopback.
         _ if asked.is_from_web_page => {
             return ("403 Forbidden", "web pages may not call this server\n".into());
         }
-        _ if !is_allowed(port, asked.login).await => {
+        _ if !is_allowed(port, asked.login.clone()).await => {
             return ("401 Unauthorized", "wrong user or password\n".into());
         }
         ("GET" | "HEAD", "/metrics") => Ok(metrics(port)),
         ("GET" | "HEAD", "/members") => ready(port).await.and_then(|broker| members(&broker, &port.listener)),
-        ("GET" | "HEAD", "/status") => describe(port).await,
-        (method, path) => match path.strip_prefix("/members/").map(str::parse).filter(|_| method == "DELETE")
-        {
-            Some(id) => match (id, ready(port).await) {
-                (_, Err(why)) => Err(why),
-                (Ok(id), Ok(broker)) if is_known(&broker, id) => remove(&broker, id).await,
-                _ => return ("404 Not Found", format!("{}\n", status::NO_SUCH_MEMBER)),
-            },
-            None => return ("404 Not Found", "try /health, /metrics, /members or /status\n".into()),
-        },
+        ("GET" | "HEAD", "/status") => describe(port, length).await,
+        ("GET" | "HEAD", "/placement") => {
+            ready(port).await.map(|it| status::of_cluster(&it.node, &it.node.status().down, length))
+        }
+        _ => return change(port, &asked).await,
     };
+    reply(outcome)
+}
+
+fn reply(outcome: Result<String, String>) -> (&'static str, String) {
     outcome.map_or_else(|why| (UNAVAILABLE, why + "\n"), |body| ("200 OK", body))
+}
+
+/// Answers the requests that change the cluster.
+async fn change(port: &Port, asked: &Asked) -> (&'static str, String) {
+    let parts: Vec<&str> = asked.path.split('/').collect();
+    let outcome = match (asked.method.as_str(), &parts[..]) {
+        ("DELETE", ["", "members", id, rest @ ..]) => match (id.parse(), rest, ready(port).await) {
+            (_, _, Err(why)) => Err(why),
+            (Ok(id), [], Ok(broker)) if removal::is_known(&broker, id) => {
+                removal::remove(&broker, id, asked.has("repeated")).await
+            }
+            (Ok(id), ["removal"], Ok(broker)) if removal::is_known(&broker, id) => {
+                removal::cancel(&broker, id).await
+            }
+            _ => return (NOT_FOUND, format!("{}\n", removal::NO_SUCH_MEMBER)),
+        },
+        ("PUT", ["", "topics", name, "factor", factor]) => return set_factor(port, name, factor).await,
+        _ => return (NOT_FOUND, "try /health, /metrics, /members, /status or /placement\n".into()),
+    };
+    reply(outcome)
+}
+
+async fn set_factor(port: &Port, name: &str, factor: &str) -> (&'static str, String) {
+    let broker = match ready(port).await {
+        Ok(broker) => broker,
+        Err(why) => return reply(Err(why)),
+    };
+    match broker.topics.set_factor(name, factor.parse().unwrap_or(0)).await {
+        Ok(copies) => reply(Ok(format!(
+            "Each partition of {name} gets {copies} copies. `stonelogd status` shows the moves.\n"
+        ))),
+        Err(Refusal { code: UNKNOWN_TOPIC_OR_PARTITION, message }) => (NOT_FOUND, message + "\n"),
+        Err(Refusal { code: INVALID_REPLICATION_FACTOR | POLICY_VIOLATION, message }) => {
+            ("400 Bad Request", message + "\n")
+        }
+        Err(Refusal { message, .. }) => reply(Err(format!("{message}. Repeat this call"))),
+    }
 }
 
 fn not_ready(stage: &Stage) -> String {
@@ -162,23 +209,22 @@ async fn health(port: &Port, is_strict: bool) -> Result<String, String> {
 
 fn metrics(port: &Port) -> String {
     let node = port.stage.borrow().node.clone();
-    if let Some(node) = node {
-        let unhealthy = status::unhealthy_partitions(&node.status());
-        metrics::gauge!("stonelogd_unhealthy_partitions").set(unhealthy as f64);
-    }
-    port.metrics.render()
+    let Some(node) = node else { return port.metrics.render() };
+    let unhealthy = status::unhealthy_partitions(&status::judged(&node));
+    metrics::gauge!("stonelogd_unhealthy_partitions").set(unhealthy as f64);
+    status::current_metrics(&node, &port.metrics.render())
 }
 
 /// A node whose registry is damaged never gets ready, and must still say what helps.
-async fn describe(port: &Port) -> Result<String, String> {
+async fn describe(port: &Port, length: Length) -> Result<String, String> {
     let broker = ready(port).await;
     let node = port.stage.borrow().node.clone();
-    let status = node.ok_or_else(|| not_ready(&port.stage.borrow()))?.status();
+    let status = status::judged(&*node.ok_or_else(|| not_ready(&port.stage.borrow()))?);
     let groups = match broker {
-        Ok(broker) => status::of_groups(&broker, &status).await,
+        Ok(broker) => status::of_groups(&broker, &status, length).await,
         Err(_) => "  is not ready for clients\n".to_string(),
     };
-    Ok(status::of_node(&status, &port.data) + &groups)
+    Ok(status::of_node(&status, &port.data, length) + &groups)
 }
 
 /// One line for each member: its id, its address for clients or `-`, and its address for peers. A
@@ -195,30 +241,4 @@ fn members(broker: &Broker, listener: &str) -> Result<String, String> {
         true => Err("this node does not know the members at the moment. Ask another node".to_string()),
         false => Ok(members.iter().map(line).collect()),
     }
-}
-
-/// A node that is leaving counts too, so that a removal can be repeated.
-fn is_known(broker: &Broker, id: u64) -> bool {
-    let status = broker.node.status();
-    id == status.id
-        || status.peers.contains(&id)
-        || status.members.iter().any(|member| member.0 == id)
-        || broker.registry.brokers().is_ok_and(|all| all.iter().any(|it| u64::try_from(it.id) == Ok(id)))
-}
-
-async fn remove(broker: &Broker, id: u64) -> Result<String, String> {
-    broker.node.remove_member(id).await.map_err(|error| {
-        let status = broker.node.status();
-        let has_begun = !status.members.is_empty() && status.members.iter().all(|member| member.0 != id);
-        match error {
-            Error::TimedOut { .. } if has_begun => {
-                format!("node {id} {}. Keep it running, and repeat this call", status::STILL_LEAVING)
-            }
-            error => error.to_string(),
-        }
-    })?;
-    if id != broker.registry.own {
-        let _ = broker.registry.forget_former(&broker.node).await;
-    }
-    Ok(status::removed(id))
 }

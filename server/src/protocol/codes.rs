@@ -54,6 +54,7 @@ pub const UNSUPPORTED_COMPRESSION_TYPE: Code = 76;
 pub const MEMBER_ID_REQUIRED: Code = 79;
 pub const GROUP_MAX_SIZE_REACHED: Code = 81;
 pub const FENCED_INSTANCE_ID: Code = 82;
+pub const NO_REASSIGNMENT_IN_PROGRESS: Code = 85;
 pub const GROUP_SUBSCRIBED_TO_TOPIC: Code = 86;
 pub const INVALID_RECORD: Code = 87;
 pub const UNKNOWN_TOPIC_ID: Code = 100;

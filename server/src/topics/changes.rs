@@ -9,9 +9,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::configs::{Configs, Defaults, Edit};
+use super::layout::Layout;
+use super::room::Room;
 use super::topic::{Phase, Stored, Topic, check_name, is_reserved, unified};
 use super::{Topics, swap, unknown};
-use crate::limits::PARTITIONS;
 use crate::protocol::codes::{
     Answer, INVALID_PARTITIONS, INVALID_REQUEST, INVALID_TOPIC, NOT_LEADER_OR_FOLLOWER, POLICY_VIOLATION,
     REQUEST_TIMED_OUT, Refusal, TOPIC_ALREADY_EXISTS,
@@ -31,41 +32,25 @@ fn is_slow(refusal: &Refusal) -> bool {
 pub struct NewTopic<'a> {
     pub name: &'a str,
     pub configs: Answer<Configs>,
-    pub partitions: Answer<i32>,
+    pub shape: Answer<Shape>,
+}
+
+#[derive(Clone)]
+pub struct Shape {
+    pub partitions: i32,
+    pub layout: Layout,
 }
 
 /// The registry's topics, while a request is judged.
 struct Plan {
     old: BTreeMap<String, Stored>,
-    /// The partitions of all topics, with those that the request has added so far.
-    partitions: u32,
-    /// The number of partitions that this node has file handles for.
-    most_partitions: u32,
+    /// What is left after the partitions that the request has added so far.
+    room: Room,
 }
 
 impl Plan {
     fn live(&self, name: &str) -> Answer<Stored> {
         self.old.get(name).filter(|old| !old.topic.is_going()).cloned().ok_or_else(unknown)
-    }
-
-    /// Lets a topic with `before` partitions have `partitions`, if there is room.
-    fn reserve(&mut self, partitions: i32, before: u32) -> Answer<u32> {
-        let others = self.partitions.saturating_sub(before);
-        let why = match above(partitions, before)? {
-            wanted if wanted + others > PARTITIONS => {
-                format!("a cluster can have {PARTITIONS} partitions, and the other topics have {others}")
-            }
-            wanted if wanted + others > self.most_partitions => format!(
-                "this node has file handles for {} partitions, and the other topics have {others}. Raise \
-                 `ulimit -n` on every node",
-                self.most_partitions
-            ),
-            wanted => {
-                self.partitions = wanted + others;
-                return Ok(wanted);
-            }
-        };
-        Err(Refusal::new(INVALID_PARTITIONS, why))
     }
 
     fn check_new_name(&self, name: &str) -> Answer<()> {
@@ -94,9 +79,9 @@ fn above(partitions: i32, before: u32) -> Answer<u32> {
 }
 
 /// Older members get only the limits, which they can read.
-fn configured(topic: Topic, configs: Configs, defaults: Defaults) -> Stored {
+fn configured(topic: Topic, configs: Configs, layout: Layout, defaults: Defaults) -> Stored {
     let topic = Topic { kept: configs.kept(defaults.kept), ..topic };
-    Stored { topic, configs: if defaults.can_store() { configs } else { Configs::default() } }
+    Stored { topic, configs: if defaults.can_store() { configs } else { Configs::default() }, layout }
 }
 
 /// In each function, the names must differ from each other. The answers have their order. With
@@ -113,7 +98,7 @@ impl Topics {
         }
         let defaults = self.defaults();
         let create = |plan: &mut Plan, name: &str, (new, id): &(&NewTopic, Answer<i64>)| {
-            let (NewTopic { configs, partitions, .. }, id) = (new, id.clone()?);
+            let (NewTopic { configs, shape, .. }, id) = (new, id.clone()?);
             match plan.old.get(name) {
                 Some(own) if own.topic.id == id => return Ok(own.clone()),
                 // Scripts look for Kafka's words.
@@ -125,10 +110,11 @@ impl Topics {
                 }
                 None => plan.check_new_name(name)?,
             }
-            let configs = configs.clone()?;
-            let wanted = plan.reserve(partitions.clone()?, 0)?;
+            let (configs, Shape { partitions, layout }) = (configs.clone()?, shape.clone()?);
+            let (wanted, layout) = (above(partitions, 0)?, defaults.allowed(layout));
+            plan.room.reserve(&layout, 0..wanted)?;
             let topic = Topic { id, phase: Phase::Changing, partitions: 0, wanted, kept: defaults.kept };
-            Ok(configured(topic, configs, defaults))
+            Ok(configured(topic, configs, layout, defaults))
         };
         self.update(&wishes, is_trial, create).await
     }
@@ -140,18 +126,25 @@ impl Topics {
         self.settle(&going).await.into_iter().collect()
     }
 
-    /// `check` gets the name of a topic, and the number of its new partitions.
+    /// `check` gets the name of a topic, its layout, and the number of its new partitions. It returns
+    /// a list of replicas for each of them, or none.
     pub async fn grow(
         &self,
         wanted: &[(&str, i32)],
-        check: impl Fn(&str, u32) -> Answer<()>,
+        check: impl Fn(&str, &Layout, u32) -> Answer<Vec<Vec<i32>>>,
         is_trial: bool,
     ) -> Vec<Answer<Stored>> {
+        let defaults = self.defaults();
         let grow = |plan: &mut Plan, name: &str, &partitions: &i32| {
-            let Stored { topic, configs } = plan.live(name)?;
-            check(name, above(partitions, topic.wanted)? - topic.wanted)?;
-            let wanted = plan.reserve(partitions, topic.wanted)?;
-            Ok(Stored { topic: Topic { phase: Phase::Changing, wanted, ..topic }, configs })
+            let Stored { topic, configs, mut layout } = plan.live(name)?;
+            let wanted = above(partitions, topic.wanted)?;
+            let lists = check(name, &layout, wanted - topic.wanted)?;
+            if let Some(first) = lists.first().filter(|_| defaults.can_place()) {
+                configs.check_copies(first.len())?;
+                layout.lists.extend((topic.wanted..wanted).zip(lists));
+            }
+            plan.room.reserve(&layout, topic.wanted..wanted)?;
+            Ok(Stored { topic: Topic { phase: Phase::Changing, wanted, ..topic }, configs, layout })
         };
         self.update(wanted, is_trial, grow).await
     }
@@ -164,13 +157,16 @@ impl Topics {
         is_trial: bool,
     ) -> Vec<Answer<Stored>> {
         self.learn_level().await;
-        let defaults = self.defaults();
+        let (defaults, placements) = (self.defaults(), self.placements());
         let configure = |plan: &mut Plan, name: &str, edits: &&[(String, Edit)]| {
             let old = plan.live(name);
             check_name(name)?;
             let base = old.as_ref().ok().filter(|_| is_incremental).map(|old| old.own_configs(defaults.kept));
-            let configs = base.unwrap_or_default().edited(edits, defaults)?;
-            let (old, mut new) = old.map(|old| (old.cleanup(), configured(old.topic, configs, defaults)))?;
+            let nodes =
+                old.as_ref().map_or(defaults.nodes, |old| placements.copies(name, old, defaults.nodes));
+            let configs = base.unwrap_or_default().edited(edits, Defaults { nodes, ..defaults })?;
+            let (old, mut new) =
+                old.map(|old| (old.cleanup(), configured(old.topic, configs, old.layout, defaults)))?;
             if new.cleanup() != old {
                 new.topic.phase = Phase::Changing;
             }
@@ -179,12 +175,23 @@ impl Topics {
         self.update(edits, is_trial, configure).await
     }
 
+    /// Stores the factor for new partitions. It gives this many `copies`.
+    pub(super) async fn note_factor(&self, name: &str, factor: u32, copies: usize) -> Answer<()> {
+        let set = |plan: &mut Plan, name: &str, _: &()| {
+            let mut new = plan.live(name)?;
+            new.configs.check_copies(copies)?;
+            new.layout.factor = Some(factor);
+            Ok(new)
+        };
+        self.update(&[(name, ())], false, set).await.into_iter().try_for_each(|noted| noted.map(drop))
+    }
+
     /// With an id, this deletes no later topic of the same name.
     pub async fn delete(&self, topics: &[(&str, Option<i64>)]) -> Vec<Answer<Stored>> {
         let delete = |plan: &mut Plan, name: &str, id: &Option<i64>| {
             let old = plan.old.get(name).filter(|old| id.is_none_or(|id| id == old.topic.id));
-            let Stored { topic, configs } = old.cloned().ok_or_else(unknown)?;
-            Ok(Stored { topic: Topic { phase: Phase::Deleting, ..topic }, configs })
+            let old = old.cloned().ok_or_else(unknown)?;
+            Ok(Stored { topic: Topic { phase: Phase::Deleting, ..old.topic }, ..old })
         };
         self.update(topics, false, delete).await
     }
@@ -241,8 +248,7 @@ impl Topics {
         loop {
             self.registry.catch_up().await?;
             let old: BTreeMap<String, Stored> = self.all_stored()?.into_iter().collect();
-            let partitions = old.values().map(|old| old.topic.wanted).sum();
-            let mut plan = Plan { old, partitions, most_partitions: self.most_partitions };
+            let mut plan = Plan { room: self.room(&old), old };
             let answers: Vec<_> = wishes.iter().map(|(name, wish)| decide(&mut plan, name, wish)).collect();
             let mut change = None;
             for ((name, _), new) in wishes.iter().zip(&answers) {

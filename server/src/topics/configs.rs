@@ -9,9 +9,10 @@ use std::time::Duration;
 use stonelog_cluster::kafka::{self, Codec};
 use stonelog_cluster::{Compaction, Retention};
 
+use super::layout::Layout;
 use super::table::{Definition, Kind, find, invalid, items, majority};
 use crate::limits::REQUEST_BYTES;
-use crate::protocol::codes::Answer;
+use crate::protocol::codes::{Answer, POLICY_VIOLATION, Refusal};
 
 const MILLIS: &str = "retention.ms";
 const BYTES: &str = "retention.bytes";
@@ -19,6 +20,7 @@ const POLICY: &str = "cleanup.policy";
 const TOMBSTONES: &str = "delete.retention.ms";
 const MIN_LAG: &str = "min.compaction.lag.ms";
 const MAX_LAG: &str = "max.compaction.lag.ms";
+const IN_SYNC: &str = "min.insync.replicas";
 const RATIO: &str = "min.cleanable.dirty.ratio";
 
 /// From this format level on, every member reads the configs of topics, and acts on them.
@@ -79,6 +81,7 @@ pub enum Edit {
 #[derive(Debug, Clone, Copy)]
 pub struct Defaults {
     pub kept: Kept,
+    /// The nodes that have a copy. Without a topic, these are all nodes.
     pub nodes: usize,
     /// The format level that all members have.
     pub level: u32,
@@ -90,13 +93,23 @@ impl Defaults {
         self.level >= CONFIGS_LEVEL
     }
 
+    /// Whether all members know that a log can be on only some nodes.
+    pub fn can_place(&self) -> bool {
+        self.level >= kafka::PLACEMENT_LEVEL
+    }
+
+    /// With an older member, every node gets a copy.
+    pub fn allowed(&self, layout: Layout) -> Layout {
+        if self.can_place() { layout } else { Layout::default() }
+    }
+
     /// The value of a config that no client has set.
     pub fn of(&self, config: &Definition) -> String {
         match config.name {
             MILLIS => self.kept.millis.to_string(),
             BYTES => self.kept.bytes.to_string(),
             "max.message.bytes" => REQUEST_BYTES.to_string(),
-            "min.insync.replicas" => majority(self.nodes).to_string(),
+            IN_SYNC => majority(self.nodes).to_string(),
             _ => config.default.to_string(),
         }
     }
@@ -207,6 +220,14 @@ impl Configs {
         }
     }
 
+    /// Fails if this many copies of a partition would break a promise of the configs.
+    pub fn check_copies(&self, copies: usize) -> Answer<()> {
+        let Some(value) = self.get(IN_SYNC) else { return Ok(()) };
+        find(IN_SYNC)?.accept(value, copies).map(drop).map_err(|Refusal { message, .. }| {
+            Refusal::new(POLICY_VIOLATION, format!("{message}. Lower that config first"))
+        })
+    }
+
     /// Applies all edits, or none.
     pub fn edited(mut self, edits: &[(String, Edit)], defaults: Defaults) -> Answer<Configs> {
         for (name, edit) in edits {
@@ -276,6 +297,13 @@ mod tests {
         for pair in [("max.message.bytes", "9"), ("message.timestamp.type", "LogAppendTime")] {
             assert!(set(&[pair], mixed).unwrap_err().message.contains("Upgrade all nodes"));
         }
+    }
+
+    #[test]
+    fn a_layout_needs_level_7() {
+        let layout = Layout { factor: Some(3), lists: [(0, vec![1, 2, 3])].into() };
+        let allowed = [6, 7].map(|level| Defaults { level, ..DEFAULTS }.allowed(layout.clone()));
+        assert_eq!(allowed, [Layout::default(), layout]);
     }
 
     #[test]

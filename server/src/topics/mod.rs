@@ -2,13 +2,16 @@
 //!
 //! `topic` defines what is stored. `table` and `configs` define the configs. `changes` notes that topics
 //! are created, changed or deleted, and `settling` makes the logs match. `recovered` makes topics and logs
-//! agree again after a repair. Invariant: a handle belongs to the topic with this id, never to a deleted
-//! one with the same name.
+//! agree again after a repair. `layout`, `placement` and `room` concern the nodes that have a copy.
+//! Invariant: a handle belongs to the topic with this id, never to a deleted one with the same name.
 
 pub mod changes;
 pub mod configs;
 pub mod ids;
+pub mod layout;
+pub mod placement;
 pub mod recovered;
+mod room;
 mod settling;
 pub mod table;
 pub mod topic;
@@ -17,7 +20,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use stonelog_cluster::kafka::COMPACTION_LEVEL;
+use stonelog_cluster::kafka::PLACEMENT_LEVEL;
 use stonelog_cluster::{Change, Node, ReplicatedLog};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
@@ -103,13 +106,13 @@ impl Topics {
         self.registry.log.values(TOPIC)?.into_iter().map(decode).collect()
     }
 
-    /// The ids of the members. This looks at every log, so do not call it for each topic.
+    /// The ids of the members that stay. This looks at every log, so do not call it for each topic.
     pub fn nodes(&self) -> Vec<i32> {
-        let status = self.node.status();
-        let ids: BTreeSet<u64> = match status.members.is_empty() {
+        let members = self.node.members();
+        let ids: BTreeSet<u64> = match members.is_empty() {
             // This node's copy of the catalogue heals.
-            true => status.peers.into_iter().chain([status.id]).collect(),
-            false => status.members.into_iter().map(|(id, _)| id).collect(),
+            true => self.node.status().peers.into_iter().chain([self.registry.own]).collect(),
+            false => members.iter().filter(|member| !member.is_leaving).map(|member| member.id).collect(),
         };
         ids.into_iter().filter_map(|id| id.try_into().ok()).collect()
     }
@@ -120,10 +123,10 @@ impl Topics {
         Defaults { kept: self.default, nodes, level: self.node.level() }
     }
 
-    /// Call this before you judge a client's configs. A node that has just started learns the cluster's
-    /// level a moment after its catalogue has caught up, and clients never repeat a refused config.
+    /// Call this before you judge a client's configs or layout. A node that has just started learns the
+    /// cluster's level a moment after its catalogue has caught up, and clients never repeat a refused config.
     pub async fn learn_level(&self) {
-        let is_low = || self.node.level() < COMPACTION_LEVEL;
+        let is_low = || self.node.level() < PLACEMENT_LEVEL;
         if is_low() && soon(self.node.logs()).await.is_ok() {
             let deadline = Instant::now() + LEVEL_PATIENCE;
             while is_low() && Instant::now() < deadline {
@@ -165,7 +168,7 @@ impl Topics {
 
     async fn open(&self, name: &str, partition: i32) -> Answer<Opened> {
         self.registry.catch_up().await?;
-        let Stored { topic, configs } =
+        let Stored { topic, configs, .. } =
             self.stored(name)?.filter(|it| it.topic.has(partition)).ok_or_else(unknown)?;
         // Afterwards, this node knows that the logs of an earlier topic of this name are deleted.
         soon(self.node.logs()).await?;

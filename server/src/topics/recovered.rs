@@ -10,6 +10,8 @@ use futures_util::future::join_all;
 use stonelog_cluster::{Change, Compaction, Health, Retention};
 
 use super::configs::{Configs, Kept};
+use super::layout::Layout;
+use super::placement::replicas;
 use super::topic::{Phase, Stored, Topic, check_name, log_prefix, partition_of};
 use super::{Topics, swap};
 use crate::protocol::codes::Answer;
@@ -72,13 +74,15 @@ fn corrected(topic: Topic, evidence: Evidence) -> Option<Topic> {
 }
 
 fn recovered(old: &Stored, evidence: Evidence) -> Option<Stored> {
+    // The nodes of a list may be gone.
+    let layout = Layout::of_factor(old.layout.factor);
     match corrected_configs(old, evidence) {
         Some(configs) => {
             // Without compaction, the limits would begin to count.
             let evidence = Evidence { has_lost_limits: true, may_be_outdated: true, ..evidence };
-            Some(Stored { topic: corrected(old.topic, evidence)?, configs })
+            Some(Stored { topic: corrected(old.topic, evidence)?, configs, layout })
         }
-        None => Some(Stored { topic: corrected(old.topic, evidence)?, configs: old.configs.clone() }),
+        None => Some(Stored { topic: corrected(old.topic, evidence)?, configs: old.configs.clone(), layout }),
     }
 }
 
@@ -92,6 +96,7 @@ impl Topics {
             topics.extend(logs.iter().filter_map(|log| Some((split_log(log)?.0, None))));
         }
         topics.extend(listed.iter().map(|(name, topic)| (name.as_str(), Some(topic))));
+        let placements = self.placements();
         for (name, stored) in topics {
             let prefix = log_prefix(name);
             let count = (0..).find(|index| !logs.contains(&format!("{prefix}{index}"))).unwrap_or(0);
@@ -105,7 +110,9 @@ impl Topics {
             };
             let id = ids.get(name).copied().map_or_else(random_id, Ok)?;
             let empty = Topic { id, phase: Phase::Settled, partitions: 0, wanted: 0, kept: Kept::ALL };
-            let old = stored.cloned().unwrap_or(Stored { topic: empty, configs: Configs::default() });
+            let factor = placements.of_topic(name).get(&0).map(|first| first.factor);
+            let layout = Layout::of_factor(factor.filter(|factor| *factor < u32::MAX));
+            let old = stored.cloned().unwrap_or(Stored { topic: empty, configs: Configs::default(), layout });
             let Some(new) = recovered(&old, evidence) else { continue };
             self.registry.log.change(swap(Change::default(), name, stored, Some(&new))).await?;
             tell(name, stored, &new);
@@ -121,7 +128,13 @@ impl Topics {
         };
         // One stopped partition must not keep the others from being checked.
         let is_stopped = |name: &str| {
+            let is_own = |id: &i32| u64::try_from(*id) == Ok(self.registry.own);
             self.node.status().logs.iter().any(|it| it.name == name && it.health != Health::Intact)
+                || self
+                    .node
+                    .placements()
+                    .iter()
+                    .any(|it| it.log == name && it.leader.is_none() && !replicas(it).iter().any(is_own))
         };
         let patiently = async |name: String| match soon(ask(&name)).await {
             Err(_) if is_stopped(&name) => None,
@@ -182,7 +195,11 @@ mod tests {
         let (kept, on) = (Kept { millis: 5, bytes: -1 }, Some(Compaction::new()));
         let fix = |phase, own, logs: Option<Option<Compaction>>, may_be_outdated| {
             let topic = Topic { id: 1, phase, partitions: 1, wanted: 1, kept };
-            let old = Stored { topic, configs: Configs::default().with_compaction(own, false) };
+            let old = Stored {
+                topic,
+                configs: Configs::default().with_compaction(own, false),
+                layout: Layout::default(),
+            };
             let witness = logs.map(|compaction| Witness { compaction, has_limits: false });
             let evidence = Evidence { logs: 1, has_lost_limits: logs.is_none(), may_be_outdated, witness };
             let Cleanup { kept, compaction } = recovered(&old, evidence)?.cleanup();

@@ -7,12 +7,15 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use stonelog_cluster::{Change, Error};
+use stonelog_cluster::{Change, Error, ReplicatedLog};
 use tokio::time::Instant;
 
 use super::configs::Cleanup;
+use super::layout::on;
+use super::placement::ids;
 use super::topic::{Phase, Stored, Topic, log_prefix, partition_of};
-use super::{Topics, swap};
+use super::{Topics, swap, unknown};
+use crate::limits::NODE_PARTITIONS;
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
 use crate::registry::soon;
 
@@ -76,7 +79,11 @@ impl Step<'_, '_> {
                 return None;
             }
         };
-        let new = next.map(|topic| Stored { topic, configs: old.configs.clone() });
+        let new = next.map(|topic| {
+            let mut new = Stored { topic, ..old.clone() };
+            new.layout.lists.retain(|_, _| topic.is_growing());
+            new
+        });
         Some(swap(Change::default(), settling.name, Some(&old), new.as_ref()))
     }
 }
@@ -158,7 +165,11 @@ impl Topics {
     }
 
     async fn build_log(&self, log: &str, name: &str, old: &Stored) -> Answer<()> {
-        let log = self.node.log(log).await?;
+        let partition = partition_of(log, &log_prefix(name)).ok_or_else(unknown)?;
+        let log = self.create_log(name, &old.layout, partition).await?;
+        if let Some(list) = old.layout.lists.get(&partition) {
+            self.follow_list(&log, list, name, old).await?;
+        }
         // Either way, the log has a leader afterwards.
         let is_plain = old.topic.partitions == 0 && old.cleanup() == Cleanup::NOTHING;
         if is_plain && log.retention().await?.is_none() && log.compaction().await?.is_none() {
@@ -182,14 +193,27 @@ impl Topics {
         }
     }
 
+    /// A log that existed already, for example after a failed change, can be on other nodes.
+    async fn follow_list(&self, log: &ReplicatedLog, list: &[i32], name: &str, old: &Stored) -> Answer<()> {
+        let is_there = log.placement().is_some_and(|it| it.is_pinned && ids(&it.nodes) == list);
+        // Once the topic has settled, a client may have moved the partition.
+        if !is_there && self.current(name).await? == Some(old.topic) {
+            log.place(on(list)).await?;
+        }
+        Ok(())
+    }
+
     async fn remove_log(&self, log: &str, name: &str, topic: &Topic) -> Answer<()> {
-        let is_partition = partition_of(log, &log_prefix(name)) < Some(topic.partitions);
+        let partition = partition_of(log, &log_prefix(name));
+        let is_partition = partition < Some(topic.partitions);
         let log = match self.node.existing_log(log).await {
             Err(Error::NoSuchLog { .. }) => return Ok(()),
             log => log?,
         };
-        // A failed change leaves empty logs behind. A log with records belongs to some program.
-        if !is_partition && !matches!(log.latest().await, Ok(offsets) if offsets.end == 0) {
+        // A failed change leaves empty logs behind. A log with records belongs to some program, and so
+        // does one like `orders-2024` on every node.
+        let is_foreign = partition >= Some(NODE_PARTITIONS) && log.placement().is_none();
+        if !is_partition && (is_foreign || !matches!(log.latest().await, Ok(offsets) if offsets.end == 0)) {
             return Ok(());
         }
         if self.current(name).await?.as_ref() == Some(topic) {

@@ -49,7 +49,7 @@ pub enum Class {
     /// The server does at least as much, or the config only tunes files or features that it lacks.
     AlreadyTrue,
     /// Some values are already true. For the others, the function says why they are refused. It also
-    /// gets the number of nodes.
+    /// gets the number of the topic's copies.
     Limited(fn(&str, usize) -> Option<String>),
 }
 
@@ -144,7 +144,7 @@ pub fn majority(nodes: usize) -> usize {
 fn at_most_a_majority(value: &str, nodes: usize) -> Option<String> {
     let (wanted, most) = (value.parse().unwrap_or(usize::MAX).min(nodes), majority(nodes));
     (wanted > most)
-        .then(|| format!("stonelogd acknowledges a record when {most} of its {nodes} nodes have it"))
+        .then(|| format!("stonelogd acknowledges a record when {most} of {nodes} replicas have it"))
 }
 
 pub fn invalid(why: String) -> Refusal {
@@ -220,7 +220,7 @@ impl Kind {
 }
 
 impl Definition {
-    /// Checks a client's value for a cluster of this many nodes. Returns the value to store.
+    /// Checks a client's value for a topic with this many copies. Returns the value to store.
     pub fn accept(&self, value: &str, nodes: usize) -> Answer<String> {
         let name = self.name;
         if value.len() > VALUE_BYTES {

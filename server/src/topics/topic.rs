@@ -3,6 +3,8 @@
 //! Invariant: two topics never share a log, and the name of a log never leaves the data directory.
 
 use super::configs::{Cleanup, Configs, Kept};
+use super::layout::Layout;
+use crate::limits::{NODE_PARTITIONS, PARTITIONS};
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
 use crate::protocol::codes::{Answer, INVALID_TOPIC, Refusal};
 
@@ -52,6 +54,7 @@ impl Topic {
 pub struct Stored {
     pub topic: Topic,
     pub configs: Configs,
+    pub layout: Layout,
 }
 
 impl Stored {
@@ -64,25 +67,35 @@ impl Stored {
         self.configs.cleanup(self.topic.kept)
     }
 
-    /// Without configs, this writes version 1, which every release reads.
+    /// Writes the lowest version that fits. Every release reads version 1.
     pub fn encode(&self) -> Vec<u8> {
-        let (mut out, Stored { topic, configs: Configs(configs) }) = (Writer::default(), self);
-        out.i8(if configs.is_empty() { 1 } else { 2 }).i64(topic.id).i8(topic.phase as i8);
+        let (mut out, Stored { topic, configs: Configs(configs), layout }) = (Writer::default(), self);
+        // Older releases would take a topic with more partitions for a smaller one.
+        let is_placed = !layout.is_everywhere() || topic.wanted > NODE_PARTITIONS;
+        let version = if is_placed { 3 } else { 2 - i8::from(configs.is_empty()) };
+        out.i8(version).i64(topic.id).i8(topic.phase as i8);
         out.i32(topic.partitions.cast_signed()).i32(topic.wanted.cast_signed());
         out.i64(topic.kept.millis).i64(topic.kept.bytes);
-        if !configs.is_empty() {
+        if version >= 2 {
             out.array(configs, |out, (name, value)| out.string(name).string(value));
+        }
+        if version >= 3 {
+            out.i32(layout.factor.map_or(-1, u32::cast_signed));
+            out.array(&layout.lists, |out, (partition, list)| {
+                out.i32(partition.cast_signed()).array(list, |out, id| out.i32(*id))
+            });
         }
         out.0
     }
 
     pub fn decode(bytes: &[u8]) -> Decoded<Stored> {
-        let (mut input, unknown) = (Reader::new(bytes), Malformed("a newer version of stonelogd wrote it"));
-        let (version @ (1 | 2), id, phase) = (input.i8()?, input.i64()?, input.i8()?) else {
+        let (mut input, unknown) =
+            (Reader::of_stored(bytes), Malformed("a newer version of stonelogd wrote it"));
+        let (version @ 1..=3, id, phase) = (input.i8()?, input.i64()?, input.i8()?) else {
             return Err(unknown);
         };
         let phase = *PHASES.iter().find(|known| **known as i8 == phase).ok_or(unknown)?;
-        let mut count = || Ok(input.i32()?.cast_unsigned().min(crate::limits::PARTITIONS));
+        let mut count = || Ok(input.i32()?.cast_unsigned().min(PARTITIONS));
         let (partitions, wanted) = (count()?, count()?);
         let kept = Kept { millis: input.i64()?, bytes: input.i64()? };
         let configs = match version {
@@ -90,8 +103,15 @@ impl Stored {
             _ => input.array(|input| Ok((input.string()?, input.string()?)))?,
         };
         let configs = Configs(configs.into_iter().collect());
-        Ok(Stored { topic: Topic { id, phase, partitions, wanted, kept }, configs })
+        let layout = if version >= 3 { decode_layout(&mut input)? } else { Layout::default() };
+        Ok(Stored { topic: Topic { id, phase, partitions, wanted, kept }, configs, layout })
     }
+}
+
+fn decode_layout(input: &mut Reader<'_>) -> Decoded<Layout> {
+    let factor = u32::try_from(input.i32()?).ok();
+    let lists = input.array(|input| Ok((input.i32()?.cast_unsigned(), input.array(Reader::i32)?)))?;
+    Ok(Layout { factor, lists: lists.into_iter().collect() })
 }
 
 /// Applies Kafka's rules for the name of a topic.
@@ -131,7 +151,7 @@ pub fn log_prefix(topic: &str) -> String {
 /// The partition that `log` would be of the topic with this prefix.
 pub fn partition_of(log: &str, prefix: &str) -> Option<u32> {
     let number = log.strip_prefix(prefix)?.parse().ok();
-    number.filter(|number| *number < crate::limits::PARTITIONS && log == format!("{prefix}{number}"))
+    number.filter(|number| *number < PARTITIONS && log == format!("{prefix}{number}"))
 }
 
 #[cfg(test)]
@@ -153,7 +173,7 @@ mod tests {
             prefixes.iter().filter(|it| it.starts_with(HASHED) && it.len() <= 96).count(),
             names.len()
         );
-        let found = ["a-1", "a-1-0", "a-01", "a-+1", "a-2024", "a-"].map(|log| partition_of(log, "a-"));
+        let found = ["a-1", "a-1-0", "a-01", "a-+1", "a-20240", "a-"].map(|log| partition_of(log, "a-"));
         assert_eq!(found, [Some(1), None, None, None, None, None]);
     }
 
@@ -163,11 +183,17 @@ mod tests {
         let stored = b"\x01\0\0\0\0\0\0\0\x07\x01\0\0\0\x02\0\0\0\x03\0\0\0\0\0\0\0\x09\xff\xff\xff\xff\xff\xff\xff\xff";
         let kept = Kept { millis: 9, bytes: -1 };
         let topic = Topic { id: 7, phase: Phase::Changing, partitions: 2, wanted: 3, kept };
-        let plain = Stored { topic, configs: Configs::default() };
-        assert_eq!((plain.encode(), Stored::decode(stored)), (stored.to_vec(), Ok(plain)));
+        let plain = Stored { topic, configs: Configs::default(), layout: Layout::default() };
+        assert_eq!((plain.encode(), Stored::decode(stored)), (stored.to_vec(), Ok(plain.clone())));
 
         let stored = [b"\x02", &stored[1..], b"\0\0\0\x01\0\x08flush.ms\0\x015"].concat();
-        let configured = Stored { topic, configs: Configs([("flush.ms".into(), "5".into())].into()) };
-        assert_eq!((configured.encode(), Stored::decode(&stored)), (stored, Ok(configured)));
+        let configured = Stored { configs: Configs([("flush.ms".into(), "5".into())].into()), ..plain };
+        assert_eq!((configured.encode(), Stored::decode(&stored)), (stored.clone(), Ok(configured.clone())));
+
+        let end = b"\0\0\0\x02\0\0\0\x01\0\0\0\x02\0\0\0\x02\0\0\0\x05\0\0\0\x04";
+        let stored = [b"\x03", &stored[1..], end].concat();
+        let layout = Layout { factor: Some(2), lists: [(2, vec![5, 4])].into() };
+        let placed = Stored { layout, ..configured };
+        assert_eq!((placed.encode(), Stored::decode(&stored)), (stored, Ok(placed)));
     }
 }

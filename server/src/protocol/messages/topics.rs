@@ -1,4 +1,4 @@
-//! The requests that create, grow, trim and delete topics, and their answers.
+//! The requests that create, grow, trim, move and delete topics, and their answers.
 
 use crate::protocol::wire::{Uuid, answer, request};
 
@@ -129,6 +129,41 @@ answer! {
         partition_index: i32,
         low_watermark: i64,
         error_code: i16,
+    }
+}
+
+request! {
+    struct AlterPartitionReassignmentsRequest {
+        timeout_ms: i32 = 60000,
+        allow_replication_factor_change: bool [1..] = true,
+        topics: Vec<ReassignableTopic>,
+    }
+    struct ReassignableTopic {
+        name: String,
+        partitions: Vec<ReassignablePartition>,
+    }
+    struct ReassignablePartition {
+        partition_index: i32,
+        replicas: Option<Vec<i32>>,
+    }
+}
+
+answer! {
+    struct AlterPartitionReassignmentsResponse {
+        throttle_time_ms: i32,
+        allow_replication_factor_change: bool [1..] = true,
+        error_code: i16,
+        error_message: Option<String>,
+        responses: Vec<ReassignableTopicResponse>,
+    }
+    struct ReassignableTopicResponse {
+        name: String,
+        partitions: Vec<ReassignablePartitionResponse>,
+    }
+    struct ReassignablePartitionResponse {
+        partition_index: i32,
+        error_code: i16,
+        error_message: Option<String>,
     }
 }
 
