@@ -3,12 +3,12 @@
 It has the clients and the checks of the chaos test. CHAOS_SEED sets the order of the kills.
 """
 
-import glob
 import os
 import random
 import subprocess
 import threading
 import time
+from pathlib import Path
 from unittest import mock
 
 from confluent_kafka import TopicPartition
@@ -20,6 +20,8 @@ from processing import only_full
 from test_chaos import TOPIC, History
 
 PARTITIONS, BALLAST = 12, "ballast"
+# The values in each partition of the ballast, which makes moves last.
+VALUES = [os.urandom(50_000).replace(b"\0", b"1") for _ in range(60)]
 FLAGS = ["--default-replication-factor", "3", "--segment-bytes", "262144", "--move-rate", "1000000"]
 # The time limit of one change of the members, with its kills.
 STAGE_SECONDS = 600
@@ -85,43 +87,41 @@ class Scale(Placing, test_chaos.Chaos):
         self.kill_until(f"node {node.id} is removed", is_removed)
         node.stop(), self.nodes.remove(node)
 
-    def stored(self):
-        """The bytes of the ballast on all disks."""
-        paths = [path for node in self.nodes for path in glob.glob(f"{node.data}/logs/{BALLAST}-*/*")]
-        return sum(os.stat(path).st_blocks * 512 for path in paths)
+    def copies(self):
+        """How often all disks have the ballast. Reserved space has only zeros, and the ballast has none."""
+        files = [it for node in self.nodes for it in Path(node.data).glob(f"logs/{BALLAST}-*/*")]
+        stored = sum(len(data) - data.count(0) for data in map(Path.read_bytes, files))
+        return stored / PARTITIONS / sum(map(len, VALUES))
 
-    def settle(self, three_copies):
-        shares = self.until_even(self.admin, [TOPIC, BALLAST], self.nodes)
-        copies = 3 * self.stored() / three_copies
+    def settle(self):
+        shares, copies = self.until_even(self.admin, [TOPIC, BALLAST], self.nodes), self.copies()
         print(f"\nreplicas {dict(sorted(shares.items()))}, {copies:.2f} copies", end=" ", flush=True)
-        self.assertAlmostEqual(copies, 3, delta=0.5)
+        self.assertAlmostEqual(copies, 3, delta=0.1)
 
     def prepare(self):
-        """Returns the values of each partition of the ballast, which makes moves last."""
         self.cluster.start(3, *FLAGS)
         self.nodes, self.anchor = list(self.cluster.nodes), self.cluster.nodes[2]
-        self.admin, ballast = self.connect(self.anchor), [os.urandom(50_000) for _ in range(60)]
+        self.admin = self.connect(self.anchor)
         self.cluster.create(TOPIC, PARTITIONS), self.cluster.create(BALLAST, PARTITIONS)
         for partition in range(PARTITIONS):
-            self.assertEqual(set(self.cluster.produce(BALLAST, ballast, partition=partition)), {None})
+            self.assertEqual(set(self.cluster.produce(BALLAST, VALUES, partition=partition)), {None})
         starter = self.cluster.consumer("chaos")
         starter.commit(offsets=[TopicPartition(TOPIC, it, 0) for it in range(PARTITIONS)], asynchronous=False)
         starter.close()
-        self.until_even(self.admin, [TOPIC, BALLAST], self.nodes)
-        return ballast
+        self.settle()
 
     def test_three_nodes_grow_to_seven_and_shrink_to_four(self):
         seed = int(os.environ.get("CHAOS_SEED") or random.randrange(10**6))
         print(f"seed {seed}", end=" ", flush=True)
         self.dice, self.history, self.kills = random.Random(seed), History(), 0
-        ballast, three_copies = self.prepare(), self.stored()
+        self.prepare()
         self.stop_producing, self.stop_consuming = threading.Event(), threading.Event()
         producers, consumers = self.start_librdkafka()
         try:
-            self.grow(1), self.grow(3), self.settle(three_copies)
+            self.grow(1), self.grow(3), self.settle()
             for id in 1, 5, 2:
                 self.shrink(self.cluster.nodes[id - 1])
-            self.settle(three_copies)
+            self.settle()
             self.stop_producing.set()
             self.assertTrue(all(it.is_alive() for it in consumers), self.history.wrong[:10])
             [it.join() for it in producers]
@@ -133,4 +133,4 @@ class Scale(Placing, test_chaos.Chaos):
         [it.join() for it in consumers]
         self.assertEqual(self.history.faults_against(logs)[:10], [])
         self.assertEqual(len(self.history.acknowledged), sum(map(len, logs)))
-        self.assertTrue(all(self.cluster.values(BALLAST, it) == ballast for it in range(PARTITIONS)))
+        self.assertTrue(all(self.cluster.values(BALLAST, it) == VALUES for it in range(PARTITIONS)))
