@@ -17,9 +17,9 @@ use crate::client::consumer::Consumer;
 use crate::client::producer::{Identity, Producer};
 use crate::client::topic::Topic;
 use crate::options::Options;
-use crate::rows::throughput::Shape;
-use crate::servers::{Cluster, output};
-use crate::system::eventually;
+use crate::plan::Shape;
+use crate::servers::Cluster;
+use crate::system::{eventually, output};
 
 /// The name of a count, its row, and the number of batches that a fetch gets.
 const CASES: [(&str, &str, usize); 2] = [("one", "100-one-1", 40), ("batch", "1k-256k-1", 4)];

@@ -5,6 +5,7 @@ mod client;
 mod count;
 mod options;
 mod payload;
+mod plan;
 mod report;
 mod results;
 mod rows;

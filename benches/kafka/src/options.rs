@@ -1,12 +1,13 @@
 //! Reads the command line.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::rows::{DEFAULT_ROWS, Row};
-use crate::servers::output;
+use crate::plan::{DEFAULT_ROWS, Row, positive};
+use crate::system::output;
 
 pub const HELP: &str = "\
 Compares stonelogd with Apache Kafka. Kafka needs java and mvn.
@@ -19,14 +20,14 @@ kafka-bench count [FLAGS]    counts the instructions of --stonelogd, for benches
 --directory DIR    a directory on the disk to measure, with 10 GB of free space (default: .)
 --servers LIST     some of stonelogd, kafka and kafka-sync (default: all)
 --nodes LIST       the sizes of the clusters (default: 1,3)
---rows LIST        see below (default: a choice that takes about 15 minutes)
+--rows LIST        see below (default: a choice that takes about 25 minutes)
 --seconds N        how long producers run in a row; other times follow from it (default: 2)
 --megabytes N      the most data in a row; other sizes follow from it (default: 1000)
 --clients N        the number of producers, and of consumers (default: 4)
 --rounds N         how often each row runs; the tables show the median (default: 1)
---warm-up N        seconds of load before Kafka is measured; twice that for a cluster (default: 40)
+--warm-up N        seconds of load before Kafka is measured, for each node (default: 60)
 --heap SIZE        the heap of each Kafka node (default: 1g, as in Kafka's start script)
---jars DIR         Kafka's jars (default: target/jars, fetched with mvn)
+--jars DIR         Kafka's jars (default: target/bench-jars, fetched with mvn)
 --perf DIR         runs `perf record -g` on the servers, with one file for each measurement
 --results FILE     appends each figure to this file; later runs add to the same tables
 --page FILE        replaces the tables in this Markdown file, and writes kafka.svg beside it
@@ -43,6 +44,9 @@ wide               the cost of one record, with 500 idle partitions in the fetch
 tools              Kafka's own kafka-producer-perf-test and kafka-consumer-perf-test
 pass, keys, updates
                    compaction: time and p99 of a pass; memory for many keys; disk space
+On three nodes of stonelogd only:
+catch-up           a follower copies what it has missed, against one consumer that reads it from the disk
+busy               refused appends and elections, with 1,000 new partitions beside busy threads
 ";
 
 pub const SERVERS: [&str; 3] = ["stonelogd", "kafka", "kafka-sync"];
@@ -81,7 +85,7 @@ impl Options {
             bytes: 1_000_000_000,
             clients: 4,
             rounds: 1,
-            warm_up: 40.0,
+            warm_up: 60.0,
             heap: "1g".into(),
             jars: None,
             perf: None,
@@ -119,23 +123,30 @@ impl Options {
         Ok(())
     }
 
-    /// The directory with Kafka's jars. By default it is the one that the client tests fetch and use.
+    /// The directory with Kafka's jars. By default they are those of the client tests, fetched once.
     pub fn jars(&self) -> Result<PathBuf> {
         if let Some(jars) = &self.jars {
             return Ok(jars.clone());
         }
-        let mut fetch = Command::new("python3");
-        fetch.args(["-B", "-c", "import jvm; print(jvm.jars())"]);
-        Ok(output(fetch.current_dir(repository().join("server/tests/clients")))?.trim().into())
+        let pom = repository().join("server/tests/clients/java/pom.xml");
+        let jars = repository().join("target/bench-jars");
+        if fs::read(jars.join("pom.xml")).ok() != Some(fs::read(&pom)?) {
+            let _ = fs::remove_dir_all(&jars);
+            let mut fetch = Command::new("mvn");
+            fetch.args([
+                "-q",
+                "-B",
+                "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies",
+            ]);
+            output(fetch.arg(format!("-DoutputDirectory={}", jars.display())).arg("-f").arg(&pom))?;
+            fs::copy(&pom, jars.join("pom.xml"))?;
+        }
+        Ok(jars)
     }
 }
 
 fn list<T>(text: &str, parse: impl Fn(&str) -> Result<T>) -> Result<Vec<T>> {
     text.split(',').map(|word| parse(word.trim())).collect()
-}
-
-pub fn positive(text: &str) -> Result<usize> {
-    text.parse().ok().filter(|&number| number > 0).with_context(|| format!("`{text}` is no number above 0"))
 }
 
 fn seconds(text: &str) -> Result<f64> {

@@ -10,10 +10,11 @@ use anyhow::{Result, ensure};
 
 use crate::client::is_retriable;
 use crate::options::{Options, repository};
+use crate::plan::{Kind, Row};
 use crate::results::{Results, number};
-use crate::rows::{Figures, Kind, Row, Turn, disk};
-use crate::servers::{Cluster, output};
-use crate::system::sync_filesystem;
+use crate::rows::{Figures, Turn, disk};
+use crate::servers::Cluster;
+use crate::system::{output, sync_filesystem};
 
 /// Between them, these rows use all code that the other rows need.
 const WARM_UP: [&str; 4] = ["100-one-1", "100-16k-10", "1k-16k-10-zstd", "1k-1m-1"];
@@ -80,8 +81,10 @@ impl Run<'_> {
             turns.into_iter().partition(|(row, _)| matches!(row.kind, Kind::Idle));
         let (mut running, mut warm) = (None, false);
         for (row, server) in idle.into_iter().chain(loaded.repeat(options.rounds)) {
-            // An allocator keeps memory, so a row about memory gets a stonelogd of its own.
-            let alone = !kafka && matches!(row.kind, Kind::Idle | Kind::Wide | Kind::Keys);
+            // An allocator keeps memory, so a row about memory gets a stonelogd of its own. So does a
+            // row that disturbs the nodes.
+            let alone = !kafka
+                && matches!(row.kind, Kind::Idle | Kind::Wide | Kind::Keys | Kind::CatchUp | Kind::Busy);
             running.take_if(|cluster: &mut Cluster| alone || !cluster.runs());
             let cluster = match &mut running {
                 Some(cluster) => cluster,
@@ -97,7 +100,7 @@ impl Run<'_> {
                 warm_up(options, cluster, servers)?;
                 warm = true;
             }
-            let attempt = || {
+            let mut attempt = || {
                 let mut turn = Turn::new(options, cluster, server, row);
                 turn.is_last = alone;
                 turn.run()
@@ -143,8 +146,8 @@ impl Run<'_> {
 }
 
 /// Gives the JIT compiler its work, and the time for it.
-fn warm_up(options: &Options, cluster: &Cluster, servers: &[&str]) -> Result<()> {
-    let (begun, seconds) = (Instant::now(), options.warm_up * cluster.addresses.len().min(2) as f64);
+fn warm_up(options: &Options, cluster: &mut Cluster, servers: &[&str]) -> Result<()> {
+    let (begun, seconds) = (Instant::now(), options.warm_up * cluster.addresses.len() as f64);
     let turns = servers.iter().flat_map(|server| WARM_UP.map(|row| (server, row))).cycle();
     for (server, row) in turns.take_while(|_| begun.elapsed().as_secs_f64() < seconds) {
         let row = Row::parse(row)?;

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::client::topic::brokers;
 use crate::options::Options;
-use crate::system::{Process, eventually, proc_number, processor_seconds};
+use crate::system::{Process, compiler_seconds, eventually, output, proc_number, processor_seconds};
 
 const JVM_FLAGS: [&str; 6] = [
     "-server",
@@ -27,6 +27,8 @@ const JVM_FLAGS: [&str; 6] = [
 pub struct Cluster {
     pub processes: Vec<Process>,
     pub addresses: Vec<String>,
+    /// What started each process.
+    commands: Vec<Command>,
     home: TempDir,
     /// The addresses on which the nodes talk to each other.
     peers: Vec<String>,
@@ -39,7 +41,7 @@ impl Cluster {
         let addresses = free.iter().map(|listener| Ok(listener.local_addr()?.to_string()));
         let mut addresses = addresses.collect::<Result<Vec<_>>>()?;
         let peers = addresses.split_off(nodes);
-        Ok(Cluster { processes: Vec::new(), addresses, home, peers })
+        Ok(Cluster { processes: Vec::new(), addresses, commands: Vec::new(), home, peers })
     }
 
     /// `program` gives the command for each node, which then gets the node's flags.
@@ -49,7 +51,8 @@ impl Cluster {
             let mut command = program();
             command.args(["--id", &id.to_string(), "--listen", &cluster.addresses[id]]);
             command.args(["--peer-listen", &cluster.peers[id], "--peers", &cluster.peers.join(",")]);
-            cluster.spawn(command.arg("--data").arg(cluster.data().join(id.to_string())))?;
+            command.arg("--data").arg(cluster.data().join(id.to_string()));
+            cluster.spawn(command)?;
         }
         cluster.ready()
     }
@@ -63,7 +66,9 @@ impl Cluster {
             output(format.args(["format", "-t", "c3RvbmVsb2ctb3JhY2xlIQ", "-c"]).arg(&file))?;
             let heap = [format!("-Xms{}", options.heap), format!("-Xmx{}", options.heap)];
             let flags = [&JVM_FLAGS[..], &[&heap[0], &heap[1]]].concat();
-            cluster.spawn(java(options, &flags, "kafka.Kafka")?.arg(&file))?;
+            let mut command = java(options, &flags, "kafka.Kafka")?;
+            command.arg(&file);
+            cluster.spawn(command)?;
         }
         cluster.ready()
     }
@@ -97,9 +102,16 @@ impl Cluster {
         )
     }
 
-    fn spawn(&mut self, command: &mut Command) -> Result<()> {
+    fn spawn(&mut self, mut command: Command) -> Result<()> {
         let messages = File::options().create(true).append(true).open(self.home.path().join("messages"))?;
         self.processes.push(Process::start(command.stdout(messages.try_clone()?).stderr(messages))?);
+        self.commands.push(command);
+        Ok(())
+    }
+
+    /// Starts a node again whose process has ended.
+    pub fn restart(&mut self, id: usize) -> Result<()> {
+        self.processes[id] = Process::start(&mut self.commands[id])?;
         Ok(())
     }
 
@@ -143,6 +155,11 @@ impl Cluster {
     }
 
     /// The sum for all nodes.
+    pub fn compiler_seconds(&self) -> f64 {
+        self.pids().into_iter().map(compiler_seconds).sum()
+    }
+
+    /// The sum for all nodes.
     pub fn bytes_from_disk(&self) -> Result<f64> {
         self.pids().into_iter().map(|pid| proc_number(pid, "io", "read_bytes")).sum()
     }
@@ -161,13 +178,4 @@ pub fn java(options: &Options, flags: &[&str], class: &str) -> Result<Command> {
     command.args(flags).arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
     command.arg("-cp").arg(options.jars()?.join("*")).arg(class);
     Ok(command)
-}
-
-/// Runs a command to its end, and returns what it has printed.
-pub fn output(command: &mut Command) -> Result<String> {
-    let program = command.get_program().display().to_string();
-    let done = command.output().with_context(|| format!("starting {program}"))?;
-    let (text, errors) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
-    ensure!(done.status.success(), "{program} has failed: {text}{errors}");
-    Ok(text.into_owned())
 }

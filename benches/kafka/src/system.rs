@@ -38,6 +38,15 @@ pub fn joined<T>(thread: std::thread::ScopedJoinHandle<Result<T>>) -> Result<T> 
     thread.join().map_err(|_| anyhow!("a thread has panicked"))?
 }
 
+/// Runs a command to its end, and returns what it has printed.
+pub fn output(command: &mut Command) -> Result<String> {
+    let program = command.get_program().display().to_string();
+    let done = command.output().with_context(|| format!("starting {program}"))?;
+    let (text, errors) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
+    ensure!(done.status.success(), "{program} has failed: {text}{errors}");
+    Ok(text.into_owned())
+}
+
 /// A child that ends with this value, and also when the benchmark is killed.
 pub struct Process(pub Child);
 
@@ -89,6 +98,18 @@ pub fn processor_seconds(pid: u32) -> Result<f64> {
     };
     ensure!(known, "the process {pid} has ended");
     Ok(time.tv_sec as f64 + time.tv_nsec as f64 * 1e-9)
+}
+
+/// The processor time of the threads that compile in a JVM. It shows whether the JVM is warm.
+pub fn compiler_seconds(pid: u32) -> f64 {
+    let seconds = |thread: PathBuf| {
+        fs::read_to_string(thread.join("comm")).ok().filter(|name| name.contains("CompilerThre"))?;
+        let nanos: f64 =
+            fs::read_to_string(thread.join("schedstat")).ok()?.split(' ').next()?.parse().ok()?;
+        Some(nanos * 1e-9)
+    };
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    threads.filter_map(|thread| seconds(thread.path())).sum()
 }
 
 /// The number after `name` in a file of /proc/PID.

@@ -79,6 +79,20 @@ impl Producer {
         acknowledgement(&mut self.connection)
     }
 
+    /// Like `receive`, but returns the partitions that have taken their batch, and ignores the others.
+    pub fn receive_accepted(&mut self) -> Result<Vec<usize>> {
+        self.open -= 1;
+        let (mut answer, mut accepted) = (self.connection.receive()?, Vec::new());
+        let (_topics, _name) = (answer.count()?, answer.string()?);
+        for _ in 0..answer.count()? {
+            let (partition, code) = (answer.count()?, answer.i16()?);
+            let (_offsets_and_time, _errors, _message) =
+                (answer.take(24)?, answer.count()?, answer.string()?);
+            accepted.extend((code == 0).then_some(partition));
+        }
+        Ok(accepted)
+    }
+
     /// Waits until at most `most` requests are open.
     pub fn drain_to(&mut self, most: usize) -> Result<()> {
         while self.open > most {

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::batch::Builder;
 use super::producer::{Identity, Producer};
 use super::wire::{Api, Connection, Reader, Writer};
 use crate::system::eventually;
 
-const METADATA: Api = (3, 4);
+const METADATA: Api = (3, 7);
 const CREATE_TOPICS: Api = (19, 2);
 const DELETE_TOPICS: Api = (20, 1);
 const INCREMENTAL_ALTER_CONFIGS: Api = (44, 0);
@@ -52,23 +52,51 @@ fn read_brokers(answer: &mut Reader) -> Result<BTreeMap<i32, String>> {
     Ok(brokers)
 }
 
-/// Fails unless each partition has a leader, and all its replicas are in sync.
-fn leaders(address: &str, name: &str) -> Result<Vec<Leader>> {
+/// What Metadata says about a partition.
+pub struct Partition {
+    pub index: usize,
+    /// The address of its leader.
+    pub leader: Option<String>,
+    pub epoch: i32,
+    pub all_in_sync: bool,
+}
+
+pub fn partitions(address: &str, name: &str) -> Result<Vec<Partition>> {
     let (mut connection, mut request) = (Connection::open(address)?, Writer::request(METADATA));
     request.count(1).string(name).i8(0);
     let mut answer = connection.ask(request)?;
     let (brokers, _topics) = (read_brokers(&mut answer)?, answer.count()?);
     answer.success("Metadata")?;
     let (_name, _internal) = (answer.string()?, answer.i8()?);
-    let mut led = BTreeMap::<&String, Vec<usize>>::new();
+    let mut partitions = Vec::new();
     for _ in 0..answer.count()? {
-        answer.success("Metadata")?;
-        let (partition, leader) = (answer.count()?, answer.i32()?);
-        ensure!(answer.skip_array(4)? == answer.skip_array(4)?, "a replica is not in sync");
-        led.entry(brokers.get(&leader).context("a partition has no leader")?).or_default().push(partition);
+        let (code, index, leader, epoch) = (answer.i16()?, answer.count()?, answer.i32()?, answer.i32()?);
+        let (replicas, in_sync, _offline) =
+            (answer.skip_array(4)?, answer.skip_array(4)?, answer.skip_array(4)?);
+        let leader = brokers.get(&leader).filter(|_| code == 0).cloned();
+        partitions.push(Partition { index, leader, epoch, all_in_sync: replicas == in_sync });
+    }
+    Ok(partitions)
+}
+
+/// Leaves out the partitions that have no leader.
+pub fn by_leader(partitions: impl IntoIterator<Item = Partition>) -> Vec<Leader> {
+    let mut led = BTreeMap::<String, Vec<usize>>::new();
+    for partition in partitions {
+        if let Some(leader) = partition.leader {
+            led.entry(leader).or_default().push(partition.index);
+        }
     }
     led.values_mut().for_each(|partitions| partitions.sort_unstable());
-    Ok(led.into_iter().map(|(address, partitions)| Leader { address: address.clone(), partitions }).collect())
+    led.into_iter().map(|(address, partitions)| Leader { address, partitions }).collect()
+}
+
+/// Fails unless each partition has a leader, and all its replicas are in sync.
+fn leaders(address: &str, name: &str) -> Result<Vec<Leader>> {
+    let partitions = partitions(address, name)?;
+    ensure!(partitions.iter().all(|partition| partition.leader.is_some()), "a partition has no leader");
+    ensure!(partitions.iter().all(|partition| partition.all_in_sync), "a replica is not in sync");
+    Ok(by_leader(partitions))
 }
 
 impl Topic {
@@ -79,16 +107,7 @@ impl Topic {
         replicas: usize,
         configs: &Configs,
     ) -> Result<Topic> {
-        let (mut connection, mut request) = (Connection::open(address)?, Writer::request(CREATE_TOPICS));
-        request.count(1).string(name).count(partitions).i16(replicas as i16).count(0).count(configs.len());
-        for (key, value) in configs {
-            request.string(key).string(value);
-        }
-        request.i32(60_000).i8(0);
-        let mut answer = connection.ask(request)?;
-        let (_throttle, _topics, _name) = (answer.i32()?, answer.count()?, answer.string()?);
-        let (code, message) = (answer.i16()?, answer.string()?);
-        ensure!(code == 0, "CreateTopics got Kafka's error {code}: {message}");
+        create(address, name, partitions, replicas, configs)?;
         let mut topic = Topic { name: name.into(), leaders: Vec::new(), starts: vec![0; partitions] };
         eventually("waiting for a new topic", || {
             topic.leaders = leaders(address, name)?;
@@ -154,6 +173,27 @@ impl Topic {
         ensure!(code == 0, "IncrementalAlterConfigs got Kafka's error {code}: {message}");
         Ok(())
     }
+}
+
+/// Does not wait for the leaders.
+pub fn create(
+    address: &str,
+    name: &str,
+    partitions: usize,
+    replicas: usize,
+    configs: &Configs,
+) -> Result<()> {
+    let (mut connection, mut request) = (Connection::open(address)?, Writer::request(CREATE_TOPICS));
+    request.count(1).string(name).count(partitions).i16(replicas as i16).count(0).count(configs.len());
+    for (key, value) in configs {
+        request.string(key).string(value);
+    }
+    request.i32(60_000).i8(0);
+    let mut answer = connection.ask(request)?;
+    let (_throttle, _topics, _name) = (answer.i32()?, answer.count()?, answer.string()?);
+    let (code, message) = (answer.i16()?, answer.string()?);
+    ensure!(code == 0, "CreateTopics got Kafka's error {code}: {message}");
+    Ok(())
 }
 
 pub fn delete(address: &str, name: &str) -> Result<()> {

@@ -4,8 +4,8 @@ use std::ops::RangeBounds;
 
 use super::tables::{LOADED, highest};
 use super::{KAFKA, OWN, SYNCING, ratio};
+use crate::plan::Shape;
 use crate::results::{Results, number};
-use crate::rows::throughput::Shape;
 
 fn aim(
     title: &str,
@@ -24,7 +24,8 @@ fn aim(
 }
 
 pub fn table(results: &Results) -> String {
-    let lines = speed(results).into_iter().chain(costs(results)).chain(compaction(results));
+    let lines =
+        speed(results).into_iter().chain(costs(results)).chain(replicas(results)).chain(compaction(results));
     super::table("aim | measured | met", lines.flatten())
 }
 
@@ -87,6 +88,21 @@ fn costs(results: &Results) -> Vec<Option<String>> {
             [own("idle", "1000 partitions RSS MiB")],
         ),
         aim("at most 0.1 of Kafka's private memory under load", ..=0.1, [loaded]),
+    ]
+}
+
+fn replicas(results: &Results) -> Vec<Option<String>> {
+    let own = |row, name| results.get(OWN, 3, row, name);
+    let share = own("catch-up", "follower MB/s")
+        .zip(own("catch-up", "scan MB/s"))
+        .map(|(follower, scan)| follower / scan);
+    vec![
+        aim("a follower catches up at 0.5 of the speed of a scan", 0.5.., [share]),
+        aim(
+            "busy machine: at most 1 % of 1,000 first appends are refused",
+            ..=1.0,
+            [own("busy", "first refused").map(|count| count / 10.0)],
+        ),
     ]
 }
 

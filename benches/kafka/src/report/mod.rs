@@ -11,8 +11,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
+use crate::plan::Shape;
 use crate::results::{Results, number};
-use crate::rows::throughput::Shape;
 
 const OWN: &str = "stonelogd";
 const KAFKA: &str = "kafka";

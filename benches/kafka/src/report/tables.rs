@@ -1,7 +1,7 @@
 //! The tables of figures. A ratio in bold is one that stonelogd loses.
 
 use super::{KAFKA, OWN, SYNCING, cell, ratio, table, words};
-use crate::results::Results;
+use crate::results::{Results, number};
 
 pub fn all(results: &Results) -> Vec<(&'static str, String)> {
     vec![
@@ -9,6 +9,7 @@ pub fn all(results: &Results) -> Vec<(&'static str, String)> {
         ("producing", producing(results)),
         ("consuming", consuming(results)),
         ("other", other(results)),
+        ("replicas", replicas(results)),
         ("bounds", bounds(results)),
     ]
 }
@@ -58,6 +59,12 @@ pub fn highest(results: &Results, server: &str, names: &[&str]) -> Option<f64> {
     figures.filter_map(|(nodes, row, name)| results.get(server, nodes, row, name)).reduce(f64::max)
 }
 
+fn mean(results: &Results, server: &str, nodes: usize, name: &str) -> Option<f64> {
+    let rows = results.rows_with(name).into_iter().filter(|row| row.0 == nodes);
+    let values: Vec<f64> = rows.filter_map(|(_, row)| results.get(server, nodes, row, name)).collect();
+    (!values.is_empty()).then(|| values.iter().sum::<f64>() / values.len() as f64)
+}
+
 pub const LOADED: [&str; 3] = ["produce MiB", "consume MiB", "cold MiB"];
 
 fn other(results: &Results) -> String {
@@ -101,6 +108,13 @@ fn other(results: &Results) -> String {
         line("under load, worst row: private MiB of a node", &|server| {
             cell(highest(results, server, &LOADED))
         }),
+        line(
+            "the JIT's share of the processor time for producing, %: mean of the rows on 1 / 3 nodes",
+            &|server| {
+                let shares = [1, 3].map(|nodes| cell(mean(results, server, nodes, "produce JIT %")));
+                if server == OWN { cell(None) } else { shares.join(" / ") }
+            },
+        ),
         figures(
             "`kafka-producer-perf-test`: MB/s / s/GB",
             1,
@@ -134,6 +148,36 @@ fn other(results: &Results) -> String {
         figures(&format!("updates to {live} MB of live data: most MB on disk"), 1, "updates", &["disk MB"]),
     ];
     table("figure | stonelogd | Kafka, syncing | Kafka, defaults", lines.into_iter().flatten())
+}
+
+fn replicas(results: &Results) -> String {
+    let line = |title: &str, row, names: &[&str], show: fn(f64) -> String| {
+        let cells = names.iter().map(|name| results.get(OWN, 3, row, name).map(show));
+        Some(format!("{title} | {}", cells.collect::<Option<Vec<_>>>()?.join(" / ")))
+    };
+    let count = |count: f64| if count < 100.0 { count.to_string() } else { number(count) };
+    let lines = [
+        line(
+            "a follower catches up / a consumer scans, MB/s",
+            "catch-up",
+            &["follower MB/s", "scan MB/s"],
+            number,
+        ),
+        line("busy machine: seconds until 1,000 new partitions have a record", "busy", &["first s"], number),
+        line(
+            "until then: refused first appends / changes of leader",
+            "busy",
+            &["first refused", "first changes"],
+            count,
+        ),
+        line(
+            "afterwards: appends / refused appends / changes of leader",
+            "busy",
+            &["later appends", "later refused", "later changes"],
+            count,
+        ),
+    ];
+    table("figure | three nodes of stonelogd", lines.into_iter().flatten())
 }
 
 fn bounds(results: &Results) -> String {

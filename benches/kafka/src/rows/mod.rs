@@ -2,11 +2,12 @@
 //!
 //! A row's figures count only if the whole row succeeds, and that includes verifying its records.
 
+mod busy;
 mod compaction;
 pub mod disk;
 mod idle;
 mod latency;
-pub mod throughput;
+mod throughput;
 mod tools;
 
 use std::process::{Command, Stdio};
@@ -17,67 +18,16 @@ use anyhow::{Result, ensure};
 
 use crate::client::topic::{self, Configs, Topic};
 use crate::options::Options;
+use crate::plan::{Kind, Row};
 use crate::servers::Cluster;
 use crate::system::{Process, eventually, joined, paths, processor_seconds, sync_filesystem};
-use throughput::Shape;
-
-pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-16k-1-cold, 1k-16k-10, \
-    1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
-    pass, keys, updates";
-
-#[derive(Clone)]
-pub struct Row {
-    pub name: String,
-    pub kind: Kind,
-}
-
-#[derive(Clone, Copy)]
-pub enum Kind {
-    Throughput(Shape),
-    Latency,
-    Disk,
-    Idle,
-    Wide,
-    Tools,
-    Pass,
-    Keys,
-    Updates,
-}
-
-impl Row {
-    pub fn parse(name: &str) -> Result<Row> {
-        let kind = match name {
-            "latency" => Kind::Latency,
-            "disk" => Kind::Disk,
-            "idle" => Kind::Idle,
-            "wide" => Kind::Wide,
-            "tools" => Kind::Tools,
-            "pass" => Kind::Pass,
-            "keys" => Kind::Keys,
-            "updates" => Kind::Updates,
-            _ => Kind::Throughput(Shape::parse(name)?),
-        };
-        Ok(Row { name: name.replace("-cold", ""), kind })
-    }
-
-    pub fn applies_to(&self, server: &str, nodes: usize) -> bool {
-        match self.kind {
-            Kind::Disk => false,
-            Kind::Throughput(_) | Kind::Latency => true,
-            Kind::Tools => nodes == 1,
-            Kind::Idle | Kind::Wide | Kind::Pass | Kind::Keys | Kind::Updates => {
-                nodes == 1 && server != "kafka-sync"
-            }
-        }
-    }
-}
 
 pub type Figures = Vec<(String, f64)>;
 
 /// One run of one row against one server.
 pub struct Turn<'a> {
     pub options: &'a Options,
-    pub cluster: &'a Cluster,
+    pub cluster: &'a mut Cluster,
     pub server: &'a str,
     pub row: &'a Row,
     pub seconds: f64,
@@ -93,12 +43,14 @@ pub struct Cost {
     pub seconds: f64,
     pub server_seconds: f64,
     pub client_seconds: f64,
+    /// The part of `server_seconds` that went to a JVM's compilers.
+    pub compiler_seconds: f64,
     /// The peak of RssAnon, in MiB.
     pub memory: f64,
 }
 
 impl<'a> Turn<'a> {
-    pub fn new(options: &'a Options, cluster: &'a Cluster, server: &'a str, row: &'a Row) -> Turn<'a> {
+    pub fn new(options: &'a Options, cluster: &'a mut Cluster, server: &'a str, row: &'a Row) -> Turn<'a> {
         let (seconds, bytes) = (options.seconds, options.bytes);
         Turn {
             options,
@@ -123,6 +75,8 @@ impl<'a> Turn<'a> {
             Kind::Pass => compaction::pass(&mut self),
             Kind::Keys => compaction::keys(&mut self),
             Kind::Updates => compaction::updates(&mut self),
+            Kind::CatchUp => throughput::catch_up(&mut self),
+            Kind::Busy => busy::measure(&mut self),
             Kind::Disk => Ok(()),
         };
         outcome.and(self.delete())?;
@@ -161,11 +115,13 @@ impl<'a> Turn<'a> {
         self.put(&format!("{phase} MB/s"), gigabytes * 1e3 / cost.seconds);
         self.put(&format!("{phase} s/GB"), cost.server_seconds / gigabytes);
         self.put(&format!("{phase} client s/GB"), cost.client_seconds / gigabytes);
+        self.put(&format!("{phase} JIT %"), 100.0 * cost.compiler_seconds / cost.server_seconds);
         self.put(&format!("{phase} MiB"), cost.memory);
     }
 
     fn meter<T>(&self, phase: &str, work: impl FnOnce() -> Result<T>) -> Result<(T, Cost)> {
         let perf = self.start_perf(phase)?;
+        let compiled = self.cluster.compiler_seconds();
         let clocks =
             || anyhow::Ok((self.cluster.processor_seconds()?, processor_seconds(std::process::id())?));
         let ((outcome, seconds, before, after), memory) = peak(
@@ -176,10 +132,17 @@ impl<'a> Turn<'a> {
                 Ok((work()?, begun.elapsed().as_secs_f64(), before, clocks()?))
             },
         )?;
+        let compiler_seconds = (self.cluster.compiler_seconds() - compiled).max(0.0);
         perf.map(|mut perf| perf.terminate()).transpose()?;
         Ok((
             outcome,
-            Cost { seconds, server_seconds: after.0 - before.0, client_seconds: after.1 - before.1, memory },
+            Cost {
+                seconds,
+                server_seconds: after.0 - before.0,
+                client_seconds: after.1 - before.1,
+                compiler_seconds,
+                memory,
+            },
         ))
     }
 

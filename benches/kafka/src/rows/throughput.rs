@@ -6,43 +6,24 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::Turn;
 use crate::client::batch::{Batch, Body, Builder, HEADER};
 use crate::client::consumer::Consumer;
 use crate::client::is_retriable;
 use crate::client::producer::{IN_FLIGHT, Identity, Producer};
-use crate::client::topic::{Leader, Topic};
-use crate::options::positive;
+use crate::client::topic::{self, Leader, Topic};
 use crate::payload::event;
-use crate::system::{evict, in_threads};
+use crate::plan::Shape;
+use crate::system::{eventually, evict, in_threads};
 
 /// The Java client's `max.request.size`.
 const REQUEST_BYTES: usize = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(20);
 const FORGETTING: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy)]
-pub struct Shape {
-    pub record: usize,
-    /// The most bytes of a batch before compression, or `None` for one record.
-    pub batch: Option<usize>,
-    pub partitions: usize,
-    pub zstd: bool,
-    pub cold: bool,
-}
-
 impl Shape {
-    pub fn parse(name: &str) -> Result<Shape> {
-        let words: Vec<&str> = name.split('-').collect();
-        let [record, batch, partitions, flags @ ..] = &words[..] else { bail!("unknown row; see --help") };
-        ensure!(flags.iter().all(|flag| ["zstd", "cold"].contains(flag)), "unknown row; see --help");
-        let batch = if *batch == "one" { None } else { Some(size(batch)?) };
-        let (zstd, cold) = (flags.contains(&"zstd"), flags.contains(&"cold"));
-        Ok(Shape { record: size(record)?, batch, partitions: positive(partitions)?, zstd, cold })
-    }
-
     /// Different bodies with the same number of records.
     pub fn bodies(&self) -> Result<Vec<Body>> {
         // A record has up to 11 bytes around its value.
@@ -56,14 +37,6 @@ impl Shape {
     }
 }
 
-fn size(text: &str) -> Result<usize> {
-    match (text.strip_suffix('k'), text.strip_suffix('m')) {
-        (Some(number), _) => Ok(positive(number)? << 10),
-        (_, Some(number)) => Ok(positive(number)? << 20),
-        _ => positive(text),
-    }
-}
-
 /// What a topic holds.
 struct Content {
     topic: Topic,
@@ -73,13 +46,22 @@ struct Content {
     ends: Vec<i64>,
 }
 
-pub fn measure(turn: &mut Turn, shape: Shape) -> Result<()> {
+fn prepare(turn: &mut Turn, shape: Shape) -> Result<(Content, Vec<Identity>)> {
     let topic = turn.create(shape.partitions, &[])?;
     let identities = (0..turn.options.clients).map(|_| Identity::new(topic.first_leader()));
     let identities = identities.collect::<Result<Vec<_>>>()?;
     let producers = identities.iter().map(|identity| identity.id).collect();
-    let mut content = Content { bodies: shape.bodies()?, producers, ends: topic.starts.clone(), topic };
-    let sent = produce(turn, shape, &mut content, &identities)?;
+    let content = Content { bodies: shape.bodies()?, producers, ends: topic.starts.clone(), topic };
+    Ok((content, identities))
+}
+
+pub fn measure(turn: &mut Turn, shape: Shape) -> Result<()> {
+    let (mut content, identities) = prepare(turn, shape)?;
+    let time = Duration::from_secs_f64(turn.seconds);
+    let (filled, cost) = turn.meter("produce", || content.fill(shape, &identities, turn.bytes, time))?;
+    turn.put_rates("produce", filled.records, shape.record, &cost);
+    turn.put("produce retries", filled.retries as f64);
+    let sent = filled.bytes;
     let read_once = |content: &Content| {
         in_threads(content.topic.leaders.iter().collect(), |leader| content.read(leader, None))
     };
@@ -113,6 +95,41 @@ pub fn measure(turn: &mut Turn, shape: Shape) -> Result<()> {
     Ok(())
 }
 
+/// A follower is down while `--megabytes` arrive. Its time runs from its start until it is in sync.
+/// Both the follower and the consumer that it is compared with get the records from the leader's disk.
+pub fn catch_up(turn: &mut Turn) -> Result<()> {
+    let shape = Shape::parse("1k-1m-1")?;
+    let (mut content, identities) = prepare(turn, shape)?;
+    let (leader, name) = (content.topic.first_leader().to_string(), content.topic.name.clone());
+    let follower =
+        turn.cluster.addresses.iter().position(|address| *address != leader).context("no follower")?;
+    let wait_for = |in_sync: bool| {
+        eventually("waiting for the in-sync replicas to change", || {
+            let partitions = topic::partitions(&leader, &name)?;
+            ensure!(partitions.iter().all(|it| it.all_in_sync == in_sync), "they are as before");
+            Ok(())
+        })
+    };
+    turn.cluster.processes[follower].terminate()?;
+    wait_for(false)?;
+    let megabytes = content.fill(shape, &identities, turn.bytes, Duration::from_secs(60))?.bytes as f64 / 1e6;
+    let mut running = turn.cluster.pids();
+    running.remove(follower);
+    std::thread::sleep(FORGETTING);
+    evict(&turn.cluster.data(), &running)?;
+    let begun = Instant::now();
+    turn.cluster.restart(follower)?;
+    wait_for(true)?;
+    turn.put("follower MB/s", megabytes / begun.elapsed().as_secs_f64());
+    let seconds = content.with_leaders(|content| {
+        std::thread::sleep(FORGETTING);
+        evict(&turn.cluster.data(), &turn.cluster.pids())?;
+        Ok(turn.meter("scan", || content.read(&content.topic.leaders[0], None))?.1.seconds)
+    })?;
+    turn.put("scan MB/s", megabytes / seconds);
+    Ok(())
+}
+
 /// How far one producer has come in one partition, in records.
 #[derive(Default)]
 struct Progress {
@@ -130,54 +147,11 @@ struct Writing {
     refused: AtomicBool,
 }
 
-/// Returns the bytes of all batches. If a leader moves, all producers reconnect and repeat the
-/// batches that have no answer, and the clock runs on.
-fn produce(turn: &mut Turn, shape: Shape, content: &mut Content, identities: &[Identity]) -> Result<usize> {
-    let ((progress, retries), cost) = turn.meter("produce", || {
-        let writing = Writing {
-            progress: identities
-                .iter()
-                .map(|_| content.ends.iter().map(|_| Progress::default()).collect())
-                .collect(),
-            bytes: AtomicUsize::new(0),
-            most_bytes: turn.bytes,
-            end: Instant::now() + Duration::from_secs_f64(turn.seconds),
-            refused: AtomicBool::new(false),
-        };
-        let mut retries = 0;
-        loop {
-            let leaders = &content.topic.leaders;
-            let threads =
-                (0..identities.len()).flat_map(|index| leaders.iter().map(move |leader| (index, leader)));
-            let outcome = in_threads(threads.collect(), |(index, leader)| {
-                let producer = Producer::open(&leader.address, &content.topic.name, identities[index])?;
-                let outcome = content.write(producer, index, leader, shape, &writing);
-                outcome.inspect_err(|_| writing.refused.store(true, Relaxed))
-            });
-            match outcome {
-                Err(error) if is_retriable(&error) && writing.end.elapsed() < PATIENCE => retries += 1,
-                outcome => return outcome.map(|_| (writing.progress, retries)),
-            }
-            writing.refused.store(false, Relaxed);
-            content.topic.find_leaders()?;
-        }
-    })?;
-    let (mut records, mut bytes) = (0, 0);
-    for (progress, identity) in progress.iter().zip(identities) {
-        for (partition, count) in
-            progress.iter().map(|progress| progress.acknowledged.load(Relaxed)).enumerate()
-        {
-            let sequences = (0..count).step_by(content.bodies[0].count);
-            bytes += sequences
-                .map(|sequence| HEADER + content.body(identity.id, partition, sequence).bytes.len())
-                .sum::<usize>();
-            content.ends[partition] += count as i64;
-            records += count;
-        }
-    }
-    turn.put_rates("produce", records, shape.record, &cost);
-    turn.put("produce retries", retries as f64);
-    Ok(bytes)
+struct Filled {
+    records: usize,
+    /// The bytes of all batches.
+    bytes: usize,
+    retries: usize,
 }
 
 struct Read {
@@ -186,6 +160,59 @@ struct Read {
 }
 
 impl Content {
+    /// Produces until the bytes or the time are used up. If a leader moves, all producers reconnect and
+    /// repeat the batches that have no answer, and the clock runs on.
+    fn fill(
+        &mut self,
+        shape: Shape,
+        identities: &[Identity],
+        most_bytes: usize,
+        time: Duration,
+    ) -> Result<Filled> {
+        let writing = Writing {
+            progress: identities
+                .iter()
+                .map(|_| self.ends.iter().map(|_| Progress::default()).collect())
+                .collect(),
+            bytes: AtomicUsize::new(0),
+            most_bytes,
+            end: Instant::now() + time,
+            refused: AtomicBool::new(false),
+        };
+        let mut retries = 0;
+        loop {
+            let leaders = &self.topic.leaders;
+            let threads =
+                (0..identities.len()).flat_map(|index| leaders.iter().map(move |leader| (index, leader)));
+            let outcome = in_threads(threads.collect(), |(index, leader)| {
+                let producer = Producer::open(&leader.address, &self.topic.name, identities[index])?;
+                let outcome = self.write(producer, index, leader, shape, &writing);
+                outcome.inspect_err(|_| writing.refused.store(true, Relaxed))
+            });
+            match outcome {
+                Err(error) if is_retriable(&error) && writing.end.elapsed() < PATIENCE => retries += 1,
+                Err(error) => return Err(error),
+                Ok(_) => break,
+            }
+            writing.refused.store(false, Relaxed);
+            self.topic.find_leaders()?;
+        }
+        let (mut records, mut bytes) = (0, 0);
+        for (progress, identity) in writing.progress.iter().zip(identities) {
+            for (partition, count) in
+                progress.iter().map(|progress| progress.acknowledged.load(Relaxed)).enumerate()
+            {
+                let sequences = (0..count).step_by(self.bodies[0].count);
+                bytes += sequences
+                    .map(|sequence| HEADER + self.body(identity.id, partition, sequence).bytes.len())
+                    .sum::<usize>();
+                self.ends[partition] += count as i64;
+                records += count;
+            }
+        }
+        Ok(Filled { records, bytes, retries })
+    }
+
     /// Does the work with the present leaders, and again if one of them moves meanwhile.
     fn with_leaders<T>(&mut self, work: impl Fn(&Content) -> Result<T>) -> Result<T> {
         let begun = Instant::now();

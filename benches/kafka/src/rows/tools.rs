@@ -5,7 +5,8 @@
 use anyhow::{Context, Result, ensure};
 
 use super::Turn;
-use crate::servers::{java, output};
+use crate::servers::java;
+use crate::system::output;
 
 const RECORD_BYTES: usize = 1024;
 const FLAGS: [&str; 2] = ["-Xmx512m", "-XX:+UseParallelGC"];
