@@ -112,7 +112,7 @@ fn other(results: &Results) -> String {
             "the JIT's share of the processor time for producing, %: mean of the rows on 1 / 3 nodes",
             &|server| {
                 let shares = [1, 3].map(|nodes| cell(mean(results, server, nodes, "produce JIT %")));
-                if server == OWN { cell(None) } else { shares.join(" / ") }
+                if server == OWN || shares == ["-", "-"] { cell(None) } else { shares.join(" / ") }
             },
         ),
         figures(
