@@ -176,6 +176,12 @@ fn replicas(results: &Results) -> String {
             &["later appends", "later refused", "later changes"],
             count,
         ),
+        line(
+            "most partitions that one node leads: then / at the end",
+            "busy",
+            &["first most led", "later most led"],
+            count,
+        ),
     ];
     table("figure | three nodes of stonelogd", lines.into_iter().flatten())
 }

@@ -49,6 +49,7 @@ fn create_and_append(turn: &mut Turn) -> Result<()> {
     turn.put("first refused", refused.iter().filter(|&&refused| refused).count() as f64);
     let (epochs, begun) = (sum_of_epochs(&address)?, Instant::now());
     turn.put("first changes", epochs);
+    turn.put("first most led", most_led(&address)?);
     let (mut appends, mut accepted) = (0, 0);
     while begun.elapsed().as_secs_f64() < turn.seconds * 10.0 {
         appends += PARTITIONS;
@@ -60,6 +61,7 @@ fn create_and_append(turn: &mut Turn) -> Result<()> {
     turn.put("later appends", appends as f64);
     turn.put("later refused", (appends - accepted) as f64);
     turn.put("later changes", sum_of_epochs(&address)? - epochs);
+    turn.put("later most led", most_led(&address)?);
     Ok(())
 }
 
@@ -71,6 +73,12 @@ fn append(leader: &Leader) -> Result<Vec<usize>> {
     let mut producer = Producer::open(&leader.address, TOPIC, Identity::new(&leader.address)?)?;
     producer.send(leader.partitions.iter().map(|&partition| (partition, &body)))?;
     producer.receive_accepted()
+}
+
+/// The most partitions that one node leads. If this falls, leaders have moved for balance.
+fn most_led(address: &str) -> Result<f64> {
+    let leaders = topic::by_leader(topic::partitions(address, TOPIC)?);
+    Ok(leaders.iter().map(|leader| leader.partitions.len()).max().unwrap_or(0) as f64)
 }
 
 /// The first leader of a partition has the epoch 0.

@@ -21,6 +21,8 @@ use crate::system::{allocated_bytes, joined, sync_filesystem};
 /// record begins another segment.
 const OLD: [(&str, &str); 2] = [("segment.ms", "3600000"), ("retention.ms", "-1")];
 const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
+/// A pass of stonelogd spares the records of the last five seconds. Both servers get this long to rest.
+const REST: Duration = Duration::from_secs(6);
 const PATIENCE: Duration = Duration::from_secs(90);
 
 /// A sequence of records. The first ones have each key once, and the others update random keys.
@@ -124,7 +126,7 @@ pub fn pass(turn: &mut Turn) -> Result<()> {
     updates.write(&topic, AGE_MILLIS, f64::INFINITY)?;
     sync_filesystem(&turn.cluster.data())?;
     let begun = Instant::now();
-    let mut before = paced(&topic, begun, |_| begun.elapsed().as_secs_f64() > turn.seconds * 1.5)?;
+    let mut before = paced(&topic, begun, |_| begun.elapsed() > REST)?;
     let done = AtomicBool::new(false);
     let (mut during, cost) = std::thread::scope(|scope| {
         let producer = scope.spawn(|| paced(&topic, Instant::now(), |_| done.load(Relaxed)));
@@ -150,6 +152,7 @@ pub fn keys(turn: &mut Turn) -> Result<()> {
     let updates = Updates::new(keys, keys + keys / 10, 16);
     updates.write(&topic, AGE_MILLIS, f64::INFINITY)?;
     paced(&topic, Instant::now(), |_| true)?;
+    sleep(REST);
     let ((), cost) =
         turn.meter("keys", || topic.set(&[COMPACT]).and_then(|()| updates.wait_for_pass(&topic)))?;
     updates.verify_compacted(&topic)?;
