@@ -129,6 +129,10 @@ def old_zstd(d):
     )
 
 
+def negative_limits(d):
+    return (d.step.api, d.step.note) == ("Fetch", "a negative limit") and answers(d, {-1}, {0})
+
+
 def deleted_times(d):
     return (
         d.step.note == "the newest record is deleted"
@@ -204,7 +208,8 @@ INTENDED = {
         wrong_deltas,
     ],
     "A fetch session ends with its connection. Fetch ignores the last fetched epoch, which only Kafka's "
-    "replicas send. Before version 10, it sends zstd batches uncompressed.": [last_fetched_epoch, old_zstd],
+    "replicas send. Before version 10, it sends zstd batches uncompressed. A negative limit of bytes "
+    "counts as 0.": [last_fetched_epoch, old_zstd, negative_limits],
     "The search for the newest timestamp skips deleted records, and those without a time.": [
         deleted_times,
         missing_times,

@@ -278,6 +278,8 @@ def odd_requests(s):
         s.connection("main").send("Produce", s.version("Produce"), request, answered=False)
         list_offsets(s, [(name, 0, -1)], note=f"after {note}")
     fetch(s, [(name, 0, 0), (name, 0, 0)], note="a partition twice")
+    fetch(s, [(name, 0, 0)], note="a negative limit", each=-1)
+    fetch(s, [(name, 0, 0)], note="a negative limit", MaxBytes=-1)
     fetch(s, [(name, 1, 0)], note="waits in vain", MaxWaitMs=20, MinBytes=1)
     place = {"Partition": 0, "FetchOffset": len(unpack(good)), "PartitionMaxBytes": LARGE}
     request = {
