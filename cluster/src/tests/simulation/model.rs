@@ -162,6 +162,9 @@ impl Model {
     async fn scan(&self, log: &ReplicatedLog, history: &History) -> Result<bool, Error> {
         let group = log.group().await?;
         let now = || *group.applied.progress().borrow();
+        // Only a copy that serves all the time is the one that the reads use.
+        let version = || log.host().serves(LOG).then(|| log.host().shared.map.get(LOG).map(|it| it.version));
+        let Some(placed) = version() else { return Ok(false) };
         let (before, is_stored, time) = (now(), chance(2), (random() % 1000).cast_signed());
         self.observe(&group, 0);
         let (mut seen, mut next) = (Vec::<Record>::new(), before.first_offset);
@@ -170,8 +173,10 @@ impl Model {
             next = seen[seen.len() - 1].offset + 1;
         }
         seen.retain(|record| record.offset < before.next_offset);
-        let is_same =
-            || (now().pass, now().first_offset, now().stopped) == (before.pass, before.first_offset, false);
+        let is_same = || {
+            (now().pass, now().first_offset, now().stopped) == (before.pass, before.first_offset, false)
+                && version() == Some(placed)
+        };
         if !is_same() || before.is_partial {
             return Ok(false);
         }
