@@ -123,13 +123,18 @@ async fn moving(
     for (name, topic) in broker.topics.all()? {
         let is_wanted = |index| wanted.as_ref().is_none_or(|wanted| wanted.contains(&(name.as_str(), index)));
         let placed = placements.of_topic(&name).iter().map(|(index, it)| (index.cast_signed(), it));
-        let moving = placed.filter(|(index, it)| it.is_moving && topic.has(*index) && is_wanted(*index));
+        let moving = placed.filter(|(index, it)| changes_nodes(it) && topic.has(*index) && is_wanted(*index));
         let partitions: Vec<_> = moving.map(|(index, placement)| ongoing(index, placement)).collect();
         if !partitions.is_empty() {
             topics.push(OngoingTopicReassignment { name, partitions });
         }
     }
     Ok(topics)
+}
+
+/// As in Kafka, a new order of the same nodes is no move.
+fn changes_nodes(placement: &Placement) -> bool {
+    !placement.adding.is_empty() || !placement.removing.is_empty()
 }
 
 fn ongoing(partition_index: i32, placement: &Placement) -> OngoingPartitionReassignment {

@@ -242,6 +242,33 @@ def odd_creations(s):
         s.ask("CreatePartitions", note=note, Topics=grown, ValidateOnly=True, **WAIT)
 
 
+def reassignments(s):
+    """On one node nothing can move, so this compares the checks."""
+    by_factor, by_default, by_list = s.create("a", 2), s.name("b"), s.name("c")
+    made = [new_topic(by_default, 2, -1), new_topic(by_list, -1, -1, (), [(0, [1]), (1, [1])])]
+    s.ask("CreateTopics", Topics=made)
+    for version in s.versions["AlterPartitionReassignments"]:
+        for note, moves in {
+            "no topics": {},
+            "no partitions": {by_factor: []},
+            "the same node": {name: [(1, [1])] for name in (by_factor, by_default, by_list)},
+            "nothing to cancel": {name: [(0, None), (1, None)] for name in (by_factor, by_default, by_list)},
+            "unknown topics": {s.name("none"): [(0, [1]), (1, None)], "bad name!": [(0, [7])]},
+            "unknown partitions": {by_factor: [(2, [1]), (-1, [1]), (3, None), (0, [1])]},
+            "unknown nodes": {by_factor: [(0, [7]), (1, [1, -1])]},
+            "odd lists": {by_list: [(0, []), (1, [1, 1])]},
+        }.items():
+            listed = [
+                {"Name": name, "Partitions": [{"PartitionIndex": it, "Replicas": ids} for it, ids in lists]}
+                for name, lists in moves.items()
+            ]
+            may_change = s.deal("flag", [False, True, True])
+            request = {"Topics": listed, "AllowReplicationFactorChange": may_change}
+            s.ask("AlterPartitionReassignments", version, note, **request)
+            s.ask("ListPartitionReassignments", note=note, Topics=None)
+    s.ask("Metadata", Topics=[{"Name": name} for name in (by_factor, by_default, by_list)])
+
+
 def odd_names(s):
     name = s.create("a", 1)
     for note, names in {"no topics": [], "bad names": BAD_NAMES}.items():
@@ -390,4 +417,4 @@ def odd_configs(s):
     describe(s, name, ["retention.ms", "cleanup.policy"])
 
 
-SEQUENCES = [cluster, topics, odd_creations, odd_names, configs, odd_configs]
+SEQUENCES = [cluster, topics, odd_creations, reassignments, odd_names, configs, odd_configs]

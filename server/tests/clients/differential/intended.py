@@ -173,7 +173,8 @@ INTENDED = {
     "An empty partition has a size too.": [empty_partitions],
     "Compaction waits for no full segment, so `segment.ms` does not delay it. It keeps the last record of "
     "a partition, and records without a key.": [],
-    "Every node has every partition, whatever the replication factor or the list of replicas.": [],
+    "A replication factor below 3 is raised, and -1 means every node by default. Partitions with a factor "
+    "move by themselves. A move that would break `min.insync.replicas` is refused.": [],
     "A node leaves the brokers and the in-sync replicas after about 6 seconds of silence. A replica also "
     "leaves the in-sync replicas when it is 10 seconds behind.": [],
     "APIs and feature flags that the server lacks are not offered, so clients report them as unsupported. A "
