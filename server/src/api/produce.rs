@@ -98,8 +98,9 @@ impl Begun {
             Ok(sent) => (sent.await, Vec::new()),
             Err(Rejection { refusal, record_errors }) => (Err(refusal), record_errors),
         };
+        let has_moved = || self.log.as_ref().and_then(ReplicatedLog::leader).is_none_or(|(_, term)| term > 1);
         let outcome = match self.arrival {
-            Some(arrival) => arrival.settle(outcome),
+            Some(arrival) => arrival.settle(outcome, has_moved),
             None => outcome,
         };
         let error_code = code_of(&outcome);

@@ -12,6 +12,7 @@ from confluent_kafka import TopicPartition
 
 import harness
 import programs
+from differential.records import batch
 from harness import PATIENCE, STONELOGD, until
 from placing import Placing, on_disk
 from test_admin import BROKER, SET, new
@@ -165,6 +166,21 @@ class Reassignments(Placing):
         )
         self.assertEqual(self.cluster.values("t"), [b"a"])
 
+    def overtake_a_batch(self):
+        """The batch 1 has gone to the old leader, and the batch 2 reaches the new one first."""
+        preferred = self.admin.replicas("t")[0][0]
+        until("it leads", lambda: [it["LeaderId"] for it in self.admin.partitions("t")] == [preferred])
+        leader = self.connect(self.cluster.nodes[preferred - 1])
+
+        def send(sequence):
+            records = batch([(1, None, b"v", [])], producer=(7, 0, sequence))
+            data = [{"Name": "t", "PartitionData": [{"Index": 0, "Records": records}]}]
+            (topic,) = leader.ask("Produce", 9, Acks=-1, TopicData=data)["Responses"]
+            return topic["PartitionResponses"][0]["ErrorCode"]
+
+        until("the first batch is written", lambda: send(0) == 0)
+        self.assertEqual([send(it) for it in (2, 1, 2, 9, 9)], [19, 0, 0, 19, 45])
+
     def cancel_with_the_tool(self):
         plan = [{"topic": "big", "partition": 0, "replicas": [1, 2, 4]}]
         self.said("--execute", partitions=plan)
@@ -205,7 +221,7 @@ class Reassignments(Placing):
         wrong = [("no", 0, [1]), ("t", 1, [1]), ("t", 0, []), ("t", 0, [1, 1]), ("t", 0, [9]), ("t", 0, None)]
         self.assertEqual([admin.move(*it) for it in wrong], [3, 3, 39, 39, 39, 85])
         self.assertEqual(admin.move("t", 0, [1, 2], AllowReplicationFactorChange=False), 38)
-        self.move_with_the_tool()
+        self.move_with_the_tool(), self.overtake_a_batch()
         values = [os.urandom(100_000) for _ in range(200)]
         self.assertEqual(set(self.cluster.produce("big", values)), {None})
         self.cancel_with_the_tool(), self.cancel_a_removal()

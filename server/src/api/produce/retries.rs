@@ -21,6 +21,8 @@ struct Stream {
     arrived: u32,
     /// That of the last batch that was answered, if the client will repeat it.
     failed: Option<u32>,
+    /// That of the last batch that left a gap, and that the client was told to repeat.
+    doubted: Option<u32>,
 }
 
 /// The streams with an open batch, by a keyed hash. So a long name of a topic takes no memory.
@@ -59,7 +61,8 @@ impl Retries {
         if before.is_none() && all.len() >= MOST_STREAMS {
             all.clear();
         }
-        all.insert(stream, Stream { arrived: sequence, failed: before.and_then(|before| before.failed) });
+        let (failed, doubted) = before.map_or((None, None), |before| (before.failed, before.doubted));
+        all.insert(stream, Stream { arrived: sequence, failed, doubted });
         let resumes = before.is_some_and(|before| !is_after(sequence, before.arrived));
         Arrival { retries: self.clone(), stream, sequence, resumes }
     }
@@ -67,7 +70,8 @@ impl Retries {
 
 impl Arrival {
     /// Notes the outcome, and returns what to tell the client. Call this in the order of arrival.
-    pub fn settle<T>(self, mut outcome: Answer<T>) -> Answer<T> {
+    /// With `has_moved`, the partition has had another leader.
+    pub fn settle<T>(self, mut outcome: Answer<T>, has_moved: impl FnOnce() -> bool) -> Answer<T> {
         let mut all = self.retries.all();
         let Some(stream) = all.get_mut(&self.stream) else { return outcome };
         // The gap closes when the client repeats the earlier batch. Some clients take
@@ -76,6 +80,15 @@ impl Arrival {
             && stream.failed.is_some_and(|failed| is_after(self.sequence, failed))
         {
             let why = "an earlier batch has failed. Send both again";
+            outcome = Err(Refusal::new(codes::NOT_ENOUGH_REPLICAS, why));
+        }
+        // The earlier batch may be on its way to the old leader. After OUT_OF_ORDER_SEQUENCE_NUMBER,
+        // librdkafka begins a new epoch, and so doubles the open batches of all its partitions.
+        if codes::code_of(&outcome) == codes::OUT_OF_ORDER_SEQUENCE_NUMBER
+            && has_moved()
+            && stream.doubted.replace(self.sequence) != Some(self.sequence)
+        {
+            let why = "an earlier batch may have gone to another leader. Send it again, and then this one";
             outcome = Err(Refusal::new(codes::NOT_ENOUGH_REPLICAS, why));
         }
         stream.failed = outcome.as_ref().is_err_and(is_retriable).then_some(self.sequence);
@@ -127,10 +140,21 @@ mod tests {
         let retries = Retries::default();
         let told = |(sequence, code)| {
             let outcome = if code == 0 { Ok(()) } else { Err(Refusal::new(code, "")) };
-            codes::code_of(&retries.arrive("a", 0, (1, 0, sequence)).settle(outcome))
+            codes::code_of(&retries.arrive("a", 0, (1, 0, sequence)).settle(outcome, || false))
         };
         assert_eq!([(3, 56), (5, 45), (9, 45), (5, 45), (9, 45)].map(told), [56, 19, 19, 45, 45]);
         assert_eq!([(3, 10), (5, 45), (3, 0)].map(told), [10, 45, 0]);
         assert!(retries.all().is_empty());
+    }
+
+    #[test]
+    fn at_a_new_leader_a_gap_is_final_only_when_the_batch_comes_again() {
+        let retries = Retries::default();
+        let told = |(sequence, code)| {
+            let outcome = if code == 0 { Ok(()) } else { Err(Refusal::new(code, "")) };
+            codes::code_of(&retries.arrive("a", 0, (1, 0, sequence)).settle(outcome, || true))
+        };
+        assert_eq!([(5, 45), (9, 45), (3, 0), (5, 0), (9, 0)].map(told), [19, 19, 0, 0, 0]);
+        assert_eq!([(20, 45), (22, 45), (20, 45)].map(told), [19, 19, 45]);
     }
 }

@@ -197,7 +197,8 @@ INTENDED = {
         first_use,
     ],
     "An unknown producer that does not begin at sequence 0 gets `NOT_ENOUGH_REPLICAS` once, so that it "
-    "cannot overtake its own failed batch. A repeated batch gets an append time only if the topic keeps one.": [
+    "cannot overtake its own failed batch. So does a batch out of order, once its partition has had another "
+    "leader. A repeated batch gets an append time only if the topic keeps one.": [
         unknown_producers,
         time_of_a_repeat,
     ],
