@@ -6,25 +6,32 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, OsDisk};
-use stonelog_cluster::offline::tool::{self, Done, Plain};
-use stonelog_cluster::offline::{self, Position, RepairOptions};
+use stonelog_cluster::offline::tool::{self, Done, Mode, Plain, RestoreOptions};
+use stonelog_cluster::offline::{self, RepairOptions};
 
 const HELP: &str = "\
 stonelog-cluster dump DIR LOG       prints the offset, the state and the bytes of each record of a log
 stonelog-cluster positions DIR      shows where each log of a stopped node ends
-stonelog-cluster backup DIR TO      copies a data directory, even while the node runs. If you run this
-                                    again, it copies only new data. With --force after TO, it goes on
-                                    although the node is behind its backup
+stonelog-cluster backup DIR TO      copies a data directory, even while the node runs. If you run
+                                    this again, it copies only new data. Its options come after TO:
+    --share                         goes on although some logs are only on other nodes
+    --force                         goes on although the node is behind its backup
 stonelog-cluster history TO         lists the backups of a node
 stonelog-cluster restore TO DIR [N] copies the newest backup, or backup N, to a new directory
-stonelog-cluster start-alone DIR    makes a stopped node the only member of a new cluster. Use this only
-                                    if a majority of the nodes is lost for ever
+stonelog-cluster restore TO [N] TO [N]... --to DIR
+                                    merges the backups of several nodes. The options of both forms:
+    --dry-run                       only checks that the backups have every log
+    --lost LOG,...                  gives up these logs, if no backup has a whole copy
+stonelog-cluster start-alone DIR    makes a stopped node the only member of a new cluster. Use this
+                                    only if a majority of the nodes is lost for ever
+    --lost LOG,...                  gives up these logs, if the node has no whole copy
 stonelog-cluster repair DIR         checks all logs of a stopped node, and shows a plan. Its options:
     --apply                         repairs the directory
     --accept-loss                   gives up what cannot be found
     --search BACKUP                 also looks there. You can repeat this
     --next-offset LOG=N             names the next offset of a log whose end is lost
     --start-alone                   also begins a new cluster. A node with peers needs this
+    --lost LOG,...                  with --start-alone, as in start-alone
     --undo                          takes the last repair back
 
 DIR is the data directory of a node. LOG is a log's name.
@@ -36,23 +43,29 @@ fn main() -> ExitCode {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let done = match words.as_slice() {
         ["dump", directory, log] => dump(disk, directory, log),
-        ["positions", directory] => show(offline::positions(&disk, directory)),
-        ["backup", directory, to] => tool::backup(&disk, directory.as_ref(), to.as_ref(), false),
-        ["backup", directory, to, "--force"] => tool::backup(&disk, directory.as_ref(), to.as_ref(), true),
-        ["history", backups] => tool::history(&disk, backups.as_ref()),
-        ["restore", from, to] => tool::restore(&disk, from.as_ref(), to.as_ref(), None),
-        ["restore", from, to, number] if number.parse::<u64>().is_ok() => {
-            tool::restore(&disk, from.as_ref(), to.as_ref(), number.parse().ok())
+        ["positions", directory] => tool::positions(&disk, directory.as_ref()),
+        ["backup", directory, to, flags @ ..]
+            if flags.iter().all(|it| ["--force", "--share"].contains(it)) =>
+        {
+            let mode = Mode { is_forced: flags.contains(&"--force"), is_share: flags.contains(&"--share") };
+            tool::backup(&disk, directory.as_ref(), to.as_ref(), mode, &Plain)
         }
-        ["start-alone", directory] => tool::start_alone(&disk, directory.as_ref(), &Plain),
+        ["history", backups] => tool::history(&disk, backups.as_ref()),
+        ["restore", words @ ..] => match restore_options(words) {
+            Some(options) => tool::restore(&disk, &options, &Plain),
+            None => return usage(),
+        },
+        ["start-alone", words @ ..] => match split_lost(words) {
+            (rest, lost) if rest.len() == 1 => {
+                tool::start_alone(&disk, rest.concat().as_ref(), &lost, &Plain)
+            }
+            _ => return usage(),
+        },
         ["help" | "--help" | "-h"] | ["repair", "--help" | "-h"] => {
             writeln!(io::stdout(), "{HELP}\n{}", tool::EXIT_CODES).map_err(Into::into)
         }
         ["repair", words @ ..] => return repair(&disk, words).into(),
-        _ => {
-            let _ = write!(io::stderr(), "{HELP}");
-            return ExitCode::from(2);
-        }
+        _ => return usage(),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -63,10 +76,52 @@ fn main() -> ExitCode {
     }
 }
 
+fn usage() -> ExitCode {
+    let _ = write!(io::stderr(), "{HELP}");
+    ExitCode::from(2)
+}
+
+/// Returns the other words, and the logs that `--lost` names.
+fn split_lost<'a>(mut words: &[&'a str]) -> (Vec<&'a str>, Vec<String>) {
+    let (mut others, mut lost) = (Vec::new(), Vec::new());
+    loop {
+        words = match words {
+            ["--lost", names, rest @ ..] => {
+                lost.extend(names.split(',').map(str::to_string));
+                rest
+            }
+            [word, rest @ ..] => {
+                others.push(*word);
+                rest
+            }
+            [] => return (others, lost),
+        }
+    }
+}
+
+/// Returns `None` if the words are no arguments of `restore`.
+fn restore_options(words: &[&str]) -> Option<RestoreOptions> {
+    let (mut words, lost) = split_lost(words);
+    let is_dry_run = words.contains(&"--dry-run");
+    words.retain(|word| *word != "--dry-run");
+    let (from, to) = match words.as_slice() {
+        [from @ .., "--to", to] if !from.is_empty() => (from.to_vec(), to),
+        [from, to] => (vec![*from], to),
+        [from, to, number] if number.parse::<u64>().is_ok() => (vec![*from, *number], to),
+        _ => return None,
+    };
+    if from.iter().chain([to]).any(|word| word.starts_with("--")) {
+        return None;
+    }
+    let from = tool::sources(from.into_iter().map(Into::into));
+    Some(RestoreOptions { from, to: to.into(), lost, is_dry_run })
+}
+
 /// Returns `None` if the words are no options of `repair`.
 fn repair_options(words: &[&str]) -> Option<RepairOptions> {
     let (mut options, mut directories) = (RepairOptions::default(), Vec::new());
-    let mut words = words.iter().copied();
+    let (words, lost) = split_lost(words);
+    let mut words = words.into_iter();
     while let Some(word) = words.next() {
         match word {
             "--search" => options.search.push(words.next()?.into()),
@@ -80,7 +135,7 @@ fn repair_options(words: &[&str]) -> Option<RepairOptions> {
         }
     }
     let [directory] = directories[..] else { return None };
-    options.directory = directory.into();
+    (options.directory, options.lost) = (directory.into(), lost);
     Some(options)
 }
 
@@ -109,13 +164,5 @@ fn dump(disk: Arc<dyn Disk>, directory: &str, log: &str) -> Done {
         writeln!(output, "{}", if record.value().is_none() { "\tnull" } else { "" })?;
     }
     output.flush()?;
-    Ok(())
-}
-
-fn show(positions: stonelog_cluster::Result<Vec<Position>>) -> Done {
-    let mut output = io::stdout().lock();
-    for Position { log, term, entry, next_offset, .. } in positions? {
-        writeln!(output, "{log}: term {term}, entry {entry}, next offset {next_offset}")?;
-    }
     Ok(())
 }

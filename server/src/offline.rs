@@ -8,17 +8,26 @@ use std::sync::Arc;
 
 use stonelog::disk::{Disk, OsDisk};
 use stonelog_cluster::offline::RepairOptions;
-use stonelog_cluster::offline::tool::{self, Done, Terms};
+use stonelog_cluster::offline::tool::{self, Done, Mode, RestoreOptions, Terms};
 
+use crate::groups::{Committed, parse_offset_key};
 use crate::recovery::describe;
 use crate::registry;
 use crate::topics::recovered::split_log;
+use crate::topics::topic::log_prefix;
 
 #[derive(clap::Args)]
 pub struct Data {
     /// The data directory
     #[arg(long, env = "STONELOGD_DATA", value_name = "DIR", default_value = "data")]
     data: PathBuf,
+}
+
+#[derive(clap::Args)]
+pub struct Lost {
+    /// Gives up these partitions if there is no whole copy, for example orders-0,orders-3
+    #[arg(long, value_name = "LOG", value_delimiter = ',')]
+    lost: Vec<String>,
 }
 
 #[derive(clap::Args)]
@@ -41,6 +50,8 @@ pub struct Repair {
     /// Also makes this node the only member of a new cluster. A node with peers needs this
     #[arg(long)]
     start_alone: bool,
+    #[command(flatten)]
+    lost: Lost,
     /// Takes the last repair back. This works until the node starts again
     #[arg(long)]
     undo: bool,
@@ -57,23 +68,36 @@ pub enum Command {
         /// Goes on although a log is behind its backup, or differs from it
         #[arg(long)]
         force: bool,
+        /// Goes on although some partitions are only on other nodes. Then back up every node
+        #[arg(long)]
+        share: bool,
     },
     /// Lists the backups in a directory
     History {
         /// The directory with the backups
         backup: PathBuf,
     },
-    /// Copies a backup to a new data directory, as the only member of a new cluster
+    /// Copies backups to a new data directory, as the only member of a new cluster
     Restore {
         #[command(flatten)]
         data: Data,
-        /// The directory with the backups
-        backup: PathBuf,
-        /// The number that `history` shows [default: the newest]
-        number: Option<u64>,
+        /// The directories with the backups, one for each node. After a directory, you can add a number
+        /// that `history` shows [default: the newest]
+        #[arg(required = true, value_name = "BACKUP [NUMBER]")]
+        backups: Vec<PathBuf>,
+        #[command(flatten)]
+        lost: Lost,
+        /// Only checks that the backups have every partition
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Makes a stopped node the only member of a new cluster, if a majority is lost for good
-    StartAlone(Data),
+    StartAlone {
+        #[command(flatten)]
+        data: Data,
+        #[command(flatten)]
+        lost: Lost,
+    },
 }
 
 fn disk() -> Arc<dyn Disk> {
@@ -86,7 +110,7 @@ impl Repair {
         let mut options = RepairOptions::new(self.data.data);
         (options.search, options.next_offset) = (self.search, self.next_offset);
         (options.apply, options.accept_loss) = (self.apply, self.accept_loss);
-        (options.start_alone, options.undo) = (self.start_alone, self.undo);
+        (options.start_alone, options.undo, options.lost) = (self.start_alone, self.undo, self.lost.lost);
         tool::repair_command(&disk(), &options, &Kafka)
     }
 }
@@ -94,13 +118,17 @@ impl Repair {
 impl Command {
     pub fn run(self) -> Done {
         match self {
-            Command::Backup { data, backup, force } => tool::backup(&disk(), &data.data, &backup, force),
-            Command::History { backup } => tool::history(&disk(), &backup),
-            Command::Restore { data, backup, number } => {
-                tool::restore(&disk(), &backup, &data.data, number)?;
-                tool::start_alone(&disk(), &data.data, &Kafka)
+            Command::Backup { data, backup, force, share } => {
+                tool::backup(&disk(), &data.data, &backup, Mode { is_forced: force, is_share: share }, &Kafka)
             }
-            Command::StartAlone(data) => tool::start_alone(&disk(), &data.data, &Kafka),
+            Command::History { backup } => tool::history(&disk(), &backup),
+            Command::Restore { data, backups, lost: Lost { lost }, dry_run } => {
+                let options =
+                    RestoreOptions { from: tool::sources(backups), to: data.data, lost, is_dry_run: dry_run };
+                tool::restore(&disk(), &options, &Kafka)?;
+                if dry_run { Ok(()) } else { tool::start_alone(&disk(), &options.to, &[], &Kafka) }
+            }
+            Command::StartAlone { data, lost } => tool::start_alone(&disk(), &data.data, &lost.lost, &Kafka),
         }
     }
 }
@@ -132,7 +160,30 @@ impl Terms for Kafka {
         name != registry::NAME
     }
 
+    /// The old registry gives the new partition the id of the deleted topic, so the old offsets count.
+    fn rewind(&self, name: &str, value: &[u8], is_new: &dyn Fn(&str) -> bool) -> Option<Vec<u8>> {
+        let (_, topic, partition) = parse_offset_key(name)?;
+        let old =
+            Committed::decode(value).ok().filter(|_| is_new(&format!("{}{partition}", log_prefix(topic))))?;
+        Some(Committed { offset: 0, epoch: -1, ..old }.encode())
+    }
+
     fn after_doubt(&self) -> &str {
         "The lost entries may have changed the retention limits. The next start sets them again."
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::groups::OFFSET;
+
+    #[test]
+    fn a_group_begins_at_the_start_of_a_topic_that_was_created_again() {
+        let old = Committed { topic: 1, offset: 90, millis: 2, metadata: String::new(), epoch: 3 };
+        let rewind = |name: &str| Kafka.rewind(name, &old.encode(), &|log| log == "orders-1");
+        let start = Committed { offset: 0, epoch: -1, ..old.clone() };
+        assert_eq!(rewind(&format!("{OFFSET}7/billing/orders/1")), Some(start.encode()));
+        assert_eq!(rewind(&format!("{OFFSET}7/billing/other/1")), None);
     }
 }

@@ -80,7 +80,7 @@ pub(crate) fn refuse_start(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result
     refuse_repair(&**disk, directory)?;
     if retry_interrupted(|| disk.exists(&start_alone(disk, directory).path()))? {
         let run = commands("start-alone", directory, "");
-        return Err(io::Error::other(format!("start-alone was interrupted. To finish it, run {run}")));
+        return Err(io::Error::other(format!("start-alone is unfinished. To finish it, run {run}")));
     }
     Ok(())
 }

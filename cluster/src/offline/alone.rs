@@ -1,7 +1,8 @@
 //! Makes a stopped node the only member of a new cluster, and shows where its logs end.
 //!
 //! Invariants: `start_alone` never removes an intact entry. It first rehearses every log on an
-//! overlay. Then it marks the directory, so that no node starts on some changed logs.
+//! overlay. Then it marks the directory, so that no node starts on some changed logs. It gives up a
+//! placed log only if the operator names it as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,13 +23,15 @@ use crate::files::unfinished;
 use crate::format::entry::{Batch, Entry, Payload};
 use crate::format::ids::{LeaderId, LogId, Membership, Vote, unused_term};
 use crate::format::names;
-use crate::format::operation::Operation;
+use crate::format::operation::{LEVEL, Operation};
 use crate::format::payloads::Payloads;
-use crate::format::state::{CATALOGUE, State};
+use crate::format::placement::Spread;
+use crate::format::state::{CATALOGUE, Catalogue, State};
 use crate::heal::inspect::{Found, Need, Usable, accept_loss, inspect};
 use crate::offline::lock::Stopped;
 use crate::offline::overlay::Overlay;
 use crate::offline::progress::Progress;
+use crate::offline::share::{is_named, lacking, read_catalogue, refusal_to_leave, unless_damaged};
 use crate::replica::store::{Store, intact};
 use crate::support::error::{Error, Result};
 use crate::support::io::{commands, damage, damaged, is_damage};
@@ -63,13 +66,14 @@ fn open(config: &Config, log: &str) -> io::Result<(Found, Arc<Store>)> {
 }
 
 /// Finds the end of each log in the data directory of a stopped node. To find the node with the
-/// newest records, compare the results of all surviving nodes.
+/// newest records, compare the results of all surviving nodes. Leaves out a placed log of which the
+/// node has no whole copy.
 ///
 /// # Errors
 /// Returns [`Error::Io`] if a log cannot be opened, for example because the node is running.
 pub fn positions(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Vec<Position>> {
     let directory = directory.as_ref();
-    let config = Config::new(directory).disk(disk.clone());
+    let (config, absent) = (Config::new(directory).disk(disk.clone()), absent(disk, directory)?);
     let position = |log: String| {
         let (found, store) = open(&config, &log)?;
         let (last, next_offset) = store.end();
@@ -85,8 +89,19 @@ pub fn positions(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Ve
         let (term, entry) = last.map_or((0, 0), |last| (last.committed_leader_id().term, last.index()));
         Ok(Position { log, term, entry, committed_offset, next_offset, given_up: Vec::new() })
     };
-    let logs = logs(disk, directory)?;
-    logs.into_iter().map(position).collect::<io::Result<_>>().map_err(Error::io("opening a log"))
+    let logs = logs(disk, directory)?.into_iter().filter(|log| !absent.contains(log));
+    logs.map(position).collect::<io::Result<_>>().map_err(Error::io("opening a log"))
+}
+
+/// The keys of the logs that [`positions`] leaves out.
+pub(super) fn absent(disk: &Arc<dyn Disk>, directory: &Path) -> Result<BTreeSet<String>> {
+    let find = || {
+        let catalogue = read_catalogue(disk, directory, State::default())?.catalogue;
+        let bytes = unless_damaged(Identity::file(disk.clone(), directory).load())?.flatten();
+        let identity = bytes.map(Identity::decode).transpose().map_err(damaged)?;
+        lacking(disk, directory, &catalogue, identity.map_or(0, |identity| identity.raft))
+    };
+    find().map_err(Error::io("opening a log"))
 }
 
 /// Makes a stopped node the only member of a new cluster. The node keeps all its records. The other
@@ -104,20 +119,28 @@ pub fn positions(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Ve
 ///
 /// # Errors
 /// Returns [`Error::Config`] if the node is running, or if `directory` is not a data directory.
-/// Returns [`Error::Io`] if a file cannot be read or written.
+/// Returns [`Error::Refused`] if the node has no whole copy of a placed log. Then merge the shares of
+/// all surviving nodes with [`restore_shares`](crate::offline::restore_shares). Returns [`Error::Io`]
+/// if a file cannot be read or written.
 pub fn start_alone(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Vec<Position>> {
-    run(disk, directory.as_ref(), &Arc::default())
+    run(disk, directory.as_ref(), &[], &Arc::default())
 }
 
 const ACTION: &str = "making the node the only member";
 
-pub(super) fn run(disk: &Arc<dyn Disk>, directory: &Path, progress: &Arc<Progress>) -> Result<Vec<Position>> {
+/// `lost` names the logs that the operator gives up.
+pub(super) fn run(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    lost: &[String],
+    progress: &Arc<Progress>,
+) -> Result<Vec<Position>> {
     load_identity(disk, directory)?;
     let stopped = Stopped::lock(disk, directory).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidInput => Error::Config(error.to_string()),
         _ => Error::io(ACTION)(error),
     })?;
-    run_locked(disk, directory, &stopped, progress)
+    run_locked(disk, directory, &stopped, lost, progress)
 }
 
 fn load_identity(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Identity> {
@@ -132,6 +155,7 @@ pub(super) fn run_locked(
     disk: &Arc<dyn Disk>,
     directory: &Path,
     _stopped: &Stopped,
+    lost: &[String],
     progress: &Arc<Progress>,
 ) -> Result<Vec<Position>> {
     let failed = Error::io(ACTION);
@@ -153,15 +177,20 @@ pub(super) fn run_locked(
             failed(io::Error::new(error.kind(), format!("log {log}: {error}. Nothing was changed{advice}")))
         })
     };
+    let catalogue = rehearse(CATALOGUE)?.catalogue;
+    if let Some(why) = refusal_to_leave(&lacking(disk, directory, &catalogue, old).map_err(&failed)?, lost) {
+        return Err(Error::Refused(format!("{why}. Nothing was changed")));
+    }
     // A log whose directory is lost begins anew.
-    let mut all = rehearse(CATALOGUE)?.logs;
+    let mut all: BTreeSet<String> = catalogue.logs.keys().cloned().collect();
     all.extend(logs(disk, directory)?.into_iter().chain([CATALOGUE.to_string()]));
     let (mut cut, mut given_up) = (Vec::new(), BTreeMap::new());
     for (done, log) in all.iter().enumerate() {
         progress.begin("checking", log, done, all.len());
-        let Taken { was_cut, lost, .. } = rehearse(log)?;
-        cut.extend((was_cut || !lost.is_empty()).then(|| (names::split(log).0.to_string(), Vec::new())));
-        given_up.insert(log.clone(), lost);
+        let taken = rehearse(log)?;
+        let is_cut = taken.was_cut || !taken.lost.is_empty() || is_named(lost, log);
+        cut.extend(is_cut.then(|| (names::split(log).0.to_string(), Vec::new())));
+        given_up.insert(log.clone(), taken.lost);
     }
     let (config, marker) =
         (Config::new(directory).disk(disk.clone()), unfinished::start_alone(disk, directory));
@@ -188,8 +217,8 @@ pub(super) fn run_locked(
 
 /// What [`take_over`] has found in a log.
 struct Taken {
-    /// The keys of the logs, if it is the catalogue.
-    logs: BTreeSet<String>,
+    /// Empty, unless the log is the catalogue.
+    catalogue: Catalogue,
     /// Whether the log had lost its end.
     was_cut: bool,
     /// See [`Position::given_up`].
@@ -201,13 +230,7 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> io::R
     let (lost, _) = open(config, log)?;
     let seen = lost.witness.seen();
     accept_loss(config, &lost, old, None)?;
-    let (found, store) = open(config, log)?;
-    if found.align(&store)? != Need::Nothing {
-        let file = found.files.snapshot.path();
-        return Err(damage(format!("{} is missing or does not fit the log", file.display())));
-    }
-    // A log does not start without the entries after its checkpoint.
-    let mut state = everything(&found, &store)?;
+    let (store, mut state) = open_at_end(config, log)?;
     let catalogue = state.catalogue.clone();
     let (last, _) = store.end();
     // The new term must lie above everything that this node has seen.
@@ -224,26 +247,7 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> io::R
     let membership = Membership::new(vec![members], nodes).map_err(io::Error::other)?;
     let mut entries = vec![entry(EntryPayload::Membership(membership))];
     if log == CATALOGUE {
-        let mut batch = Batch::default();
-        batch.push(&Operation::Found { size: 1 }, Payloads::default());
-        for (member, known) in &catalogue.members {
-            if *member == identity.member {
-                let join = Operation::Join {
-                    member: *member,
-                    raft: identity.raft,
-                    address: known.address.clone(),
-                    level: known.level,
-                    replaces: Some(if known.raft == old { old } else { known.raft }),
-                };
-                batch.push(&join, Payloads::default());
-            }
-        }
-        for member in
-            catalogue.members.iter().filter(|(id, _)| **id != identity.member).map(|(_, member)| member)
-        {
-            batch.push(&Operation::Leave { raft: member.raft }, Payloads::default());
-        }
-        entries.push(entry(EntryPayload::Normal(batch.finish())));
+        entries.push(entry(refound(&catalogue, identity)));
     }
     let mut given_up = Vec::new();
     if let Some(floor) = state.kept.floor {
@@ -253,7 +257,48 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> io::R
     }
     store.add(entries, &Vote::new_committed(leader.term, leader.node_id))?;
     store.close()?;
-    Ok(Taken { logs: catalogue.logs.keys().cloned().collect(), was_cut: lost.loss.is_some(), lost: given_up })
+    Ok(Taken { catalogue, was_cut: lost.loss.is_some(), lost: given_up })
+}
+
+/// The content of the entry that makes this node the catalogue's only member, with all logs.
+fn refound(catalogue: &Catalogue, identity: &Identity) -> Payload {
+    let (mut batch, known) = (Batch::default(), catalogue.members.get(&identity.member));
+    let mut push = |operation| batch.push(&operation, Payloads::default());
+    push(Operation::Found { size: 1 });
+    // A node that was removed announces its address when it starts.
+    push(Operation::Join {
+        member: identity.member,
+        raft: identity.raft,
+        address: known.map(|known| known.address.clone()).unwrap_or_default(),
+        level: known.map_or(LEVEL, |known| known.level),
+        replaces: known.map(|known| known.raft),
+    });
+    for (_, other) in catalogue.members.iter().filter(|(id, _)| **id != identity.member) {
+        push(Operation::Leave { raft: other.raft });
+    }
+    if !catalogue.placements.is_empty() {
+        push(Operation::Spread(Box::new(Spread::Gather { raft: identity.raft })));
+    }
+    EntryPayload::Normal(batch.finish())
+}
+
+/// Appends an entry that gives each named value the result of `change`, if there is one. The log must
+/// never meet its old cluster again.
+pub(super) fn change_values(
+    config: &Config,
+    log: &str,
+    change: impl Fn(&str, &[u8]) -> Option<Vec<u8>>,
+) -> io::Result<()> {
+    let (store, state) = open_at_end(config, log)?;
+    let changed = |(name, value): (&String, &Vec<u8>)| Some((name.clone(), Some(change(name, value)?)));
+    let changes: Vec<_> = state.values.starting_with("").filter_map(changed).collect();
+    if let Some(leader) = state.applied.filter(|_| !changes.is_empty()).map(|id| *id.committed_leader_id()) {
+        let (mut batch, id) = (Batch::default(), LogId::new(leader, state.end()));
+        let vote = store.vote()?.unwrap_or(Vote::new(leader.term, leader.node_id));
+        batch.push(&Operation::Put { conditions: Vec::new(), changes }, Payloads::default());
+        store.add(vec![Entry::new(id, EntryPayload::Normal(batch.finish()))], &vote)?;
+    }
+    store.close()
 }
 
 /// The content of an entry that sets `state`.
@@ -263,11 +308,17 @@ pub(super) fn restate(state: &State) -> Payload {
     EntryPayload::Normal(batch.finish())
 }
 
-/// Returns a log's state with all entries applied, including uncommitted entries.
-fn everything(found: &Found, store: &Store) -> io::Result<State> {
+/// Opens a log, and returns its state with all entries applied, including uncommitted entries.
+fn open_at_end(config: &Config, log: &str) -> io::Result<(Arc<Store>, State)> {
+    let (found, store) = open(config, log)?;
+    if found.align(&store)? != Need::Nothing {
+        let file = found.files.snapshot.path();
+        return Err(damage(format!("{} is missing or does not fit the log", file.display())));
+    }
+    // A log does not start without the entries after its checkpoint.
     let mut state = found.applied.state().clone();
     for index in state.end()..store.indexes().end {
         state.apply(&store.entry(index)?).map_err(damaged)?;
     }
-    Ok(state)
+    Ok((store, state))
 }

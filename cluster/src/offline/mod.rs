@@ -13,6 +13,7 @@ mod lock;
 mod overlay;
 mod progress;
 mod repair;
+mod share;
 #[doc(hidden)]
 pub mod tool;
 
@@ -38,7 +39,7 @@ use crate::support::io::damaged;
 
 pub use crate::files::logs::logs;
 pub use crate::offline::alone::{Position, positions, start_alone};
-pub use crate::offline::backup::{backup, backups, force_backup, restore};
+pub use crate::offline::backup::{backup, backup_share, backups, force_backup, restore, restore_shares};
 pub use crate::offline::tool::{RepairOptions, RepairReport, repair};
 
 /// A record from the data directory of a node.

@@ -5,9 +5,12 @@
 //! contains every entry that the checkpoint covers. The snapshot covers everything before the log's
 //! first entry. The file `node` exists only while these rules hold.
 
+mod merge;
+mod restoring;
 mod runs;
+mod source;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,21 +18,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use stonelog::disk::{Disk, LockAttempt, retry_interrupted, sync_dir};
-use stonelog::{DamagePolicy, Log, Misfit, Options, ReadMode, RestorePoint};
+use stonelog::{Log, Misfit};
 
 use crate::files::identity::Identity;
 use crate::files::ledger::is_incomplete;
 use crate::files::logs::logs;
-use crate::files::recovered::Recovered;
 use crate::files::sidecar::Sidecar;
 use crate::files::unfinished;
 use crate::format::operation::Operation;
-use crate::format::state::CATALOGUE;
+use crate::format::state::{CATALOGUE, State};
 use crate::offline::kept::is_partial;
 use crate::offline::progress::Progress;
+use crate::offline::share::{is_in_share, open_entries, read_catalogue};
 use crate::replica::store::read;
 use crate::support::error::{Error, Result};
 use crate::support::io::{damaged, is_damage};
+pub use restoring::{RestoreOptions, restore, restore_shares};
+pub(crate) use restoring::{Restored, copy_back};
 use runs::{HISTORY, History, Run, Saved};
 
 /// The maximum number of attempts to copy a log. If the node removes entries during the copy, a new
@@ -46,9 +51,10 @@ const MOST_ATTEMPTS: u32 = 16;
 /// Returns [`Error::Config`] if `directory` is not the data directory of a node, or if `to`
 /// contains anything but backups of this node. Returns [`Error::Io`] if a file cannot be read or
 /// written, or if a log is behind its backup. If a log is damaged or still heals, the call saves
-/// the other logs first, and then returns [`Error::Io`].
+/// the other logs first, and then returns [`Error::Io`]. Returns [`Error::Refused`] if some logs are
+/// only on other nodes: then call [`backup_share`].
 pub fn backup(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
-    save(disk, directory.as_ref(), to.as_ref(), false, &Progress::default())
+    save(disk, directory.as_ref(), to.as_ref(), Mode::default(), &Progress::default())
 }
 
 /// Like [`backup`], but goes on if a log is behind its backup or differs from it. The earlier
@@ -57,17 +63,37 @@ pub fn backup(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>, to: impl AsRef<
 /// # Errors
 /// See [`backup`].
 pub fn force_backup(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
-    save(disk, directory.as_ref(), to.as_ref(), true, &Progress::default())
+    let mode = Mode { is_forced: true, is_share: false };
+    save(disk, directory.as_ref(), to.as_ref(), mode, &Progress::default())
+}
+
+/// Like [`backup`], for a cluster with placed logs. Saves the logs of which this node has a whole
+/// copy. Back up every node to its own directory, and merge them with [`restore_shares`].
+///
+/// # Errors
+/// See [`backup`].
+pub fn backup_share(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
+    let mode = Mode { is_forced: false, is_share: true };
+    save(disk, directory.as_ref(), to.as_ref(), mode, &Progress::default())
+}
+
+/// The flags of the command `backup`.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Mode {
+    /// Goes on if a log is behind its backup, or differs from it.
+    pub is_forced: bool,
+    /// Goes on if some logs are only on other nodes.
+    pub is_share: bool,
 }
 
 pub(super) fn save(
     disk: &Arc<dyn Disk>,
     from: &Path,
     to: &Path,
-    is_forced: bool,
+    mode: Mode,
     progress: &Progress,
 ) -> Result<()> {
-    Copier { disk, from, history: History { disk, directory: to }, progress }.run(is_forced)
+    Copier { disk, from, history: History { disk, directory: to }, mode, progress }.run()
 }
 
 /// Returns the numbers of the backups in `directory`, each with its time in milliseconds since the
@@ -92,57 +118,6 @@ pub fn backups(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<BTre
     let time =
         |number| history.load(number).ok().flatten().map(|run| run.made_millis).filter(|millis| *millis > 0);
     Ok(numbers.into_iter().map(|number| (number, time(number))).collect())
-}
-
-/// Copies a backup of a node to the new directory `to`. Without a `number`, takes the newest one.
-///
-/// # Errors
-/// Returns [`Error::Config`] if there is no such backup, or if `to` is not empty. Returns
-/// [`Error::Io`] if a file is damaged, or cannot be read or written. Then delete `to`.
-pub fn restore(
-    disk: &Arc<dyn Disk>,
-    from: impl AsRef<Path>,
-    to: impl AsRef<Path>,
-    number: Option<u64>,
-) -> Result<()> {
-    copy_back(disk, from.as_ref(), to.as_ref(), number, &Progress::default())
-}
-
-pub(super) fn copy_back(
-    disk: &Arc<dyn Disk>,
-    from: &Path,
-    to: &Path,
-    number: Option<u64>,
-    progress: &Progress,
-) -> Result<()> {
-    let history = History { disk, directory: from };
-    let failed = Error::io("restoring a node");
-    let run = match number.or(history.numbers().map_err(&failed)?.pop()) {
-        Some(number) => history.load(number),
-        None => top_level(&history),
-    };
-    let from = history.directory.display();
-    let run = run
-        .map_err(&failed)?
-        .ok_or_else(|| Error::Config(format!("cannot restore: {from} has no such backup of a node")))?;
-    if let Some(name) = foreign_name(disk, to, &[]).map_err(&failed)? {
-        let to = to.display();
-        return Err(Error::Config(format!(
-            "cannot restore to {to}: it contains {name}. Choose a new directory"
-        )));
-    }
-    create(disk, &to.join("state")).map_err(&failed)?;
-    for (done, (log, saved)) in run.logs.iter().enumerate() {
-        progress.begin("restoring", log, done, run.logs.len());
-        let restored =
-            history.of_log(log).restore(to.join("logs").join(log), RestorePoint::backup(saved.number));
-        restored.map_err(|error| failed(error.into()))?;
-        for (kind, bytes) in [("snapshot", &saved.snapshot), ("checkpoint", &saved.checkpoint)] {
-            put(&state_file(disk, to, log, kind), bytes.as_ref()).map_err(&failed)?;
-        }
-    }
-    Recovered::add(disk, to, []).map_err(&failed)?;
-    Identity::file(disk.clone(), to).save(&run.identity).map_err(&failed)
 }
 
 fn state_file(disk: &Arc<dyn Disk>, directory: &Path, log: &str, kind: &str) -> Sidecar {
@@ -188,33 +163,57 @@ fn is_put(operation: &Operation) -> bool {
     matches!(operation, Operation::Put { .. })
 }
 
+const USE_SHARE: &str = "Run `backup --share` on every node, each with its own backup directory. `restore` \
+                         merges those backups";
+
 struct Copier<'a> {
     disk: &'a Arc<dyn Disk>,
     from: &'a Path,
     history: History<'a>,
+    mode: Mode,
     progress: &'a Progress,
 }
 
+/// What a run has learned and saved so far.
+struct Tally {
+    raft: u64,
+    /// Whether the target is a backup of this node already.
+    is_known: bool,
+    /// That of the node's catalogue, after the last log was copied.
+    state: State,
+    /// The logs that were checked, whether or not they were saved.
+    seen: BTreeSet<String>,
+    logs: BTreeMap<String, Saved>,
+    troubles: Vec<String>,
+}
+
+impl Tally {
+    fn holds(&self, log: &str) -> bool {
+        is_in_share(&self.state.catalogue, log, self.raft)
+    }
+}
+
 impl Copier<'_> {
-    fn run(&self, is_forced: bool) -> Result<()> {
+    fn run(&self) -> Result<()> {
         let (disk, to, failed) = (self.disk, self.history.directory, Error::io("backing up a node"));
         let identity = Identity::file(disk.clone(), self.from).load().map_err(&failed)?;
         let identity = identity.ok_or_else(|| {
             Error::Config(format!("{} does not contain the data of a node", self.from.display()))
         })?;
         let is_known = self.check_target(&identity)?;
-        let (mut plan, mut troubles) = (Vec::new(), Vec::new());
         unfinished::refuse_start(disk, self.from).map_err(&failed)?;
+        // The catalogue is read second, so that it knows each of these logs.
         let mut all = logs(disk, self.from)?;
+        let state = read_catalogue(disk, self.from, State::default()).map_err(&failed)?;
+        let raft = Identity::decode(identity.clone()).map_err(damaged).map_err(&failed)?.raft;
+        let (seen, logs, troubles) = Default::default();
+        let mut tally = Tally { raft, is_known, state, seen, logs, troubles };
+        self.check_share(&tally)?;
+        all.retain(|log| tally.holds(log));
         all.sort_by_cached_key(|log| self.turn_of(log));
-        for log in all {
-            match self.admit(&log, is_known, is_forced) {
-                Ok(Ok(starts_anew)) => plan.push((log, starts_anew)),
-                Ok(Err(trouble)) => troubles.push(format!("log {log} was skipped: {trouble}")),
-                Err(error) => return Err(failed(error)),
-            }
-        }
-        self.write(identity, &plan, &mut troubles).map_err(&failed)?;
+        let plan = self.plan(all, &mut tally).map_err(&failed)?;
+        self.write(identity, &plan, &mut tally).map_err(&failed)?;
+        let troubles = tally.troubles;
         if !troubles.is_empty() {
             let why = format!("the backup in {} was made, but {}", to.display(), troubles.join("; "));
             return Err(failed(io::Error::other(why)));
@@ -223,6 +222,32 @@ impl Copier<'_> {
             tracing::warn!(%error, "expired backups could not be deleted yet");
         }
         Ok(())
+    }
+
+    fn check_share(&self, tally: &Tally) -> Result<()> {
+        let all = &tally.state.catalogue.logs;
+        let held = all.keys().filter(|log| tally.holds(log)).count();
+        if self.mode.is_share || held == all.len() {
+            return Ok(());
+        }
+        Err(Error::Refused(format!(
+            "cannot back up {}: this node holds only {held} of the {} logs. Nothing was changed. {USE_SHARE}",
+            self.from.display(),
+            all.len()
+        )))
+    }
+
+    /// Returns those of `logs` that can be saved, each with whether its backup starts anew.
+    fn plan(&self, logs: Vec<String>, tally: &mut Tally) -> io::Result<Vec<(String, bool)>> {
+        let mut plan = Vec::new();
+        for log in logs {
+            tally.seen.insert(log.clone());
+            match self.admit(&log, tally.is_known, self.mode.is_forced)? {
+                Ok(starts_anew) => plan.push((log, starts_anew)),
+                Err(trouble) => tally.troubles.push(format!("log {log} was skipped: {trouble}")),
+            }
+        }
+        Ok(plan)
     }
 
     /// The logs with values but no records come first, because they hold the positions of readers. A
@@ -282,8 +307,7 @@ impl Copier<'_> {
     }
 
     fn open(&self, directory: &Path, log: &str) -> stonelog::Result<Log> {
-        let options = Options::new().disk(self.disk.clone()).read_mode(ReadMode::Buffered);
-        options.on_damage(DamagePolicy::Serve).open_read_only(directory.join("logs").join(log))
+        open_entries(self.disk, &directory.join("logs").join(log))
     }
 
     fn is_partial(&self, log: &str) -> io::Result<bool> {
@@ -332,7 +356,7 @@ impl Copier<'_> {
     }
 
     /// Saves the logs in `plan`. Each comes with whether its backup starts anew.
-    fn write(&self, identity: Bytes, plan: &[(String, bool)], troubles: &mut Vec<String>) -> io::Result<()> {
+    fn write(&self, identity: Bytes, plan: &[(String, bool)], tally: &mut Tally) -> io::Result<()> {
         let (disk, history) = (self.disk, &self.history);
         let (to, node) = (history.directory, Identity::file(disk.clone(), history.directory));
         [HISTORY, "state"].into_iter().try_for_each(|name| create(disk, &to.join(name)))?;
@@ -347,18 +371,57 @@ impl Copier<'_> {
         if history.numbers()?.is_empty() {
             top_level(history)?.map_or(Ok(()), |run| history.add(&run))?;
         }
-        if plan.iter().any(|(_, starts_anew)| *starts_anew) {
-            node.remove()?;
+        // A skipped log keeps its earlier backup. One that has moved away does not.
+        let earlier = history.newest()?.map(|run| run.logs).unwrap_or_default();
+        tally.logs = earlier.into_iter().filter(|(log, _)| tally.holds(log)).collect();
+        self.copy_all(plan, tally)?;
+        if plan.iter().any(|(log, _)| log == CATALOGUE) {
+            self.copy_latecomers(tally)?;
         }
-        // A skipped log keeps its earlier backup.
-        let mut logs = history.newest()?.map(|run| run.logs).unwrap_or_default();
+        let run = Run { made_millis: disk.now_millis(), identity, logs: std::mem::take(&mut tally.logs) };
+        history.add(&run)?;
+        node.save(&run.identity)?;
+        if self.mode.is_share
+            && let Err(error) = history.discard_unnamed()
+        {
+            tracing::warn!(%error, "the backups of logs that have moved could not be deleted yet");
+        }
+        Ok(())
+    }
+
+    /// A node deletes a copy only after its catalogue says so. So a copy was whole if the catalogue
+    /// says that before and after it is saved.
+    fn copy_all(&self, plan: &[(String, bool)], tally: &mut Tally) -> io::Result<()> {
+        if plan.iter().any(|(_, starts_anew)| *starts_anew) {
+            Identity::file(self.disk.clone(), self.history.directory).remove()?;
+        }
         for (done, (log, starts_anew)) in plan.iter().enumerate() {
             self.progress.begin("copying", log, done, plan.len());
-            logs.insert(log.clone(), self.copy(log, *starts_anew, troubles)?);
+            let mut troubles = Vec::new();
+            let saved = tally.holds(log).then(|| self.copy(log, *starts_anew, &mut troubles));
+            tally.state = read_catalogue(self.disk, self.from, std::mem::take(&mut tally.state))?;
+            if let Some(saved) = saved.filter(|_| tally.holds(log)) {
+                tally.logs.insert(log.clone(), saved?);
+                tally.troubles.append(&mut troubles);
+            } else {
+                tally.logs.remove(log);
+                let trouble = format!("log {log} has moved to other nodes. {USE_SHARE}");
+                tally.troubles.extend((!self.mode.is_share).then_some(trouble));
+            }
         }
-        let run = Run { made_millis: disk.now_millis(), identity, logs };
-        history.add(&run)?;
-        node.save(&run.identity)
+        Ok(())
+    }
+
+    /// Saves the logs that the copied catalogue has added since the run began. A restore needs them.
+    fn copy_latecomers(&self, tally: &mut Tally) -> io::Result<()> {
+        let copied = read_catalogue(self.disk, self.history.directory, State::default())?.catalogue;
+        let late = copied.logs.keys().filter(|log| !tally.seen.contains(*log)).cloned();
+        let (held, others): (Vec<_>, Vec<_>) = late.partition(|log| is_in_share(&copied, log, tally.raft));
+        if let Some(log) = others.first().filter(|_| !self.mode.is_share) {
+            tally.troubles.push(format!("log {log} is only on other nodes. {USE_SHARE}"));
+        }
+        let plan = self.plan(held, tally)?;
+        self.copy_all(&plan, tally)
     }
 
     fn copy(&self, log: &str, starts_anew: bool, troubles: &mut Vec<String>) -> io::Result<Saved> {

@@ -12,9 +12,11 @@ use bytes::Bytes;
 use stonelog::disk::{Disk, retry_interrupted};
 use stonelog::{BackupInfo, Backups, Options};
 
+use crate::config::Config;
 use crate::files::logs::logs;
 use crate::files::sidecar::Sidecar;
 use crate::format::codec::{Malformed, Put, Reader, length};
+use crate::heal::inspect::discard_all;
 use crate::support::io::damaged;
 
 pub(super) const HISTORY: &str = "history";
@@ -113,6 +115,19 @@ impl History<'_> {
 
     pub(super) fn add(&self, run: &Run) -> io::Result<()> {
         self.file(self.numbers()?.last().map_or(1, |last| last.saturating_add(1))).save(&run.encode())
+    }
+
+    /// Deletes the backups of the logs that no run names any more. They have moved to other nodes. The
+    /// caller has the lock.
+    pub(super) fn discard_unnamed(&self) -> io::Result<()> {
+        let mut unnamed = logs(self.disk, self.directory).map_err(io::Error::other)?;
+        let mut numbers = self.numbers()?;
+        while let Some(number) = numbers.pop().filter(|_| !unnamed.is_empty()) {
+            let named = self.load(number)?.map(|run| run.logs).unwrap_or_default();
+            unnamed.retain(|log| !named.contains_key(log));
+        }
+        let config = Config::new(self.directory).disk(self.disk.clone());
+        unnamed.iter().try_for_each(|log| discard_all(&config, log))
     }
 
     /// Deletes the runs that were replaced long ago, unless they name a pinned backup of a log.

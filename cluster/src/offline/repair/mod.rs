@@ -3,7 +3,7 @@
 //! Each log is repaired on an overlay: `frames` cures what it can, `replay` finds the gaps that are
 //! left, and `log` fills them. So a plan is a whole repair that is then thrown away. To apply it,
 //! `journal` exchanges the changed files, all at once. Invariant: a placeholder changes what a log
-//! id means. So the caller commits only for a node without peers, or one that leaves its cluster.
+//! id means. So the caller commits only for logs that no peer has, or for a node that leaves its cluster.
 
 mod frames;
 pub(super) mod journal;
@@ -26,11 +26,13 @@ use crate::files::logs::logs;
 use crate::files::recovered::Recovered;
 use crate::files::unfinished;
 use crate::format::names;
-use crate::format::operation::LEVEL;
-use crate::format::state::{CATALOGUE, Catalogue, Member};
+use crate::format::operation::{LEVEL, Operation};
+use crate::format::placement::{Placement, Spread};
+use crate::format::state::{CATALOGUE, Catalogue, Member, State};
 use crate::heal::inspect::directory;
 use crate::offline::overlay::Overlay;
 use crate::offline::progress::Progress;
+use crate::offline::share::{has_files, is_in_share, lacking, refusal_to_leave};
 use crate::support::io::{damaged, is_damage};
 use journal::Journal;
 use log::{Examined, Hints, examine};
@@ -47,6 +49,8 @@ pub(super) struct Repair<'a> {
     pub(super) has_records: &'a dyn Fn(&str) -> bool,
     /// Whether the node must not start until `start_alone` has run.
     pub(super) leaves_cluster: bool,
+    /// The names of the logs that a node which leaves its cluster may lack.
+    pub(super) lost: &'a [String],
     pub(super) progress: &'a Arc<Progress>,
 }
 
@@ -57,13 +61,21 @@ struct Pass<'a> {
     journal: Option<&'a mut Journal>,
     /// `None` if it is missing or damaged.
     ledger: Option<Ledger>,
+    /// The repaired catalogue.
+    catalogue: Catalogue,
+    /// Whether the node stays in a cluster with peers, and its own files and its catalogue are intact.
+    /// Then only the logs without a second copy are repaired.
+    stays: bool,
+    /// The keys of those logs, if they are damaged.
+    sole: BTreeSet<String>,
     report: Report,
 }
 
 impl Repair<'_> {
     /// Reads everything, and gives the repaired files to `journal`. Changes no file of the node.
     pub(super) fn run(&self, journal: Option<&mut Journal>) -> io::Result<Report> {
-        let mut pass = Pass { repair: self, journal, ledger: None, report: Report::default() };
+        let (catalogue, sole, report) = Default::default();
+        let mut pass = Pass { repair: self, journal, ledger: None, catalogue, stays: false, sole, report };
         let file = Identity::file(self.disk.clone(), self.directory);
         let identity = match file.load() {
             Err(error) if is_damage(&error) => None,
@@ -77,6 +89,12 @@ impl Repair<'_> {
             _ => pass.report.damage.push("The file `ledger` is damaged or missing.".to_string()),
         }
         let (identity, keys) = pass.catalogue(identity).map_err(in_log(CATALOGUE))?;
+        let lacking = lacking(self.disk, self.directory, &pass.catalogue, identity.raft)?;
+        if let Some(why) = refusal_to_leave(&lacking, self.lost).filter(|_| self.leaves_cluster) {
+            return Err(io::Error::other(why));
+        }
+        pass.report.is_share = pass.report.has_peers && !lacking.is_empty();
+        pass.stays = pass.report.has_peers && pass.report.is_clean() && !self.leaves_cluster;
         if let Some(name) =
             self.next_offsets.keys().find(|name| !keys.iter().any(|it| names::split(it).0 == *name))
         {
@@ -88,6 +106,9 @@ impl Repair<'_> {
             self.progress.begin("checking", key, done + 1, keys.len() + 1);
             let (overlay, examined) = pass.examine(key).map_err(in_log(key))?;
             pass.finish(&overlay, examined, identity.raft, |_| Ok(())).map_err(in_log(key))?;
+        }
+        if !pass.sole.is_empty() {
+            pass.report.narrow_to(&pass.sole);
         }
         if !pass.report.is_clean() {
             pass.node_files(&identity, keys)?;
@@ -161,6 +182,13 @@ impl Pass<'_> {
             return Ok(());
         }
         self.report.findings.push(examined.finding.clone());
+        if self.stays {
+            let placement = self.catalogue.placements.get(&key);
+            if !placement.is_some_and(|placement| is_sole(placement, &examined.replay.state, own)) {
+                return Ok(());
+            }
+            self.sole.insert(key.clone());
+        }
         examined.rewrite(leader)?;
         // The journal keeps the old files, so the log needs no second copy of them.
         self.stage(overlay, Some(&directory(&Config::new(repair.directory), &key).join("repair")))
@@ -186,11 +214,12 @@ impl Pass<'_> {
             None => identity_from(&examined.replay.state.catalogue, &**self.repair.disk)?,
         };
         let (mut keys, mut has_peers) = (self.started_logs()?, false);
-        let has_ledger = self.ledger.is_some();
+        let (has_ledger, mut repaired) = (self.ledger.is_some(), Catalogue::default());
         self.finish(&overlay, examined, identity.raft, |examined| {
             let catalogue = &mut examined.replay.state.catalogue;
             if !has_ledger {
-                keys.extend(catalogue.logs.keys().cloned());
+                let held = catalogue.logs.keys().filter(|key| is_in_share(catalogue, key, identity.raft));
+                keys.extend(held.cloned());
             }
             if examined.replay.doubt.is_some() {
                 // A lost entry may have added a member.
@@ -198,12 +227,15 @@ impl Pass<'_> {
                     .peers
                     .keys()
                     .any(|raft| *raft != identity.raft && !catalogue.gone.contains(raft));
-                agree_with_files(catalogue, &identity, &keys);
+                has_peers |= catalogue.members.keys().any(|member| *member != identity.member);
+                agree_with_files(catalogue, &identity, &keys, has_peers);
             }
             has_peers |= catalogue.members.values().any(|member| member.raft != identity.raft);
             keys.retain(|key| !names::is_deleted(&catalogue.deletions, key));
+            repaired = catalogue.clone();
             Ok(())
         })?;
+        self.catalogue = repaired;
         self.report.has_peers |= has_peers || identity.founding > 1;
         Ok((identity, keys.into_iter().collect()))
     }
@@ -214,8 +246,7 @@ impl Pass<'_> {
         let mut keys: BTreeSet<String> = self.ledger.iter().flat_map(Ledger::logs).collect();
         if self.repair.exists(&directory.join("logs"))? {
             for key in logs(disk, directory).map_err(io::Error::other)? {
-                let files = retry_interrupted(|| disk.list(&directory.join("logs").join(&key)))?;
-                if files.iter().any(|file| file.name == "MANIFEST" || file.name.ends_with(".store")) {
+                if has_files(disk, directory, &key)? {
                     keys.insert(key);
                 }
             }
@@ -229,8 +260,18 @@ impl Pass<'_> {
         let (overlay, directory) = (self.repair.overlay(), self.repair.directory);
         let disk: Arc<dyn Disk> = overlay.clone();
         Identity::file(disk.clone(), directory).save(&identity.encode())?;
-        keys.push(CATALOGUE.to_string());
-        Ledger::trust(&disk, directory, keys)?;
+        if self.stays {
+            // The peers remember the ledger's generations, and the other logs keep their fences.
+            let ledger = Ledger::load(&disk, directory, disk.random(), false)?;
+            for key in &self.sole {
+                ledger.set_floor(key, None);
+                ledger.lift(key, ledger.fences());
+            }
+            ledger.save()?;
+        } else {
+            keys.push(CATALOGUE.to_string());
+            Ledger::trust(&disk, directory, keys)?;
+        }
         if self.report.loses() {
             let outdated = self.report.findings.iter().filter_map(|finding| {
                 Some((names::split(&finding.key).0.to_string(), finding.outdated.as_ref()?.values.clone()))
@@ -263,21 +304,39 @@ fn identity_from(catalogue: &Catalogue, disk: &dyn Disk) -> io::Result<Identity>
     })
 }
 
-/// Corrects a catalogue that lacks some changes. The node has started exactly the logs in `keys`,
-/// and forgets a log only after its deletion.
-fn agree_with_files(catalogue: &mut Catalogue, identity: &Identity, keys: &BTreeSet<String>) {
+/// Whether no other node has entries of this log, or is about to get some.
+fn is_sole(placement: &Placement, state: &State, own: u64) -> bool {
+    // Lost entries can leave the members of the time before the last move.
+    let is_outdated = *state.membership.log_id() < placement.floor;
+    let is_alone = is_outdated || state.membership.membership().nodes().all(|(id, _)| *id == own);
+    is_alone && placement.before.is_none() && placement.holders.iter().eq([&own])
+}
+
+/// Corrects a catalogue that lacks some changes. The node has started exactly the logs in `keys`. It
+/// forgets a log only after its deletion, or after a move to its peers.
+fn agree_with_files(
+    catalogue: &mut Catalogue,
+    identity: &Identity,
+    keys: &BTreeSet<String>,
+    has_peers: bool,
+) {
     let (logs, deletions) = (Arc::make_mut(&mut catalogue.logs), Arc::make_mut(&mut catalogue.deletions));
     for key in keys {
         logs.entry(key.clone()).or_insert_with(|| BTreeSet::from([identity.raft]));
     }
     for key in logs.keys() {
         let (name, before) = names::split(key);
-        let count = before.saturating_add((!keys.contains(key)).into());
+        let may_exist = keys.contains(key) || has_peers && catalogue.placements.contains_key(key);
+        let count = before.saturating_add((!may_exist).into());
         if count > deletions.get(name).copied().unwrap_or(0) {
             deletions.insert(name.to_string(), count);
         }
     }
     logs.retain(|key, _| !names::is_deleted(deletions, key));
+    Arc::make_mut(&mut catalogue.placements).retain(|key, _| logs.contains_key(key));
+    if !has_peers {
+        catalogue.perform(Operation::Spread(Box::new(Spread::Gather { raft: identity.raft })));
+    }
     // The node announces its address when it starts.
     let own = Member { raft: identity.raft, address: String::new(), level: LEVEL };
     catalogue.members.entry(identity.member).or_insert(own).raft = identity.raft;

@@ -1,5 +1,6 @@
 //! What a repair has found, and what it costs.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 #[derive(Debug, Default)]
@@ -12,6 +13,11 @@ pub(crate) struct Report {
     pub(crate) damage: Vec<String>,
     /// Whether a log has another member or a learner.
     pub(crate) has_peers: bool,
+    /// Whether some logs are only on other nodes.
+    pub(crate) is_share: bool,
+    /// The keys of the damaged logs that stay as they are, because they heal from other nodes. A report
+    /// has these only if all its findings are logs without a second copy.
+    pub(crate) left_to_heal: Vec<String>,
 }
 
 /// One log.
@@ -73,6 +79,14 @@ impl Report {
 
     pub(crate) fn loses(&self) -> bool {
         self.findings.iter().any(Finding::loses)
+    }
+
+    /// Keeps only the findings in `sole`, which no peer has a copy of.
+    pub(crate) fn narrow_to(&mut self, sole: &BTreeSet<String>) {
+        let keys = self.findings.iter().map(|finding| &finding.key);
+        self.left_to_heal = keys.filter(|key| !sole.contains(*key)).cloned().collect();
+        self.findings.retain(|finding| sole.contains(&finding.key));
+        self.has_peers = false;
     }
 
     /// The keys of the logs whose next offset the operator must name.

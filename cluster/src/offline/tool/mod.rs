@@ -15,31 +15,62 @@ use stonelog::disk::Disk;
 
 use crate::api::node::Node;
 use crate::files::recovered::Recovered;
-use crate::offline::alone;
+use crate::offline::alone::{self, Position};
+pub use crate::offline::backup::{Mode, RestoreOptions};
 use crate::offline::backup::{backups, copy_back, save};
 use crate::offline::progress::Progress;
 use crate::support::error::{Error, Result};
-pub use options::{RepairOptions, RepairReport, next_offset};
+pub use options::{RepairOptions, RepairReport, next_offset, sources};
 pub use repairing::{EXIT_CODES, USAGE, repair, repair_command};
 pub use text::{Plain, Terms};
 
 /// The result of a command that prints.
 pub type Done = std::result::Result<(), Box<dyn std::error::Error>>;
 
+/// Breaks a refusal into lines. The program prints its name before the first one.
+fn readable(error: Error, terms: &dyn Terms) -> Error {
+    let (Error::Refused(why), name) = (&error, format!("{}: ", terms.program())) else { return error };
+    Error::Refused(text::wrap("", &format!("{name}{why}")).replacen(&name, "", 1).trim_end().to_string())
+}
+
 /// Like [`offline::backup`](crate::offline::backup()), with progress.
 ///
 /// # Errors
 /// See there.
-pub fn backup(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, is_forced: bool) -> Done {
-    Ok(Progress::show(|progress| save(disk, directory, to, is_forced, progress))?)
+pub fn backup(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, mode: Mode, terms: &dyn Terms) -> Done {
+    let saved = Progress::show(|progress| save(disk, directory, to, mode, progress));
+    Ok(saved.map_err(|error| readable(error, terms))?)
 }
 
-/// Like [`offline::restore`](crate::offline::restore()), with progress.
+/// Like [`offline::restore_shares`](crate::offline::restore_shares), with progress. Prints what it has
+/// chosen, if there was a choice.
 ///
 /// # Errors
 /// See there.
-pub fn restore(disk: &Arc<dyn Disk>, from: &Path, to: &Path, number: Option<u64>) -> Done {
-    Ok(Progress::show(|progress| copy_back(disk, from, to, number, progress))?)
+pub fn restore(disk: &Arc<dyn Disk>, options: &RestoreOptions, terms: &dyn Terms) -> Done {
+    let rewind = |name: &str, value: &[u8], is_new: &dyn Fn(&str) -> bool| terms.rewind(name, value, is_new);
+    let restored = Progress::show(|progress| copy_back(disk, options, &rewind, progress));
+    let restored = restored.map_err(|error| readable(error, terms))?;
+    if options.from.len() > 1 || options.is_dry_run || !restored.lost.is_empty() {
+        // A closed pipe must not hide that the directory is restored.
+        let _ = write!(io::stdout(), "{}", text::restored(options, &restored, disk.now_millis(), terms));
+    }
+    Ok(())
+}
+
+/// Prints where each log of a stopped node ends, and which logs it lacks.
+///
+/// # Errors
+/// See [`alone::positions`].
+pub fn positions(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
+    let mut output = io::stdout().lock();
+    for Position { log, term, entry, next_offset, .. } in alone::positions(disk, directory)? {
+        writeln!(output, "{log}: term {term}, entry {entry}, next offset {next_offset}")?;
+    }
+    for log in alone::absent(disk, directory)? {
+        writeln!(output, "{}: no whole copy on this node", log.escape_debug())?;
+    }
+    Ok(())
 }
 
 /// Prints the backups in `directory`.
@@ -49,19 +80,19 @@ pub fn restore(disk: &Arc<dyn Disk>, from: &Path, to: &Path, number: Option<u64>
 pub fn history(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
     let mut output = io::stdout().lock();
     for (number, millis) in backups(disk, directory)? {
-        let minutes = millis.map(|millis| disk.now_millis().saturating_sub(millis) / 60_000);
-        let age = minutes.map(|minutes| format!("made {} h {} min ago", minutes / 60, minutes % 60));
-        writeln!(output, "{number}: {}", age.as_deref().unwrap_or("unknown time"))?;
+        writeln!(output, "{number}: {}", text::age(millis, disk.now_millis()))?;
     }
     Ok(())
 }
 
-/// Like [`alone::start_alone`], with progress. Prints what may be missing.
+/// Like [`alone::start_alone`], with progress. Prints what may be missing. `lost` names the logs
+/// that the operator gives up.
 ///
 /// # Errors
 /// See there.
-pub fn start_alone(disk: &Arc<dyn Disk>, directory: &Path, terms: &dyn Terms) -> Done {
-    let positions = Progress::show(|progress| alone::run(disk, directory, progress))?;
+pub fn start_alone(disk: &Arc<dyn Disk>, directory: &Path, lost: &[String], terms: &dyn Terms) -> Done {
+    let positions = Progress::show(|progress| alone::run(disk, directory, lost, progress));
+    let positions = positions.map_err(|error| readable(error, terms))?;
     Ok(io::stdout().write_all(text::alone(&positions, terms).as_bytes())?)
 }
 

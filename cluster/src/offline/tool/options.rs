@@ -21,6 +21,9 @@ pub struct RepairOptions {
     pub accept_loss: bool,
     /// Also makes the node the only member of a new cluster. A node with peers needs this.
     pub start_alone: bool,
+    /// With `start_alone`: the names of the placed logs that the node may lack. They keep what the node
+    /// has, or begin empty.
+    pub lost: Vec<String>,
     /// Takes the last repair back. That works until the node starts again.
     pub undo: bool,
 }
@@ -49,6 +52,18 @@ impl fmt::Display for RepairReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
+}
+
+/// Parses the backups of `restore`. A number chooses a backup in the directory before it.
+pub fn sources(words: impl IntoIterator<Item = PathBuf>) -> Vec<(PathBuf, Option<u64>)> {
+    let mut sources: Vec<(PathBuf, Option<u64>)> = Vec::new();
+    for word in words {
+        match (sources.last_mut(), word.to_str().and_then(|text| text.parse().ok())) {
+            (Some((_, chosen @ None)), Some(number)) => *chosen = Some(number),
+            _ => sources.push((word, None)),
+        }
+    }
+    sources
 }
 
 /// Parses the value of `--next-offset`.

@@ -134,8 +134,8 @@ impl Command<'_> {
         };
         let is_due = self.options.start_alone || unfinished::start_alone(self.disk, directory).is_whole();
         if code != DAMAGE && *apply && is_due {
-            let positions =
-                alone::run_locked(self.disk, directory, &stopped, progress).map_err(io::Error::other)?;
+            let positions = alone::run_locked(self.disk, directory, &stopped, &self.options.lost, progress)
+                .map_err(io::Error::other)?;
             self.report.text += &format!("\n{}", text::alone(&positions, self.terms));
             return Ok(CORRECTED);
         }
@@ -151,6 +151,7 @@ impl Command<'_> {
             next_offsets: &options.next_offset.iter().cloned().collect(),
             has_records: &|log| terms.has_records(log),
             leaves_cluster: options.start_alone,
+            lost: &options.lost,
             progress,
         };
         let mut journal = options.apply.then(|| Journal::begin(self.disk, self.directory())).transpose()?;
@@ -184,6 +185,15 @@ impl Command<'_> {
             return CLEAN;
         }
         self.say("Nothing was changed.");
+        if report.has_peers && report.is_share && !self.options.start_alone {
+            self.say(
+                "This node holds only some logs of its cluster. Start all nodes, and it heals from their \
+                 copies. Afterwards, this command can repair a log that is only on this node. If no node \
+                 has a good copy of another log, stop all nodes, run `backup --share` on each, and \
+                 `restore` those backups together. Then repair the new directory.",
+            );
+            return DAMAGE;
+        }
         if report.has_peers && !self.options.start_alone {
             self.say(
                 "This node has peers. Start them and this node, and it heals from their copies. Repair it \

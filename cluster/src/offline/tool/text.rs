@@ -8,6 +8,7 @@ use super::options::RepairOptions;
 use crate::format::names;
 use crate::format::state::CATALOGUE;
 use crate::offline::alone::Position;
+use crate::offline::backup::{RestoreOptions, Restored};
 use crate::offline::repair::report::{End, Finding, Outdated, Report};
 use crate::support::io::shell;
 
@@ -40,6 +41,12 @@ pub trait Terms {
     /// Whether the log with this name can have records.
     fn has_records(&self, _name: &str) -> bool {
         true
+    }
+
+    /// What a named value must become, if it is a position in a log that `is_new`: one that was deleted
+    /// and created again after the value was saved.
+    fn rewind(&self, _name: &str, _value: &[u8], _is_new: &dyn Fn(&str) -> bool) -> Option<Vec<u8>> {
+        None
     }
 
     /// What it means that the lost entries of a log with records may have changed its state.
@@ -78,6 +85,7 @@ pub(super) fn command(options: &RepairOptions, terms: &dyn Terms) -> String {
     let mut line = format!("{} repair {}{}", terms.program(), terms.data_flag(), shell(&options.directory));
     line.extend(options.search.iter().map(|place| format!(" --search {}", shell(place))));
     line.extend(options.next_offset.iter().map(|(log, offset)| format!(" --next-offset {log}={offset}")));
+    line.extend(options.lost.iter().map(|log| format!(" --lost {log}")));
     let flags = [
         (options.undo, " --undo"),
         (options.start_alone, " --start-alone"),
@@ -120,6 +128,11 @@ pub(super) fn report(report: &Report, terms: &dyn Terms) -> String {
     let mut text = format!("Checked {logs}. Damaged: {}.\n\n", report.findings.len());
     text.extend(report.damage.iter().map(|damage| wrap("", damage) + "\n"));
     text.extend(report.findings.iter().map(|found| finding(found, terms) + "\n"));
+    if !report.left_to_heal.is_empty() {
+        let names: Vec<_> = report.left_to_heal.iter().map(|key| name(key)).collect();
+        let heal = "These logs are damaged too. They heal from the other nodes when this node runs";
+        text += &(wrap("", &format!("{heal}: {}.", names.join(", "))) + "\n");
+    }
     text
 }
 
@@ -172,6 +185,31 @@ fn outdated(outdated: &Outdated, terms: &dyn Terms) -> String {
             "Later changes of these fail their condition, as they may have before:",
             values(&outdated.failed),
         )
+}
+
+/// The age of a backup. `millis` is `None` if its time is unknown.
+pub(super) fn age(millis: Option<u64>, now: u64) -> String {
+    let minutes = millis.map(|millis| now.saturating_sub(millis) / 60_000);
+    minutes.map_or("unknown time".to_string(), |it| format!("made {} h {} min ago", it / 60, it % 60))
+}
+
+/// What a restore has chosen.
+pub(super) fn restored(options: &RestoreOptions, restored: &Restored, now: u64, terms: &dyn Terms) -> String {
+    let mut text = String::new();
+    for ((directory, _), origin) in options.from.iter().zip(&restored.origins) {
+        let age = age(Some(origin.made_millis).filter(|millis| *millis > 0), now);
+        text += &wrap("", &format!("{}: node {}, {age}", shell(directory), origin.member));
+    }
+    let older = "comes from an older backup, so that no position is ahead of its records";
+    text.extend(restored.older.iter().map(|key| wrap("", &format!("{}: {older}", terms.log(name(key))))));
+    let lost = "lost. It keeps an outdated copy, or begins empty";
+    text.extend(restored.lost.iter().map(|key| wrap("", &format!("{}: {lost}", terms.log(name(key))))));
+    text + &match options.is_dry_run {
+        true => {
+            "These backups can be restored. Their records were not checked. Nothing was written.\n".into()
+        }
+        false => format!("The restored node has the id {}.\n", restored.member),
+    }
 }
 
 /// What `start_alone` has done.

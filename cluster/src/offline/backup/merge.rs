@@ -1,0 +1,93 @@
+//! Chooses among the copies that several backups have of a log. All is pure.
+//!
+//! Invariant: positions are never newer than the records. Each backup has copied its positions before
+//! its records. So they come from a backup that is no newer than any backup whose records are taken.
+
+use crate::format::ids::LogId;
+use crate::format::placement::Placement;
+
+/// The copy of a log in one backup.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Held {
+    /// The place of the backup in the operator's list.
+    pub(super) source: usize,
+    /// The node that had the copy.
+    pub(super) raft: u64,
+    /// Its last entry. As in an election, the copy with the highest one has the most committed entries.
+    pub(super) last: Option<LogId>,
+}
+
+fn ending_at(copies: &[Held], last: Option<LogId>) -> Vec<usize> {
+    copies.iter().filter(|copy| copy.last == last).map(|copy| copy.source).collect()
+}
+
+/// The backups that have the newest copy.
+pub(super) fn newest(copies: &[Held]) -> Vec<usize> {
+    ending_at(copies, copies.iter().filter_map(|copy| copy.last).max())
+}
+
+/// Whether one of the copies can stand for the log. A node that the log has left counts only if its
+/// copy reaches the end of the last move.
+pub(super) fn has_whole(copies: &[Held], placement: Option<&Placement>) -> bool {
+    let counts = |copy: &Held, placement: &Placement| {
+        placement.is_complete_on(copy.raft) || placement.floor.is_some() && copy.last >= placement.floor
+    };
+    copies.iter().any(|copy| placement.is_none_or(|placement| counts(copy, placement)))
+}
+
+/// The backups with the newest copy of `positions` that is ahead of no other log. `records` has, for
+/// each other log, the backups that have its newest copy.
+pub(super) fn not_ahead(positions: &[Held], records: &[&[usize]]) -> Vec<usize> {
+    let oldest = positions.iter().map(|copy| copy.last).min().flatten();
+    let limit = |sources: &&[usize]| {
+        let beside = positions.iter().filter(|copy| sources.contains(&copy.source));
+        beside.map(|copy| copy.last).max().unwrap_or(oldest)
+    };
+    records.iter().map(limit).min().map_or_else(|| newest(positions), |last| ending_at(positions, last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::ids::LeaderId;
+    use crate::format::placement::Wish;
+
+    fn id(term: u64, index: u64) -> Option<LogId> {
+        Some(LogId::new(LeaderId { term, node_id: 1 }, index))
+    }
+
+    /// The backup number N is that of the node N.
+    fn copies(ends: &[(u64, u64)]) -> Vec<Held> {
+        let held = |(raft, (term, index)): (u8, &(u64, u64))| Held {
+            source: raft.into(),
+            raft: raft.into(),
+            last: id(*term, *index),
+        };
+        (0..).zip(ends).map(held).collect()
+    }
+
+    #[test]
+    fn a_higher_term_beats_a_longer_log() {
+        assert_eq!(newest(&copies(&[(4, 20), (5, 10), (5, 9), (5, 10)])), [1, 3]);
+    }
+
+    #[test]
+    fn a_former_holder_counts_only_from_the_floor_on() {
+        let on = |raft, floor| {
+            let wish = Wish { factor: 1, is_pinned: false, nodes: vec![raft] };
+            Placement { floor, ..Placement::new(wish, 1) }
+        };
+        let cases = [on(0, id(1, 9)), on(7, id(1, 5)), on(7, id(1, 6)), on(7, None)];
+        assert_eq!(cases.map(|it| has_whole(&copies(&[(1, 5)]), Some(&it))), [true, true, false, false]);
+        assert!(!has_whole(&[], None));
+    }
+
+    #[test]
+    fn positions_are_as_old_as_the_oldest_backup_that_is_needed() {
+        let positions = copies(&[(1, 10), (1, 20), (1, 30)]);
+        assert_eq!(not_ahead(&positions, &[&[0, 1], &[2]]), [1]);
+        assert_eq!(not_ahead(&positions, &[&[0], &[2]]), [0]);
+        assert_eq!(not_ahead(&positions, &[&[3], &[2]]), [0]);
+        assert_eq!(not_ahead(&positions, &[]), [2]);
+    }
+}

@@ -1,0 +1,119 @@
+//! Finds out from the files of a node which logs it holds as a whole: its *share*.
+//!
+//! Invariant: the files of a placed log prove nothing. They can be a copy that was still arriving,
+//! or one that was about to go. Only the catalogue can tell.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use stonelog::disk::{Disk, retry_interrupted};
+use stonelog::{DamagePolicy, Log, Options, ReadMode};
+
+use crate::files::ledger::{Ledger, Standing};
+use crate::files::sidecar::Sidecar;
+use crate::files::unfinished;
+use crate::format::names;
+use crate::format::state::{CATALOGUE, Catalogue, State};
+use crate::offline::kept::newest;
+use crate::replica::machine::{Files, load};
+use crate::replica::store::read;
+use crate::support::io::is_damage;
+
+/// Opens the entries in `path` for reading. Their node may be running.
+pub(super) fn open_entries(disk: &Arc<dyn Disk>, path: &Path) -> stonelog::Result<Log> {
+    let options = Options::new().disk(disk.clone()).read_mode(ReadMode::Buffered);
+    options.on_damage(DamagePolicy::Serve).open_read_only(path)
+}
+
+/// The state of a node's catalogue after all intact entries. The node may be running. `known` is an
+/// earlier result, or the empty state.
+pub(super) fn read_catalogue(disk: &Arc<dyn Disk>, directory: &Path, known: State) -> io::Result<State> {
+    let entries = match open_entries(disk, &directory.join("logs").join(CATALOGUE)) {
+        Err(stonelog::Error::NoLog { .. }) => None,
+        opened => unless_damaged(opened.map_err(io::Error::from))?,
+    };
+    if let (Some(entries), Some(id)) = (&entries, known.applied)
+        && read(entries, id.index()).is_ok_and(|entry| entry.log_id == id)
+    {
+        return Ok(newest(entries, State::default(), known).0);
+    }
+    let files = Files::new(disk, &directory.join("state"), CATALOGUE);
+    let saved = |file: &Sidecar| unless_damaged(load(file)).map(Option::unwrap_or_default);
+    let (snapshot, checkpoint) = (saved(&files.snapshot)?, saved(&files.checkpoint)?);
+    Ok(match &entries {
+        Some(entries) => newest(entries, snapshot, checkpoint).0,
+        None => State::newer(snapshot, checkpoint),
+    })
+}
+
+pub(super) fn unless_damaged<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if is_damage(&error) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Whether the node `raft` must have a whole copy of the log.
+pub(super) fn is_in_share(catalogue: &Catalogue, key: &str, raft: u64) -> bool {
+    catalogue.placements.get(key).is_none_or(|placement| placement.is_complete_on(raft))
+}
+
+pub(super) fn has_files(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> io::Result<bool> {
+    match retry_interrupted(|| disk.list(&directory.join("logs").join(key))) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        files => Ok(files?.iter().any(|file| file.name == "MANIFEST" || file.name.ends_with(".store"))),
+    }
+}
+
+/// The keys of the placed logs of which the stopped node `raft` has no whole copy.
+///
+/// A directory with the mark of `start_alone` lacks none. The tool that set the mark has collected
+/// the logs, or the operator has given them up.
+pub(super) fn lacking(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    catalogue: &Catalogue,
+    raft: u64,
+) -> io::Result<BTreeSet<String>> {
+    let mut keys = BTreeSet::new();
+    if catalogue.placements.is_empty() || unfinished::start_alone(disk, directory).is_whole() {
+        return Ok(keys);
+    }
+    let ledger = Some(Ledger::load(disk, directory, 0, false)?).filter(Ledger::is_whole);
+    for (key, placement) in catalogue.placements.iter() {
+        // The only copy of a log is the best one, even after a loss.
+        let is_trusted = |ledger: &Ledger| {
+            ledger.lists(key) && (placement.holders.len() == 1 || ledger.standing(key) == Standing::default())
+        };
+        let is_whole = placement.is_complete_on(raft) && ledger.as_ref().is_none_or(is_trusted);
+        if !(is_whole && has_files(disk, directory, key)?) {
+            keys.insert(key.clone());
+        }
+    }
+    Ok(keys)
+}
+
+/// Whether the operator has named the log `key` as lost.
+pub(super) fn is_named(lost: &[String], key: &str) -> bool {
+    lost.iter().any(|name| name == names::split(key).0)
+}
+
+/// The names of those `keys` that the operator has not named as `lost`, as a text. `None` if there
+/// are none.
+pub(super) fn unnamed<'a>(keys: impl IntoIterator<Item = &'a String>, lost: &[String]) -> Option<String> {
+    let left = keys.into_iter().filter(|key| !is_named(lost, key));
+    let names: Vec<String> = left.map(|key| names::split(key).0.escape_debug().to_string()).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// Says why a node that lacks these logs must not begin a new cluster.
+pub(super) fn refusal_to_leave(lacking: &BTreeSet<String>, lost: &[String]) -> Option<String> {
+    Some(format!(
+        "this node has no whole copy of these logs: {}. To keep them, stop all surviving nodes, run \
+         `backup --share` on each, and `restore` those backups together. To give a log up, add --lost LOG. \
+         It then keeps what this node has, or begins empty",
+        unnamed(lacking, lost)?
+    ))
+}
