@@ -10,7 +10,7 @@ use stonelog_cluster::offline::tool::{self, Done, Mode, Plain, RestoreOptions};
 use stonelog_cluster::offline::{self, RepairOptions};
 
 const HELP: &str = "\
-stonelog-cluster dump DIR LOG       prints the offset, the state and the bytes of each record of a log
+stonelog-cluster dump DIR LOG       prints the offset, state and bytes of each record of a log
 stonelog-cluster positions DIR      shows where each log of a stopped node ends
 stonelog-cluster backup DIR TO      copies a data directory, even while the node runs. If you run
                                     this again, it copies only new data. Its options come after TO:
@@ -25,12 +25,12 @@ stonelog-cluster restore TO [N] TO [N]... --to DIR
 stonelog-cluster start-alone DIR    makes a stopped node the only member of a new cluster. Use this
                                     only if a majority of the nodes is lost for ever
     --lost LOG,...                  gives up these logs, if the node has no whole copy
-stonelog-cluster repair DIR         checks all logs of a stopped node, and shows a plan. Its options:
+stonelog-cluster repair DIR         checks all logs of a stopped node, and shows a plan. Options:
     --apply                         repairs the directory
     --accept-loss                   gives up what cannot be found
     --search BACKUP                 also looks there. You can repeat this
     --next-offset LOG=N             names the next offset of a log whose end is lost
-    --start-alone                   also begins a new cluster. A node with peers needs this
+    --start-alone                   also begins a new cluster. A log with other copies needs this
     --lost LOG,...                  with --start-alone, as in start-alone
     --undo                          takes the last repair back
 

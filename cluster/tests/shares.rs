@@ -364,6 +364,28 @@ async fn a_merge_refuses_wrong_sources_and_passes_over_a_damaged_copy() {
     home.run("start-alone half", 1, "does not contain the data of a node");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_log_begins_empty_and_can_get_the_files_of_a_survivor() {
+    let home = Home::new(2);
+    let nodes = home.start().await;
+    pinned(&nodes[0], "once", &[2]).await;
+    settle(&nodes).await;
+    stop(nodes).await;
+    home.back_up([1]);
+    home.run("restore b1 new --lost once", 0, "once: lost.");
+    let node = home.alone("new", 1).await;
+    assert_eq!(count(&node, "once").await, 0);
+    node.shutdown().await.unwrap();
+
+    std::fs::remove_dir_all(home.path("new/logs/once")).unwrap();
+    for name in ["logs/once", "state/once.checkpoint", "state/once.witness"] {
+        std::fs::rename(home.path("n2").join(name), home.path("new").join(name)).unwrap();
+    }
+    let node = home.alone("new", 1).await;
+    assert_eq!(count(&node, "once").await, 5);
+    node.shutdown().await.unwrap();
+}
+
 /// No node has a good copy of one record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn merged_shares_of_damaged_nodes_can_be_repaired() {

@@ -47,7 +47,7 @@ pub struct Repair {
     /// The next offset of a partition whose end is lost, for example orders-0=1000
     #[arg(long, value_name = "LOG=N", value_parser = tool::next_offset)]
     next_offset: Vec<(String, u64)>,
-    /// Also makes this node the only member of a new cluster. A node with peers needs this
+    /// Also makes this node the only member of a new cluster. A log with other copies needs this
     #[arg(long)]
     start_alone: bool,
     #[command(flatten)]

@@ -19,7 +19,7 @@ pub struct RepairOptions {
     pub apply: bool,
     /// Lets the repair give up what it cannot find.
     pub accept_loss: bool,
-    /// Also makes the node the only member of a new cluster. A node with peers needs this.
+    /// Also makes the node the only member of a new cluster. A log with other copies needs this.
     pub start_alone: bool,
     /// With `start_alone`: the names of the placed logs that the node may lack. They keep what the node
     /// has, or begin empty.
