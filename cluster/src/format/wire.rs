@@ -331,13 +331,7 @@ impl Request {
             Request::Propose { proposal, .. } => {
                 bytes.reserve(128 + proposal.records.bytes());
                 start(&mut bytes, PROPOSE);
-                proposal.operation.encode(&mut bytes);
-                bytes.put_option(proposal.expected);
-                bytes.put_u8(u8::from(proposal.wait));
-                bytes.put_u32(proposal.records.count());
-                for record in proposal.records.iter() {
-                    bytes.put_bytes(record);
-                }
+                put_proposal(&mut bytes, proposal);
             }
             Request::ReadIndex { .. } => start(&mut bytes, READ_INDEX),
             Request::Ask { question, .. } => {
@@ -420,6 +414,16 @@ impl Request {
         };
         reader.end()?;
         Ok(request)
+    }
+}
+
+fn put_proposal(bytes: &mut Vec<u8>, proposal: &Proposed) {
+    proposal.operation.encode(bytes);
+    bytes.put_option(proposal.expected);
+    bytes.put_u8(u8::from(proposal.wait));
+    bytes.put_u32(proposal.records.count());
+    for record in proposal.records.iter() {
+        bytes.put_bytes(record);
     }
 }
 
