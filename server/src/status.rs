@@ -174,8 +174,15 @@ fn quoted(path: &Path) -> String {
     }
 }
 
+/// No other node can heal such a copy.
+fn has_damaged_sole_copy(node: &Node, status: &Status) -> bool {
+    let is_damaged =
+        |name: &str| status.logs.iter().any(|it| it.name == name && it.health == Health::Damaged);
+    node.placements().iter().any(|it| it.nodes == [status.id] && !it.is_moving && is_damaged(&it.log))
+}
+
 /// What the operator should do next, if anything.
-fn advice(status: &Status, data: &Path) -> Option<String> {
+fn advice(node: &Node, status: &Status, data: &Path) -> Option<String> {
     let (data, down) = (quoted(data), nodes(&status.down));
     let has = |health| all_logs(status).any(|log| log.health == health);
     let is_intact = all_logs(status).all(|log| log.health == Health::Intact);
@@ -188,7 +195,7 @@ fn advice(status: &Status, data: &Path) -> Option<String> {
         "Free space on the disk, delete a topic, or lower its retention.".to_string()
     } else if !status.down.is_empty() {
         format!("Start {down}. For a node that is lost, use `stonelogd replace` or `stonelogd remove`.")
-    } else if status.peers.is_empty() && !is_intact {
+    } else if !is_intact && (status.peers.is_empty() || has_damaged_sole_copy(node, status)) {
         format!("Stop the node. Then run:\n    stonelogd repair --data {data}")
     } else if has(Health::Damaged) || has(Health::Fenced) {
         format!(
@@ -201,7 +208,7 @@ fn advice(status: &Status, data: &Path) -> Option<String> {
 }
 
 /// The logs that are in trouble, what helps, and the logs that this node leads.
-pub fn of_node(status: &Status, data: &Path, length: Length) -> String {
+pub fn of_node(node: &Node, status: &Status, data: &Path, length: Length) -> String {
     let mut text = format!(
         "  {} logs, {} repairs since the start{}\n",
         status.logs.len(),
@@ -212,7 +219,7 @@ pub fn of_node(status: &Status, data: &Path, length: Length) -> String {
     let mut troubled: Vec<&LogStatus> = all_logs(status).collect();
     troubled.sort_by_key(|log| log.health == Health::Intact);
     text += &length.list(2, troubled.into_iter().filter_map(|log| trouble(status, log)).collect());
-    if let Some(advice) = advice(status, data) {
+    if let Some(advice) = advice(node, status, data) {
         // A command must stay on one line.
         let (words, command) = advice.split_once('\n').map_or((&*advice, None), |it| (it.0, Some(it.1)));
         text += &length.line(2, words);

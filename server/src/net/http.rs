@@ -219,12 +219,13 @@ fn metrics(port: &Port) -> String {
 async fn describe(port: &Port, length: Length) -> Result<String, String> {
     let broker = ready(port).await;
     let node = port.stage.borrow().node.clone();
-    let status = status::judged(&*node.ok_or_else(|| not_ready(&port.stage.borrow()))?);
+    let node = node.ok_or_else(|| not_ready(&port.stage.borrow()))?;
+    let status = status::judged(&node);
     let groups = match broker {
         Ok(broker) => status::of_groups(&broker, &status, length).await,
         Err(_) => "  is not ready for clients\n".to_string(),
     };
-    Ok(status::of_node(&status, &port.data, length) + &groups)
+    Ok(status::of_node(&node, &status, &port.data, length) + &groups)
 }
 
 /// One line for each member: its id, its address for clients or `-`, and its address for peers. A

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -92,6 +93,17 @@ class FiveNodes(Placing):
         self.assertEqual(admin.move("five", 0, [1, 2, 3]), 44)
         self.assertIn(name, self.command(self.nodes[0], "set-factor", "five", 3).stderr)
 
+    def check_a_damaged_sole_copy(self):
+        second = self.nodes[1]
+        self.assertEqual(second.stop(signal.SIGTERM), 0)
+        shutil.rmtree(f"{second.data}/logs/sole-0")
+        second.start()
+        advice = f"Stop the node. Then run:\n    stonelogd repair --data {second.data}\n"
+        until("status names the repair", lambda: advice in second.get("/status"))
+        deleted = self.admin.ask("DeleteTopics", 5, TopicNames=["sole"])["Responses"]
+        until("the topic is gone", lambda: not on_disk(second, "sole") and second.get("/health?strict"))
+        self.assertEqual([it["ErrorCode"] for it in deleted], [0])
+
     def check_two_dead_nodes(self):
         first, _, third, fourth, fifth = self.nodes
         third.stop(), fourth.stop()
@@ -120,7 +132,7 @@ class FiveNodes(Placing):
 
     def test_factors_lists_and_racks(self):
         self.create(), self.check_places(), self.check_a_node_without_a_copy()
-        self.check_min_insync(), self.check_two_dead_nodes()
+        self.check_min_insync(), self.check_a_damaged_sole_copy(), self.check_two_dead_nodes()
 
 
 class Reassignments(Placing):
