@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use stonelog_cluster::Config;
 
-use crate::limits::{PARTITIONS, RECENT_BYTES};
+use crate::limits::{NODE_PARTITIONS, PARTITIONS, RECENT_BYTES};
 use crate::listeners::{Listeners, advertised, resolve, security_protocol, split};
 use crate::security::renewal::{Certificates, Files};
 use crate::security::tls::{self, read};
@@ -205,6 +205,7 @@ impl Flags {
         let id = within("id", flags.id.unwrap_or(1), 0, i32::MAX.cast_unsigned())?.into();
         let days =
             within("offsets-retention-days", flags.offsets_retention_days.unwrap_or(30), 1, 1_000_000)?;
+        let most = if flags.default_replication_factor.is_some() { PARTITIONS } else { NODE_PARTITIONS };
         let level = flags.log_level.as_deref().unwrap_or("info");
         let mut node = flags.placed(flags.node(listeners.first.bound, &listeners.first.host)?.id(id))?;
         if let Some(users) = users.clone() {
@@ -218,7 +219,7 @@ impl Flags {
             listeners,
             tls,
             auto_create: flags.auto_create.unwrap_or(true),
-            partitions: within("partitions", flags.partitions.unwrap_or(1), 1, PARTITIONS)?.cast_signed(),
+            partitions: within("partitions", flags.partitions.unwrap_or(1), 1, most)?.cast_signed(),
             factor: flags
                 .default_replication_factor
                 .map(|it| within("default-replication-factor", it, 1, i16::MAX.unsigned_abs().into()))

@@ -176,8 +176,7 @@ fn quoted(path: &Path) -> String {
 
 /// No other node can heal such a copy.
 fn has_damaged_sole_copy(node: &Node, status: &Status) -> bool {
-    let is_damaged =
-        |name: &str| status.logs.iter().any(|it| it.name == name && it.health == Health::Damaged);
+    let is_damaged = |name: &str| status.logs.iter().any(|it| it.name == name && it.health != Health::Intact);
     node.placements().iter().any(|it| it.nodes == [status.id] && !it.is_moving && is_damaged(&it.log))
 }
 

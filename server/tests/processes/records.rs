@@ -160,5 +160,5 @@ async fn a_new_leader_knows_the_last_batches_and_a_new_coordinator_the_offsets()
         servers[victim].start();
         servers[victim].wait();
     }
-    on_any(&servers, |raw| (raw.produce("orders", 99).0 == 45).then_some(()));
+    on_any(&servers, |raw| ([99; 2].map(|it| raw.produce("orders", it).0) == [19, 45]).then_some(()));
 }
