@@ -1,5 +1,6 @@
 """Measures what each node does in clusters of 3 and of 9 nodes, on one Linux machine. It is no test.
 
+    cargo build --release -p stonelogd --features stonelog/metrics
     STONELOGD=target/release/stonelogd target/clients/bin/python server/tests/clients/measure_scale.py
 
 `load` sends the same paced records to both clusters. `partitions` starts many partitions on 9 nodes.
@@ -45,6 +46,7 @@ def processor_seconds(node):
 
 def counters(node):
     page = until("the metrics come", lambda: node.get("/metrics"))
+    assert "stonelog_sync_seconds" in page, "build stonelogd with --features stonelog/metrics"
     total = lambda name: sum(map(float, re.findall(rf"(?m)^{name}{{.*}} (\S+)$", page)))
     return {
         "MB appended": total("stonelog_appended_bytes_total") / 1e6,
