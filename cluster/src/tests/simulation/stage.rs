@@ -19,7 +19,7 @@ impl Stage {
     /// Starts the first `founders` of `nodes` nodes. The log is on the nodes `on`, and has ten records.
     pub(super) async fn tuned(founders: usize, nodes: usize, on: &[u64], tune: Tune) -> Stage {
         let mut world = World::new(Plan { nodes, idle: true, ..PLAN });
-        (world.founders, world.tune, world.copies) = (founders, tune, Some(Copies::On(on.to_vec())));
+        (world.founders, world.tune, world.copies) = (Some(founders), tune, Some(Copies::On(on.to_vec())));
         (1..=founders).for_each(|id| world.boot(id));
         let mut stage = Stage { world, records: 0 };
         let votes = |world: &World, id: usize| {

@@ -40,8 +40,8 @@ pub(super) struct World {
     pub(super) hurt: BTreeSet<usize>,
     /// How often a node was damaged.
     pub(super) damages: usize,
-    /// The nodes up to this one create the cluster.
-    pub(super) founders: usize,
+    /// The nodes up to this one create the cluster. `None` means all.
+    pub(super) founders: Option<usize>,
     pub(super) tune: Tune,
     /// Where the log begins. `None` means on all nodes.
     pub(super) copies: Option<Copies>,
@@ -154,7 +154,7 @@ impl World {
             faults: Vec::new(),
             hurt: BTreeSet::new(),
             damages: 0,
-            founders: plan.nodes,
+            founders: None,
             tune: |config, _| config,
             copies: plan.factor.filter(|_| !chance(4)).map(|factor| Copies::Factor(factor as u32)),
             lists: Vec::new(),
@@ -177,7 +177,7 @@ impl World {
         let mut config = tune(Config::new("data"), id)
             .id(id as u64)
             .advertise(id)
-            .peers(1..=founders)
+            .peers(1..=founders.unwrap_or(plan.nodes))
             .replace_member()
             .segment_bytes(16 << 10)
             .timeout(Duration::from_secs(5))
