@@ -17,7 +17,9 @@ fn voters(placement: &Placement) -> Vec<u64> {
 pub fn lacks_majority(placement: &Placement, down: &[u64]) -> bool {
     let voters = voters(placement);
     let silent = voters.iter().filter(|id| down.contains(id)).count();
-    silent > 0 && silent * 2 >= voters.len()
+    // A node that was replaced has taken its vote with it.
+    let is_lost = placement.leader.is_none() && voters.len() * 2 <= placement.nodes.len();
+    is_lost || (silent > 0 && silent * 2 >= voters.len())
 }
 
 fn of_member(member: &MemberStatus, placements: &[Placement], down: &[u64]) -> String {
@@ -64,12 +66,13 @@ fn section(title: &str, logs: &[&Placement], length: Length) -> String {
 fn advice(stopped: &[&Placement], down: &[u64]) -> Option<String> {
     let needed: BTreeSet<u64> =
         stopped.iter().flat_map(|log| voters(log)).filter(|id| down.contains(id)).collect();
-    (!needed.is_empty()).then(|| {
-        format!(
-            "Start {}. The other logs go on. If the nodes are lost for good, see \"Several nodes\" in \
-             SERVER-RECOVERY.md.",
-            nodes(&Vec::from_iter(needed))
-        )
+    let lost = "see \"Several nodes\" in SERVER-RECOVERY.md.";
+    (!stopped.is_empty()).then(|| match needed.is_empty() {
+        true => format!("The other logs go on. If these have lost their nodes for good, {lost}"),
+        false => {
+            let needed = nodes(&Vec::from_iter(needed));
+            format!("Start {needed}. The other logs go on. If the nodes are lost for good, {lost}")
+        }
     })
 }
 

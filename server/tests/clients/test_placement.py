@@ -130,9 +130,18 @@ class FiveNodes(Placing):
         )
         self.assertTrue(fifth.get("/health"))
 
+    def check_two_lost_disks(self):
+        for node in self.nodes[2:4]:
+            shutil.rmtree(node.data)
+            node.start("replace")
+        page = lambda: self.nodes[0].get("/placement")
+        until("both are replaced", lambda: "If these have lost their nodes for good" in page())
+        until("only one log has stopped", lambda: "which take no records: 1\n    t-0 " in page())
+
     def test_factors_lists_and_racks(self):
         self.create(), self.check_places(), self.check_a_node_without_a_copy()
         self.check_min_insync(), self.check_a_damaged_sole_copy(), self.check_two_dead_nodes()
+        self.check_two_lost_disks()
 
 
 class Reassignments(Placing):
