@@ -42,7 +42,10 @@ fn a_truncation_frees_a_disk_that_has_no_room_for_a_snapshot() {
         let mut scene = filled_disk(LOG).await;
         scene.logs[0].truncate_front(9).await.unwrap();
         let is_purged = |world: &World| world.group(1).is_some_and(|group| group.store.indexes().start > 0);
+        let begun = Instant::now();
         scene.until("the entries are gone", is_purged).await;
+        // One restart of the log must do. Several would fill the disk, which frees the reserve too.
+        assert!(begun.elapsed() < SECOND * 5 / 4, "{:?}", begun.elapsed());
         assert_eq!(scene.logs[0].read(9).await.unwrap().bytes, record(9));
         scene.world.crash(1, false);
     });
