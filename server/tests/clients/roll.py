@@ -10,6 +10,7 @@ from confluent_kafka import KafkaException, Producer, TopicPartition
 import harness
 import test_chaos
 from harness import until
+from placing import Placing, on_disk
 from test_admin import SET, AdminCase, new
 from test_chaos import PARTITIONS, TOPIC, History, thread
 
@@ -173,5 +174,25 @@ class Compaction(AdminCase):
         until("a pass has run", lambda: left() == [(1, b"a"), (4, b"b"), (6, b"c"), (7, b"x")])
 
 
+class Placement(Placing):
+    def test_it_waits_for_the_last_upgrade_and_then_moves_old_topics(self):
+        harness.STONELOGD = OLD
+        self.cluster.start(4), self.cluster.create("t", 4)
+        self.assertEqual(self.cluster.produce("t", [b"old"], partition=0), [None])
+        harness.STONELOGD, nodes = NEW, self.cluster.nodes
+        for node in nodes[:3]:
+            node.flags += ["--rack", f"zone{node.id}"]
+            node.stop(signal.SIGTERM), node.start(), node.wait()
+        admin, set_factor = self.connect(nodes[0]), lambda: self.command(nodes[0], "set-factor", "t", 3)
+        until("the factor is refused", lambda: "Upgrade all" in set_factor().stderr)
+        created = lambda: admin.ask("CreateTopics", 7, Topics=[new("u", 1, 3)])["Topics"][0]["ErrorCode"]
+        until("a topic with a factor is created", lambda: created() in (0, 36))
+        until("it is on every node", lambda: all(on_disk(node, "u") for node in nodes))
+        nodes[3].stop(signal.SIGTERM), nodes[3].start(), nodes[3].wait()
+        until("the factor is set", lambda: set_factor().returncode == 0)
+        self.until_even(admin, ["t"], nodes)
+        self.assertEqual((self.cluster.values("t"), admin.replicas("u")), ([b"old"], [[1, 2, 3, 4]]))
+
+
 if __name__ == "__main__":
-    unittest.main(defaultTest=["Roll.test_roll", "Compaction"])
+    unittest.main(defaultTest=["Roll.test_roll", "Compaction", "Placement"])
