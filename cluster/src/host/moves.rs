@@ -78,8 +78,7 @@ impl Mover {
         }
         let Some(step) = self.next_step(group, &metrics, placement, leader) else { return Ok(()) };
         let (key, version) = (group.name.to_string(), placement.version);
-        let latest = host.latest_catalogue(Instant::now() + PATIENCE).await?;
-        if latest.placements.get(&key).is_none_or(|latest| latest.version != version) {
+        if !broken(Rule::MoverIsCurrent) && !is_newest(host, &key, version).await? {
             return Ok(());
         }
         let change = async |change: ChangeMembers<u64, EmptyNode>| {
@@ -169,6 +168,11 @@ impl Mover {
         let answers = raft == metrics.id || group.has_answered(metrics, raft);
         answers && lap.was_quick && lap.since.elapsed() <= CLOSE
     }
+}
+
+async fn is_newest(host: &Host, key: &str, version: u64) -> Result<bool, Trouble> {
+    let latest = host.latest_catalogue(Instant::now() + PATIENCE).await?;
+    Ok(latest.placements.get(key).is_some_and(|placement| placement.version == version))
 }
 
 /// A successor that has read an older catalogue may be adding a node that the move would drop.

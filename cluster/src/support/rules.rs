@@ -81,6 +81,8 @@ pub(crate) enum Rule {
     SurvivorsExpire,
     /// A move ends only when every new voter has the whole log.
     CopiesComplete,
+    /// Only the newest catalogue makes a leader change the members of a placed log.
+    MoverIsCurrent,
     /// A node stops its copy before it reads the catalogue that lets it drop the log.
     StopBeforeDrop,
     /// A new copy of a log that has moved neither campaigns nor votes below the placement's floor.

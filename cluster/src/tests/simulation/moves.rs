@@ -136,6 +136,23 @@ fn a_copy_stays_until_all_others_are_whole() {
 }
 
 #[test]
+fn a_leader_with_an_old_catalogue_does_not_take_a_move_back() {
+    needs(Rule::MoverIsCurrent, 1, async || {
+        let stage = Stage::new(5, &[2, 1, 3]).await;
+        stage.plan_on(5).await;
+        stage.part(5, &[2, 3]);
+        stage.place(5, &[1, 2, 4]).await;
+        stage.lead(LOG, 1).await;
+        stage.until("the move ends", |world| world.placement(LOG).unwrap().before.is_none()).await;
+        stage.lead(LOG, 2).await;
+        sleep(3 * SECOND).await;
+        let voters = stage.world.group(2).unwrap().metrics().membership_config.voter_ids().collect();
+        assert_eq!(stage.world.ids_of(&voters), [1, 2, 4]);
+        stage.finish().await;
+    });
+}
+
+#[test]
 fn a_log_that_returns_does_not_replay_its_old_majority() {
     needs(Rule::ReturnHasFloor, 1, async || {
         let mut stage = Stage::slow(3, &[1]).await;
