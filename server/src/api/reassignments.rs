@@ -42,7 +42,8 @@ pub async fn alter(
 ) -> AlterPartitionReassignmentsResponse {
     let (broker, may_change_factor) = (caller.broker, request.allow_replication_factor_change);
     let mut answer = AlterPartitionReassignmentsResponse {
-        allow_replication_factor_change: may_change_factor,
+        // Kafka answers a request without topics with the default.
+        allow_replication_factor_change: may_change_factor || request.topics.is_empty(),
         ..Default::default()
     };
     if let Err(Refusal { code, message }) = catch_up(broker).await {
