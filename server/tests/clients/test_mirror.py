@@ -90,8 +90,10 @@ class Mirror(Processing):
     def start(self):
         config = self.addressed(re.search(r"```properties\n(.*?)```", PAGE, re.S)[1])
         file = Path(self.cluster.home, "mirror.properties")
-        # The test cannot wait ten minutes to see that a config is removed.
-        file.write_text(config + "sync.topic.configs.interval.seconds = 5\n")
+        # The test cannot wait ten minutes to see that a config is removed, or for a scan of all jars.
+        config += "sync.topic.configs.interval.seconds = 5\n"
+        config += "".join(f"{it}.plugin.discovery = service_load\n" for it in ("kafka", "stonelog"))
+        file.write_text(config)
         flags = [*jvm.FLAGS, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
         jars = jvm.jars("mirror.xml", "mirror-jars") / "*"
         self.spawn("java", *flags, "-cp", jars, "org.apache.kafka.connect.mirror.MirrorMaker", file)
