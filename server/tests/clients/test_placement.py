@@ -273,8 +273,10 @@ class Shares(Placing):
         self.assertIn("gets 3 copies", self.command(fourth, "set-factor", "old", 2).stdout)
         self.join().wait()
         self.until_even(admin, ["old", "t"], nodes)
-        brief, full = (self.command(fourth, "status", *more).stdout for more in [(), ("--all",)])
-        self.assertEqual([it.count(" on nodes ") for it in (brief, full)], [5, 12], brief)
+        # The shares can be even enough before the last move.
+        for more, lines in [((), 5), (("--all",), 12)]:
+            listed = lambda: self.command(fourth, "status", *more).stdout.count(" on nodes ")
+            until(f"status {more} lists {lines} logs", lambda: listed() == lines)
 
         removed = self.command(fourth, "remove", 1)
         self.assertIn("no longer a member", removed.stdout, removed.stderr)
