@@ -111,7 +111,7 @@ fn no_mounting(home: &Path) -> Option<String> {
 /// session cannot run here.
 fn run(session: &Session) -> Option<Vec<Vec<String>>> {
     let home = tempfile::tempdir().unwrap();
-    let mounts = session.steps.iter().any(|step| step.command.starts_with("mount "));
+    let mounts = session.steps.iter().any(|step| step.command.contains("mount -t"));
     if mounts && let Some(why) = no_mounting(home.path()) {
         testkit::skip("mounts", format!("{:?}: {why}", session.title));
         return None;
