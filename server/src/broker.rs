@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use crate::groups::Coordinator;
 use crate::limits::{ANSWERS_BYTES, SESSIONS_BYTES, SHARED_BYTES};
 use crate::memory::Memory;
+use crate::permissions::Permissions;
 use crate::registry::Registry;
 use crate::settings::Settings;
 use crate::topics::Topics;
@@ -65,6 +66,7 @@ pub struct Broker {
     pub registry: Registry,
     pub topics: Arc<Topics>,
     pub groups: Arc<Coordinator>,
+    pub permissions: Permissions,
     pub metrics: PrometheusHandle,
     pub requests: Budget,
     pub inflated: Budget,
@@ -87,6 +89,7 @@ impl Broker {
         let cluster_id = format!("{:032x}", node.status().cluster.unwrap_or_default());
         let [requests, inflated] = [SHARED_BYTES; 2].map(Budget::new);
         Broker {
+            permissions: Permissions::new(registry.clone(), settings.admins.clone()),
             settings,
             node,
             cluster_id,

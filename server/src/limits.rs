@@ -47,6 +47,9 @@ pub const GROUP_MEMBERS: usize = 1000;
 pub const GROUPS_BYTES: usize = 16 << 20;
 /// The metadata of one committed offset.
 pub const COMMIT_METADATA_BYTES: usize = 4096;
+/// The ACLs of a cluster. Each change writes them all.
+pub const RULES: usize = 10_000;
+pub const RULES_BYTES: usize = 1 << 20;
 
 /// How many connections and partitions fit into the file handles of the process.
 #[derive(Debug, PartialEq, Eq)]

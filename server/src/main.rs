@@ -7,11 +7,11 @@
 //! | `serve`, `remote`, `offline` | the subcommands |
 //! | `recovery` | what the first start after a restore or a repair does |
 //! | `net` | connections, authentication and HTTP |
-//! | `api`, `status`, `removal` | the answers to requests |
+//! | `api`, `page`, `status`, `removal` | the answers to requests |
 //! | `broker`, `settings` | what all connections share |
-//! | `groups`, `topics` | consumer groups, and the logs of topics |
-//! | `registry` | the log that stores groups, topics and addresses |
-//! | `protocol`, `security`, `limits`, `listeners` | encodings, passwords, certificates and addresses |
+//! | `groups`, `topics`, `permissions` | consumer groups, the logs of topics, and the stored ACLs |
+//! | `registry` | the log that stores groups, topics, ACLs and addresses |
+//! | `protocol`, `security`, `limits`, `listeners` | encodings, passwords, certificates, rules and addresses |
 
 #![warn(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
@@ -24,6 +24,8 @@ mod listeners;
 mod memory;
 mod net;
 mod offline;
+mod page;
+mod permissions;
 mod protocol;
 mod recovery;
 mod registry;

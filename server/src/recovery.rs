@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use crate::broker::Broker;
 use crate::groups::{Committed, OFFSET, parse_offset_key};
+use crate::permissions::RULES_KEY;
 use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, Refusal};
 use crate::registry;
 use crate::topics::TOPIC;
@@ -24,6 +25,7 @@ pub fn describe(name: &str) -> Option<String> {
         Some((group, topic, partition)) => {
             Some(format!("the offset of group {group} in topic {topic}, partition {partition}"))
         }
+        None if name == RULES_KEY => Some("the ACLs".to_string()),
         None => name.strip_prefix(TOPIC).map(|topic| format!("the settings of topic {topic}")),
     }
 }

@@ -1,5 +1,6 @@
 //! The *registry*: the replicated log `stonelogd`. It has no records. Its named values hold the
-//! addresses of the brokers, the topics, the groups and their offsets. `docs/FORMAT.md` lists them.
+//! addresses of the brokers, the topics, the groups, their offsets and the ACLs. `docs/FORMAT.md` lists
+//! them.
 //!
 //! Invariant: a node says that something does not exist only after [`Registry::catch_up`].
 
@@ -18,6 +19,7 @@ pub const NAME: &str = "stonelogd";
 const BROKER: &str = "broker/";
 /// Older releases never read these values, so they need no format level.
 const LISTENERS: &str = "listeners/";
+const CHECKS: &str = "checks/";
 
 /// A client is better off with another node than with a long wait for this one.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -65,6 +67,8 @@ pub struct Registry {
     /// The id of this node.
     pub own: u64,
     pub listeners: Arc<Listeners>,
+    /// Whether this node checks permissions.
+    pub checks: bool,
 }
 
 impl Registry {
@@ -108,11 +112,22 @@ impl Registry {
         Ok(self.log.values(BROKER)?.into_iter().filter_map(address).collect())
     }
 
-    /// Makes the registry list this node's first `address` for clients, and its listeners.
+    /// The nodes that check no permissions, although others do.
+    pub fn unchecked(&self) -> Answer<Vec<u64>> {
+        let checking = self.log.values(CHECKS)?;
+        let lacks =
+            |id: &u64| !checking.is_empty() && checking.iter().all(|it| it.0 != format!("{CHECKS}{id}"));
+        Ok(self.brokers()?.iter().filter_map(|it| it.id.try_into().ok()).filter(lacks).collect())
+    }
+
+    /// Makes the registry list this node's first `address` for clients, its listeners, and its checks.
     pub async fn announce(&self, node: &Node, address: &str) -> Answer<()> {
         let list = self.listeners.are_named.then(|| self.listeners.advertised().into_bytes());
         let (mut change, mut differs) = (Change::default(), false);
-        for (prefix, new) in [(BROKER, Some(address.as_bytes().to_vec())), (LISTENERS, list)] {
+        let checks = self.checks.then(|| vec![1]);
+        for (prefix, new) in
+            [(BROKER, Some(address.as_bytes().to_vec())), (LISTENERS, list), (CHECKS, checks)]
+        {
             let name = format!("{prefix}{}", self.own);
             let old = self.log.value(&name)?;
             if old != new {
@@ -127,7 +142,7 @@ impl Registry {
 
     /// Removes the addresses of the nodes that have left the cluster.
     pub async fn forget_former(&self, node: &Node) -> Answer<()> {
-        let listed = [self.log.values(BROKER)?, self.log.values(LISTENERS)?];
+        let listed = [self.log.values(BROKER)?, self.log.values(LISTENERS)?, self.log.values(CHECKS)?];
         // This makes the members at least as new as `listed`.
         node.logs().await?;
         let members = node.status().members;

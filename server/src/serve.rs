@@ -35,12 +35,13 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     // A thread waits for one sync at a time, and the disk merges those of many partitions.
     stonelog::disk::OsDisk::set_max_workers(64);
     let metrics = PrometheusBuilder::new().install_recorder().map_err(|error| error.to_string())?;
-    let Handles { connections: most, partitions } = share_handles(settings.max_connections);
-    // The registry is a log too.
-    settings.node = settings.node.max_logs(partitions + 1);
     let signals = stop_signal().and_then(|stop| Ok((Box::pin(stop), Hangups::new()?)));
     let (mut stop, hangups) = signals.map_err(|error| format!("cannot wait for signals: {error}"))?;
     let sockets = bind(&mut settings.listeners).await?;
+    tracing::info!("stonelogd starts. Its page is at {}", page_address(&settings));
+    let Handles { connections: most, partitions } = share_handles(settings.max_connections);
+    // The registry is a log too.
+    settings.node = settings.node.max_logs(partitions + 1);
     let address = settings.listeners.first.address();
     let mut acceptor = Acceptor::new(sockets, most, &settings, metrics.clone());
     let port = acceptor.port.clone();
@@ -77,6 +78,14 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     acceptor.drain().await;
     drop(broker);
     acceptor.during(shut_down(node)).await
+}
+
+fn page_address(settings: &Settings) -> String {
+    match (&settings.tls, &settings.listeners.first) {
+        (Some(_), first) => format!("https://{}/", first.address()),
+        (None, Listener { host, port, .. }) if host == "127.0.0.1" => format!("http://localhost:{port}/"),
+        (None, first) => format!("http://{}/", first.address()),
+    }
 }
 
 fn print_events(level: Level) {
@@ -133,7 +142,8 @@ async fn start(settings: &Settings, address: &str, port: &Port) -> Result<(Arc<N
         }
         sleep(Duration::from_secs(1)).await;
     };
-    let registry = Registry { log, own: settings.id, listeners: Arc::new(settings.listeners.clone()) };
+    let (listeners, checks) = (Arc::new(settings.listeners.clone()), settings.admins.is_some());
+    let registry = Registry { log, own: settings.id, listeners, checks };
     // Without a majority, the node starts anyway, and does this later.
     let _ = timeout(Duration::from_secs(1), registry.announce(&node, address)).await;
     Ok((node, registry))

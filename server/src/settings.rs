@@ -12,6 +12,7 @@ use stonelog_cluster::Config;
 
 use crate::limits::{NODE_PARTITIONS, PARTITIONS, RECENT_BYTES};
 use crate::listeners::{Listeners, advertised, resolve, security_protocol, split};
+use crate::security::admins::Admins;
 use crate::security::renewal::{Certificates, Files};
 use crate::security::tls::{self, read};
 use crate::security::users::UsersFile;
@@ -45,6 +46,11 @@ type Addresses = Vec<String>;
 
 fn with_commas(text: &str) -> Result<Addresses, String> {
     Ok(text.split(',').map(|it| it.trim().to_string()).collect())
+}
+
+/// [`Admins::parse`] splits the text, because a subject can have commas.
+fn whole(text: &str) -> Result<Addresses, String> {
+    Ok(vec![text.to_string()])
 }
 
 flags! {
@@ -81,6 +87,9 @@ flags! {
     peer_ca: PathBuf = "STONELOGD_PEER_CA", "FILE";
     /// Clients need a password from this file, and new nodes a copy of it. See add-user
     users: PathBuf = "STONELOGD_USERS", "FILE";
+    /// The users who may do everything, with semicolons. It turns ACLs on for all others
+    #[arg(value_parser = whole)]
+    admins: Addresses = "STONELOGD_ADMINS", "LIST";
     /// Allows other addresses than loopback without TLS or without authentication
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     insecure: bool = "STONELOGD_INSECURE", "BOOL";
@@ -117,6 +126,7 @@ pub struct Settings {
     pub listeners: Listeners,
     pub tls: Option<Arc<Certificates>>,
     pub users: Option<Arc<UsersFile>>,
+    pub admins: Option<Arc<Admins>>,
     pub auto_create: bool,
     pub partitions: i32,
     pub factor: Option<u32>,
@@ -164,6 +174,17 @@ fn check_directory(data: &Path) -> Result<(), String> {
     }
 }
 
+/// Says who may join without a certificate for peers. Where not all may do everything, not all may join.
+fn with_secrets(node: Config, users: Option<Arc<UsersFile>>, admins: Option<Arc<Admins>>) -> Config {
+    match (users, admins) {
+        (None, None) => node,
+        (None, Some(_)) => node.peer_secrets(Vec::new),
+        (Some(users), admins) => node.peer_secrets(move || {
+            users.current().secrets(|user| admins.as_ref().is_none_or(|admins| admins.has(user)))
+        }),
+    }
+}
+
 impl Flags {
     /// Adds the file. Its paths are relative to the file.
     fn with_file(self) -> Result<Flags, String> {
@@ -207,12 +228,11 @@ impl Flags {
             within("offsets-retention-days", flags.offsets_retention_days.unwrap_or(30), 1, 1_000_000)?;
         let most = if flags.default_replication_factor.is_some() { PARTITIONS } else { NODE_PARTITIONS };
         let level = flags.log_level.as_deref().unwrap_or("info");
-        let mut node = flags.placed(flags.node(listeners.first.bound, &listeners.first.host)?.id(id))?;
-        if let Some(users) = users.clone() {
-            node = node.peer_secrets(move || users.current().secrets());
-        }
+        let node = flags.placed(flags.node(listeners.first.bound, &listeners.first.host)?.id(id))?;
+        let admins = flags.admins()?;
         Ok(Settings {
-            node,
+            node: with_secrets(node, users.clone(), admins.clone()),
+            admins,
             data: flags.data().to_path_buf(),
             id,
             rack: flags.rack().map(String::from),
@@ -238,6 +258,18 @@ impl Flags {
                 .map_err(|_| format!("--log-level {level:?}: use error, warn, info or debug"))?,
             users,
         })
+    }
+
+    fn admins(&self) -> Result<Option<Arc<Admins>>, String> {
+        let Some(admins) = self.admins.as_deref().map(Admins::parse).transpose()? else { return Ok(None) };
+        let has_peers = self.peers.iter().flatten().any(|peer| !peer.is_empty());
+        match (&self.users, &self.client_ca, &self.peer_ca) {
+            (None, None, _) => Err("--admins needs --users or --client-ca, to tell clients apart".into()),
+            (None, _, None) if has_peers => {
+                Err("with --admins and --peers, nodes must prove themselves. Set --peer-ca".into())
+            }
+            (users, ..) => admins.check_kind(users.is_some()).map(|()| Some(Arc::new(admins))),
+        }
     }
 
     fn data(&self) -> &Path {

@@ -7,6 +7,7 @@ mod groups;
 mod length;
 mod placement;
 mod series;
+mod shown;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -19,6 +20,7 @@ use crate::registry;
 pub use groups::of_groups;
 pub use length::Length;
 pub use placement::of_cluster;
+pub use shown::Shown;
 
 /// The state of the node, in which each placed log is judged by its own nodes. A copy that is still
 /// arriving is left out unless it is damaged, because nothing depends on it yet.
@@ -35,11 +37,10 @@ pub fn judged(node: &Node) -> Status {
     status
 }
 
-/// The page of the recorder, without the series of logs that have left this node.
-pub fn current_metrics(node: &Node, page: &str) -> String {
-    let status = node.status();
+/// The page of the recorder, without the series of logs that `status` lacks.
+pub fn current_metrics(status: &Status, page: &str) -> String {
     let followers = |log: &LogStatus| log.followers.iter().map(|follower| follower.id).collect();
-    series::current(page, &all_logs(&status).map(|log| (log.name.as_str(), followers(log))).collect())
+    series::current(page, &all_logs(status).map(|log| (log.name.as_str(), followers(log))).collect())
 }
 
 fn all_logs(status: &Status) -> impl Iterator<Item = &LogStatus> {
@@ -163,6 +164,14 @@ fn of_members(status: &Status) -> String {
         text += &format!("  the port for peers is open to strangers. Upgrade {old}, with --users\n");
     }
     text
+}
+
+/// A client could go to such a node for what the others refuse.
+pub fn of_checks(broker: &Broker) -> String {
+    match broker.registry.unchecked().unwrap_or_default() {
+        ids if ids.is_empty() => String::new(),
+        ids => format!("  ACLs DO NOT APPLY on {}. Set --admins on each node\n", nodes(&ids)),
+    }
 }
 
 /// The path as one word of a shell command.

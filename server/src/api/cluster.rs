@@ -11,9 +11,7 @@ use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::registry::{Address, soon};
-
-/// There are no ACLs, so a client may do all that Kafka knows for a cluster. Each operation is one bit.
-pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
+use crate::security::rights::Operation;
 
 /// The types of endpoints.
 const BROKERS: i8 = 1;
@@ -86,7 +84,7 @@ async fn describe_brokers(
         cluster_id: caller.broker.cluster_id.clone(),
         controller_id: nodes.controller(caller.broker),
         brokers: brokers.filter(|it| request.include_fenced_brokers || !it.is_fenced).collect(),
-        cluster_authorized_operations: if is_asked { CLUSTER_OPERATIONS } else { i32::MIN },
+        cluster_authorized_operations: caller.cluster_operations(is_asked),
         ..Default::default()
     })
 }
@@ -101,11 +99,14 @@ pub async fn describe_log_dirs(
     caller: &Caller<'_>,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
+    if let Err(refusal) = caller.on_cluster(Operation::Describe) {
+        return DescribeLogDirsResponse { error_code: refusal.code, ..Default::default() };
+    }
     let (broker, path) = (caller.broker, caller.broker.settings.data.clone());
     let wanted: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
         topics.iter().flat_map(|it| it.partitions.iter().map(|index| (it.topic.as_str(), *index))).collect()
     });
-    let topics = sizes(broker, wanted.as_ref()).await;
+    let topics = sizes(caller, wanted.as_ref()).await;
     let space = tokio::task::spawn_blocking(move || space(&path)).await;
     let (total_bytes, usable_bytes) = space.ok().flatten().unwrap_or((-1, -1));
     let result = DescribeLogDirsResult {
@@ -120,10 +121,14 @@ pub async fn describe_log_dirs(
 }
 
 /// Leaves out a partition that does not run on this node, as Kafka does with an offline one.
-async fn sizes(broker: &Broker, wanted: Option<&BTreeSet<(&str, i32)>>) -> Answer<Vec<DescribeLogDirsTopic>> {
+async fn sizes(
+    caller: &Caller<'_>,
+    wanted: Option<&BTreeSet<(&str, i32)>>,
+) -> Answer<Vec<DescribeLogDirsTopic>> {
+    let broker = caller.broker;
     broker.registry.catch_up().await?;
     let mut topics = Vec::new();
-    for (name, topic) in broker.topics.all()? {
+    for (name, topic) in broker.topics.all()?.into_iter().filter(|(name, _)| caller.rights.sees(name)) {
         let mut partitions = Vec::new();
         for partition_index in (0..).take_while(|index| topic.has(*index)) {
             let size = async { soon(broker.topics.partition(&name, partition_index).await?.bytes()).await };

@@ -10,6 +10,7 @@ use crate::broker::Broker;
 use crate::limits;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
+use crate::security::rights::{Operation, Resource};
 use crate::topics::configs::{Defaults, Edit};
 use crate::topics::layout::Layout;
 use crate::topics::placement::Placements;
@@ -20,6 +21,7 @@ use crate::topics::unknown;
 /// The types of resources.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
 /// The sources of a config's value.
 const OF_TOPIC: i8 = 1;
 const OF_NODE: i8 = 4;
@@ -36,6 +38,16 @@ fn wrong(why: impl Into<String>) -> Refusal {
 
 fn other_resource() -> Refusal {
     wrong("only topics and brokers have configs")
+}
+
+fn check_access(caller: &Caller<'_>, operation: Operation, kind: i8, name: &str) -> Answer<()> {
+    match kind {
+        TOPIC => caller.on_topic(operation, name),
+        BROKER => caller.on_cluster(operation),
+        GROUP => caller.rights.require(operation, Resource::Group(name)),
+        // Such a resource is refused for everybody.
+        _ => Ok(()),
+    }
 }
 
 fn synonym(name: &str, value: &str, source: i8) -> DescribeConfigsSynonym {
@@ -154,7 +166,13 @@ pub async fn describe(caller: &Caller<'_>, request: DescribeConfigsRequest) -> D
     let (defaults, most) = (broker.topics.defaults(), most_described(broker, request.resources.len()));
     for resource in request.resources {
         let found = match described < most {
-            true => find(broker, &resource, defaults, &now),
+            true => check_access(
+                caller,
+                Operation::DescribeConfigs,
+                resource.resource_type,
+                &resource.resource_name,
+            )
+            .and_then(|()| find(broker, &resource, defaults, &now)),
             false => Err(wrong(format!("one request can describe {most} resources"))),
         };
         described += usize::from(found.is_ok());
@@ -203,7 +221,7 @@ pub async fn alter(caller: &Caller<'_>, request: AlterConfigsRequest) -> AlterCo
         name: it.resource_name,
         edits: it.configs.into_iter().map(|it| edit(it.name, 0, it.value)).collect(),
     });
-    let responses = change(caller.broker, wishes.collect(), false, request.validate_only).await;
+    let responses = change(caller, wishes.collect(), false, request.validate_only).await;
     AlterConfigsResponse { responses, ..Default::default() }
 }
 
@@ -216,21 +234,22 @@ pub async fn alter_incrementally(
         name: it.resource_name,
         edits: it.configs.into_iter().map(|it| edit(it.name, it.config_operation, it.value)).collect(),
     });
-    let responses = change(caller.broker, wishes.collect(), true, request.validate_only).await;
+    let responses = change(caller, wishes.collect(), true, request.validate_only).await;
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
 /// Returns the edits for a topic, or `None` if there is nothing to do.
-fn check<'a>(broker: &Broker, wish: &'a Wish) -> Answer<Option<&'a [(String, Edit)]>> {
+fn check<'a>(caller: &Caller<'_>, wish: &'a Wish) -> Answer<Option<&'a [(String, Edit)]>> {
     let edits = wish.edits.as_ref().map_err(Refusal::clone)?;
     if edits.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len() < edits.len() {
         return Err(wrong("the request names a config more than once"));
     }
+    check_access(caller, Operation::AlterConfigs, wish.kind, &wish.name)?;
     match wish.kind {
         TOPIC if wish.name.is_empty() => Err(wrong("name a topic")),
         TOPIC => Ok(Some(edits)),
         BROKER => {
-            check_broker(broker, &wish.name)?;
+            check_broker(caller.broker, &wish.name)?;
             // No client has set a config of a broker, so each is as good as deleted.
             match edits.iter().find(|(_, edit)| *edit != Edit::Delete) {
                 Some((name, _)) if THROTTLES.contains(&name.as_str()) => Err(wrong(
@@ -249,7 +268,7 @@ fn check<'a>(broker: &Broker, wish: &'a Wish) -> Answer<Option<&'a [(String, Edi
 }
 
 async fn change(
-    broker: &Broker,
+    caller: &Caller<'_>,
     wishes: Vec<Wish>,
     is_incremental: bool,
     is_trial: bool,
@@ -259,7 +278,7 @@ async fn change(
     let (mut checked, mut topics) = (Vec::new(), Vec::new());
     for wish in &wishes {
         let edits = match counts.get(&(wish.kind, wish.name.as_str())) {
-            Some(1) => check(broker, wish),
+            Some(1) => check(caller, wish),
             _ => Err(wrong("the request names this resource more than once")),
         };
         if let Ok(Some(edits)) = edits {
@@ -267,7 +286,7 @@ async fn change(
         }
         checked.push(edits);
     }
-    let mut changed = broker.topics.configure(&topics, is_incremental, is_trial).await.into_iter();
+    let mut changed = caller.broker.topics.configure(&topics, is_incremental, is_trial).await.into_iter();
     let responses = wishes.iter().zip(checked).map(|(wish, checked)| {
         let done = checked.and_then(|edits| edits.and_then(|_| changed.next()).transpose());
         AlterConfigsResourceResponse {

@@ -12,6 +12,7 @@ use crate::broker::{Broker, NO_EPOCH, epoch_of, term_of};
 use crate::protocol::codes::{self, Answer, Code, Refusal, code_of};
 use crate::protocol::messages::*;
 use crate::registry::soon;
+use crate::security::rights::Operation;
 
 pub async fn epoch_ends(
     caller: &Caller<'_>,
@@ -21,7 +22,7 @@ pub async fn epoch_ends(
     for OffsetForLeaderTopic { topic, partitions: asked } in distinct(request.topics, |it| it.topic.clone()) {
         let mut partitions = Vec::new();
         for wanted in distinct(asked, |it| it.partition) {
-            let end = end_of(caller.broker, &topic, &wanted).await;
+            let end = end_of(caller, &topic, &wanted).await;
             let (error_code, partition) = (read_code(&end), wanted.partition);
             let (leader_epoch, end_offset) = end.ok().flatten().unwrap_or((NO_EPOCH, -1));
             partitions.push(EpochEndOffset { error_code, partition, leader_epoch, end_offset });
@@ -33,10 +34,12 @@ pub async fn epoch_ends(
 
 /// The last epoch up to the wanted one, and the offset after its records.
 async fn end_of(
-    broker: &Broker,
+    caller: &Caller<'_>,
     name: &str,
     wanted: &OffsetForLeaderPartition,
 ) -> Answer<Option<(i32, i64)>> {
+    caller.rights.require_unless(Operation::ClusterAction, Operation::Describe, name)?;
+    let broker = caller.broker;
     let log = broker.topics.led(name, wanted.partition).await?;
     check_lead(broker, &log, wanted.current_leader_epoch).await?;
     if wanted.leader_epoch == NO_EPOCH {

@@ -17,11 +17,12 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Caller;
 use super::epoch_ends::{check_lead, read_code};
-use crate::broker::{Broker, NO_EPOCH};
+use crate::broker::NO_EPOCH;
 use crate::limits::SLOW_CLIENT;
 use crate::protocol::codes::{self, Answer};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Records;
+use crate::security::rights::Operation;
 use partitions::{Key, Partitions};
 use reads::{Reads, Source};
 pub use sessions::Sessions;
@@ -37,7 +38,7 @@ type Found = Answer<(Range<u64>, Vec<Bytes>)>;
 
 /// A running fetch.
 struct Fetch<'a> {
-    broker: &'a Broker,
+    caller: &'a Caller<'a>,
     partitions: &'a mut Partitions,
     reads: Reads<'a>,
     /// The partitions that it has looked at.
@@ -52,7 +53,7 @@ pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse 
         Err(error_code) => return FetchResponse { error_code, ..Default::default() },
     };
     let reads = Reads::new(broker, &request, version >= ZSTD_VERSION, deadline);
-    let mut fetch = Fetch { broker, partitions: &mut session.partitions, reads, sources: HashMap::new() };
+    let mut fetch = Fetch { caller, partitions: &mut session.partitions, reads, sources: HashMap::new() };
     for key in fetch.partitions.take_due() {
         fetch.look(key).await;
     }
@@ -79,10 +80,10 @@ pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse 
 impl Fetch<'_> {
     /// Adds what a partition has.
     async fn look(&mut self, key: Key) {
-        let (broker, wanted) = (self.broker, self.partitions.wanted(&key));
+        let (broker, wanted) = (self.caller.broker, self.partitions.wanted(&key));
         let mut source = match self.sources.remove(&key) {
             Some(source) => source,
-            None => open(broker, &key, &wanted).await,
+            None => open(self.caller, &key, &wanted).await,
         };
         if let Ok(Source { log, .. }) = &source
             && let Err(refusal) = check_lead(broker, log, wanted.current_leader_epoch.max(NO_EPOCH)).await
@@ -105,7 +106,7 @@ impl Fetch<'_> {
                 false => tokio::select! {
                     biased;
                     () = sleep_until(end) => None,
-                    () = self.broker.fetched.needed(), if self.reads.holds_memory() => None,
+                    () = self.caller.broker.fetched.needed(), if self.reads.holds_memory() => None,
                     key = self.partitions.changed() => Some(key),
                 },
             };
@@ -137,9 +138,11 @@ impl Fetch<'_> {
     }
 }
 
-async fn open(broker: &Broker, key: &Key, wanted: &FetchPartition) -> Answer<Source> {
-    let name = broker.topics.name_of(&key.name.topic, key.name.id).await?;
-    Ok(Source::new(broker.topics.led(&name, key.index).await?, wanted))
+async fn open(caller: &Caller<'_>, key: &Key, wanted: &FetchPartition) -> Answer<Source> {
+    let topics = &caller.broker.topics;
+    let name = topics.name_of(&key.name.topic, key.name.id).await?;
+    caller.on_topic(Operation::Read, &name)?;
+    Ok(Source::new(topics.led(&name, key.index).await?, wanted))
 }
 
 fn answer(index: i32, found: Found, isolation: i8, version: i16) -> FetchablePartitionResponse {
@@ -147,8 +150,9 @@ fn answer(index: i32, found: Found, isolation: i8, version: i16) -> FetchablePar
         codes::STORAGE_ERROR if version < STORAGE_ERROR_VERSION => codes::NOT_LEADER_OR_FOLLOWER,
         code => code,
     };
-    let is_unknown = [codes::UNKNOWN_TOPIC_OR_PARTITION, codes::UNKNOWN_TOPIC_ID].contains(&error_code);
-    let has_list = is_unknown || (found.is_ok() && isolation == READ_COMMITTED);
+    let unopened =
+        [codes::UNKNOWN_TOPIC_OR_PARTITION, codes::UNKNOWN_TOPIC_ID, codes::TOPIC_AUTHORIZATION_FAILED];
+    let has_list = unopened.contains(&error_code) || (found.is_ok() && isolation == READ_COMMITTED);
     let (offsets, chunks) = found.map_or((-1..-1, Vec::new()), |(offsets, chunks)| {
         (offsets.start.cast_signed()..offsets.end.cast_signed(), chunks)
     });

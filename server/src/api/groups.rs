@@ -1,18 +1,19 @@
 //! Answers the requests about consumer groups. The module `groups` makes the decisions.
 
 use super::{Caller, distinct};
+use crate::groups::consumers;
 use crate::groups::group::{Claim, Group, Join, Phase, Profile};
 use crate::protocol::codes::{self, Answer, Code, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::registry::Address;
+use crate::security::rights::{Operation, Resource};
 
 /// The types of keys that have a coordinator.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
 /// Groups of the protocol of KIP-848 would have the type `consumer`.
 const CLASSIC: &str = "classic";
-/// Read, delete, describe, describe configs and alter configs.
-const ALL_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
 pub(super) fn code<T>(outcome: &Result<T, Code>) -> Code {
     outcome.as_ref().err().copied().unwrap_or(codes::NONE)
@@ -38,31 +39,33 @@ pub async fn find_coordinator(
     caller: &Caller<'_>,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let found = coordinator(caller, request.key_type);
-    let (error_code, error_message) = (code_of(&found), message_of(&found));
-    let (node_id, host, port) = found.map_or((-1, String::new(), -1), |it| (it.id, it.host, it.port.into()));
-    let for_key = |key| FoundCoordinator {
-        key,
-        node_id,
-        host: host.clone(),
-        port,
-        error_code,
-        error_message: error_message.clone(),
+    let (found, key_type) = (coordinator(caller, request.key_type), request.key_type);
+    let for_key = |key: String| {
+        let allowed = match key_type {
+            GROUP => caller.rights.require(Operation::Describe, Resource::Group(&key)),
+            SHARE => caller.on_cluster(Operation::ClusterAction),
+            _ => Ok(()),
+        };
+        let found = allowed.and(found.clone());
+        let (error_code, error_message) = (code_of(&found), message_of(&found));
+        let (node_id, host, port) =
+            found.map_or((-1, String::new(), -1), |it| (it.id, it.host, it.port.into()));
+        FoundCoordinator { key, node_id, host, port, error_code, error_message }
     };
-    let coordinators = request.coordinator_keys.into_iter().map(for_key).collect();
-    FindCoordinatorResponse {
-        error_code,
-        error_message,
-        node_id,
-        host,
-        port,
-        coordinators,
-        ..Default::default()
+    if caller.header.version >= 4 {
+        let coordinators = request.coordinator_keys.into_iter().map(for_key).collect();
+        return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
+    let FoundCoordinator { node_id, host, port, error_code, error_message, .. } = for_key(request.key);
+    FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
 }
 
 pub async fn join(caller: &Caller<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
     let version = caller.header.version;
+    if let Err(error_code) = caller.on_group(Operation::Read, &request.group_id) {
+        let protocol_name = (version < 7).then(String::new);
+        return JoinGroupResponse { error_code, generation_id: -1, protocol_name, ..Default::default() };
+    }
     let profile = Profile {
         instance: request.group_instance_id,
         client: caller.header.client.clone(),
@@ -115,6 +118,7 @@ pub async fn sync(caller: &Caller<'_>, request: SyncGroupRequest) -> SyncGroupRe
         if caller.header.version >= 5 && claim.protocol.is_none() {
             return Err(codes::INCONSISTENT_GROUP_PROTOCOL);
         }
+        caller.on_group(Operation::Read, &claim.group)?;
         named(&claim.group)?;
         let assignments = request.assignments.into_iter().map(|it| (it.member_id, it.assignment));
         caller.broker.groups.sync(&claim, assignments.collect()).await
@@ -136,6 +140,7 @@ pub async fn heartbeat(caller: &Caller<'_>, request: HeartbeatRequest) -> Heartb
         protocol: None,
     };
     let heard = async {
+        caller.on_group(Operation::Read, &claim.group)?;
         named(&claim.group)?;
         caller.broker.groups.with(&claim.group, |group, now| group.heartbeat(&claim, now)).await?
     };
@@ -153,6 +158,7 @@ pub async fn leave(caller: &Caller<'_>, request: LeaveGroupRequest) -> LeaveGrou
         each.map(|left| code(&left)).collect()
     };
     let left = async {
+        caller.on_group(Operation::Read, &request.group_id)?;
         named(&request.group_id)?;
         match caller.broker.groups.with(&request.group_id, leave).await {
             Err(codes::UNKNOWN_MEMBER_ID) => Ok(vec![codes::UNKNOWN_MEMBER_ID; leaving.len()]),
@@ -175,7 +181,11 @@ pub async fn describe(caller: &Caller<'_>, request: DescribeGroupsRequest) -> De
     let mut groups = Vec::new();
     for group_id in distinct(request.groups, String::clone) {
         let dead = DescribedGroup { group_state: "Dead".to_string(), ..Default::default() };
-        let mut group = match caller.broker.groups.with(&group_id, |group, _| described(group)).await {
+        let found = async {
+            caller.on_group(Operation::Describe, &group_id)?;
+            caller.broker.groups.with(&group_id, |group, _| described(group)).await
+        };
+        let mut group = match found.await {
             Ok(group) => group,
             Err(codes::UNKNOWN_MEMBER_ID) if caller.header.version < 6 => dead,
             Err(codes::UNKNOWN_MEMBER_ID) => DescribedGroup {
@@ -186,11 +196,23 @@ pub async fn describe(caller: &Caller<'_>, request: DescribeGroupsRequest) -> De
             Err(error_code) => DescribedGroup { error_code, ..Default::default() },
         };
         if request.include_authorized_operations && group.error_code == codes::NONE {
-            group.authorized_operations = ALL_OPERATIONS;
+            group.authorized_operations = caller.rights.operations(Resource::Group(&group_id));
+        }
+        if group.protocol_type == consumers::KIND && !caller.rights.is_admin() {
+            group.members.iter_mut().for_each(|member| hide_topics(caller, member));
         }
         groups.push(DescribedGroup { group_id, ..group });
     }
     DescribeGroupsResponse { groups, ..Default::default() }
+}
+
+/// The bytes of a consumer name its topics in several places, so a forbidden one takes them all away.
+fn hide_topics(caller: &Caller<'_>, member: &mut DescribedGroupMember) {
+    let subscribed = consumers::subscription(&member.member_metadata).into_iter().flatten();
+    let assigned = consumers::assignment(&member.member_assignment).into_iter().flatten();
+    if !subscribed.chain(assigned.map(|(topic, _)| topic)).all(|topic| caller.rights.sees(&topic)) {
+        (member.member_metadata, member.member_assignment) = Default::default();
+    }
 }
 
 /// During a rebalance, the protocol is about to change, so it is left out.
@@ -238,11 +260,17 @@ pub async fn list(caller: &Caller<'_>, request: ListGroupsRequest) -> ListGroups
     let states: Vec<_> = states.filter(|_| passes(&request.types_filter, CLASSIC)).collect();
     let (error_code, mut groups) = (code(&listed), listed.unwrap_or_default());
     groups.retain(|group| states.contains(&&group.group_state[..]));
+    if !caller.rights.allows(Operation::Describe, Resource::Cluster) {
+        groups.retain(|group| caller.rights.allows(Operation::Describe, Resource::Group(&group.group_id)));
+    }
     ListGroupsResponse { error_code, groups, ..Default::default() }
 }
 
 pub async fn delete(caller: &Caller<'_>, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
-    let names = distinct(request.groups_names, String::clone);
+    let (names, refused): (Vec<_>, Vec<_>) = distinct(request.groups_names, String::clone)
+        .into_iter()
+        .partition(|name| caller.on_group(Operation::Delete, name).is_ok());
+    let refused = refused.into_iter().map(|name| (name, Err(codes::GROUP_AUTHORIZATION_FAILED)));
     let deleted = caller.broker.groups.delete(&names).await;
     let result = |(group_id, deleted)| DeletableGroupResult {
         group_id,
@@ -250,7 +278,7 @@ pub async fn delete(caller: &Caller<'_>, request: DeleteGroupsRequest) -> Delete
         error_message: None,
     };
     DeleteGroupsResponse {
-        results: names.into_iter().zip(deleted).map(result).collect(),
+        results: names.into_iter().zip(deleted).chain(refused).map(result).collect(),
         ..Default::default()
     }
 }

@@ -13,6 +13,7 @@ use crate::broker::NO_EPOCH;
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::protocol::messages::*;
 use crate::registry::soon;
+use crate::security::rights::Operation;
 
 const NO_TIMESTAMP: i64 = -1;
 /// The version from which an answer has an epoch.
@@ -61,10 +62,11 @@ pub async fn list_offsets(caller: &Caller<'_>, request: ListOffsetsRequest) -> L
         }
     }
     for topic in &request.topics {
-        let mut partitions = Vec::new();
+        let (allowed, mut partitions) = (caller.on_topic(Operation::Describe, &topic.name), Vec::new());
         for wanted in &topic.partitions {
             let partition_index = wanted.partition_index;
             let found = match counts.insert((&topic.name, partition_index), 0) {
+                _ if allowed.is_err() => allowed.clone().map(|()| Default::default()),
                 Some(1) => find(caller, &topic.name, wanted).await,
                 // A repeated partition gets one error.
                 Some(0) => continue,

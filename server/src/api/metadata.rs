@@ -9,15 +9,17 @@ use std::time::Duration;
 use stonelog_cluster::{Placement, ReplicatedLog};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::cluster::{CLUSTER_OPERATIONS, Nodes};
+use super::cluster::Nodes;
 use super::{Caller, distinct};
 use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer, Code, Refusal};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
 use crate::registry::Address;
+use crate::security::rights::{Operation, Resource};
 use crate::topics::changes::{NewTopic, Shape};
 use crate::topics::configs::Configs;
+use crate::topics::ids::unknown_id;
 use crate::topics::layout::Layout;
 use crate::topics::placement::{ids, replicas};
 use crate::topics::topic::{Topic, check_name, is_internal, is_reserved};
@@ -26,8 +28,6 @@ use crate::topics::topic::{Topic, check_name, is_internal, is_reserved};
 const PATIENCE: Duration = Duration::from_secs(5);
 /// An election is usually over sooner than a client would ask again.
 const ELECTION: Duration = Duration::from_millis(500);
-/// There are no ACLs, so a client may do all that Kafka knows for a topic. Each operation is one bit.
-const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 /// Earlier versions have a field for the id, but no place for an unknown one.
 const BY_ID: i16 = 12;
 
@@ -43,21 +43,27 @@ pub async fn metadata(caller: &Caller<'_>, request: MetadataRequest) -> Answer<M
     }
     let (nodes, begun) = (Nodes::find(caller).await?, Instant::now());
     let may_create = request.allow_auto_topic_creation && broker.settings.auto_create;
-    let (found, unknown_ids) = find(broker, wanted, may_create, begun + PATIENCE).await?;
-    let operations = if request.include_topic_authorized_operations { TOPIC_OPERATIONS } else { i32::MIN };
+    let (found, without_names) = find(caller, wanted, may_create, begun + PATIENCE).await?;
+    let operations = |name: &str, topic: Result<Topic, Code>| match request
+        .include_topic_authorized_operations
+        && topic != Err(codes::TOPIC_AUTHORIZATION_FAILED)
+    {
+        true => caller.rights.operations(Resource::Topic(name)),
+        false => i32::MIN,
+    };
     let mut partitions = partitions(broker, &nodes, &found, begun).await?.into_iter();
-    let unknown = unknown_ids.into_iter().map(|topic_id| MetadataResponseTopic {
-        error_code: codes::UNKNOWN_TOPIC_ID,
+    let unknown = without_names.into_iter().map(|(topic_id, error_code)| MetadataResponseTopic {
+        error_code,
         topic_id,
         ..Default::default()
     });
     let topics = found.into_iter().map(|(name, topic)| MetadataResponseTopic {
         error_code: topic.err().unwrap_or(codes::NONE),
-        is_internal: is_internal(&name),
+        is_internal: is_internal(&name) && topic != Err(codes::TOPIC_AUTHORIZATION_FAILED),
+        topic_authorized_operations: operations(&name, topic),
         name: Some(name),
         topic_id: topic.map(|it| it.uuid()).unwrap_or_default(),
         partitions: partitions.by_ref().take(topic.map_or(0, |it| it.partitions as usize)).collect(),
-        topic_authorized_operations: operations,
     });
     let controller_id = nodes.controller(broker);
     let brokers = nodes.live.iter().cloned().map(|Address { id, host, port }| MetadataResponseBroker {
@@ -72,7 +78,7 @@ pub async fn metadata(caller: &Caller<'_>, request: MetadataRequest) -> Answer<M
         cluster_id: Some(broker.cluster_id.clone()),
         controller_id,
         topics: unknown.chain(topics).collect(),
-        cluster_authorized_operations: if is_asked { CLUSTER_OPERATIONS } else { i32::MIN },
+        cluster_authorized_operations: caller.cluster_operations(is_asked),
         ..Default::default()
     })
 }
@@ -91,31 +97,43 @@ fn invalid(wanted: Vec<MetadataRequestTopic>) -> MetadataResponse {
 /// A name, and its topic or the reason why there is none.
 type Found = (String, Result<Topic, Code>);
 
-/// Also returns the ids that no topic has. As in Kafka, names count only in a request without ids.
+/// Also returns the ids whose names the client does not get. As in Kafka, names count only in a request
+/// without ids.
 async fn find(
-    broker: &Broker,
+    caller: &Caller<'_>,
     wanted: Option<Vec<MetadataRequestTopic>>,
     may_create: bool,
     deadline: Instant,
-) -> Answer<(Vec<Found>, Vec<Uuid>)> {
+) -> Answer<(Vec<Found>, Vec<(Uuid, Code)>)> {
+    let topics = &caller.broker.topics;
     let Some(wanted) = wanted else {
-        let all = broker.topics.all()?.into_iter().filter(|(_, topic)| topic.has(0));
+        let all = topics.all()?.into_iter().filter(|(name, topic)| topic.has(0) && caller.rights.sees(name));
         return Ok((all.map(|(name, topic)| (name, Ok(topic))).collect(), Vec::new()));
     };
     let ids = wanted.iter().map(|it| it.topic_id).filter(|id| *id != Uuid::default());
-    let mut ids = distinct(ids.collect(), |id| *id);
-    let names: Vec<String> = if ids.is_empty() {
-        distinct(wanted.into_iter().filter_map(|it| it.name).collect(), String::clone)
+    let (ids, mut names, mut without_names) = (distinct(ids.collect(), |id| *id), Vec::new(), Vec::new());
+    if ids.is_empty() {
+        names = distinct(wanted.into_iter().filter_map(|it| it.name).collect(), String::clone);
     } else {
-        let known = broker.topics.by_id().await?;
-        let names = ids.iter().filter_map(|id| Some(known.get(id)?.0.clone())).collect();
-        ids.retain(|id| !known.contains_key(id));
-        names
-    };
-    Ok((find_names(broker, &names, may_create, deadline).await, ids))
+        let known = topics.by_id().await?;
+        for id in ids {
+            let name = known.get(&id).map(|(name, _)| name).ok_or_else(unknown_id);
+            match name.and_then(|name| caller.on_topic(Operation::Describe, name).map(|()| name)) {
+                Ok(name) => names.push(name.clone()),
+                Err(refusal) => without_names.push((id, refusal.code)),
+            }
+        }
+    }
+    Ok((find_names(caller, &names, may_create, deadline).await, without_names))
 }
 
-async fn find_names(broker: &Broker, names: &[String], may_create: bool, deadline: Instant) -> Vec<Found> {
+async fn find_names(
+    caller: &Caller<'_>,
+    names: &[String],
+    may_create: bool,
+    deadline: Instant,
+) -> Vec<Found> {
+    let broker = caller.broker;
     let look = |name: &str| {
         check_name(name).map_err(|refusal| refusal.code)?;
         match broker.topics.known(name).map_err(|_| codes::LEADER_NOT_AVAILABLE)? {
@@ -124,7 +142,16 @@ async fn find_names(broker: &Broker, names: &[String], may_create: bool, deadlin
             _ => Err(codes::UNKNOWN_TOPIC_OR_PARTITION),
         }
     };
-    let mut found: Vec<Found> = names.iter().map(|name| (name.clone(), look(name))).collect();
+    let look_if_allowed = |name: &str| {
+        caller.on_topic(Operation::Describe, name).map_err(|refusal| refusal.code)?;
+        let found = look(name);
+        if may_create && matches!(found, Err(codes::UNKNOWN_TOPIC_OR_PARTITION | codes::INVALID_TOPIC)) {
+            let allowed = caller.rights.require_unless(Operation::Create, Operation::Create, name);
+            allowed.map_err(|refusal| refusal.code)?;
+        }
+        found
+    };
+    let mut found: Vec<Found> = names.iter().map(|name| (name.clone(), look_if_allowed(name))).collect();
     let with =
         |code: Code| found.iter().filter(move |(_, it)| *it == Err(code)).map(|(name, _)| name.as_str());
     let begun: Vec<&str> = with(codes::LEADER_NOT_AVAILABLE).collect();

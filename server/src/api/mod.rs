@@ -1,8 +1,10 @@
 //! Answers the requests of clients. Each file has the handlers of some related requests.
 //!
 //! Invariant: a handler takes a request and returns an answer. It writes no bytes, and looks at the
-//! version only where the meaning differs.
+//! version only where the meaning differs. It checks the caller's rights before it looks for a topic or
+//! a group.
 
+mod acls;
 mod cluster;
 mod configs;
 mod epoch_ends;
@@ -23,15 +25,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::broker::Broker;
-use crate::protocol::codes::Answer;
+use crate::protocol::codes::{Answer, Code};
 use crate::protocol::requests::{Header, Request};
 use crate::registry::Address;
+use crate::security::rights::{Operation, Resource, Rights};
 
 /// The client behind one request.
 pub struct Caller<'a> {
     pub broker: &'a Broker,
     pub header: Header,
     pub host: IpAddr,
+    pub rights: Rights,
     /// The name of the listener through which it came.
     pub listener: Arc<str>,
     /// Those of its connection.
@@ -39,6 +43,32 @@ pub struct Caller<'a> {
 }
 
 impl Caller<'_> {
+    /// A request can wait long for its turn, and the client may have lost a right since it was read.
+    pub fn renewed(self) -> Self {
+        Caller { rights: self.broker.permissions.rights(&self.rights.client), ..self }
+    }
+
+    fn on_topic(&self, operation: Operation, name: &str) -> Answer<()> {
+        self.rights.require(operation, Resource::Topic(name))
+    }
+
+    fn on_group(&self, operation: Operation, name: &str) -> Result<(), Code> {
+        self.rights.require(operation, Resource::Group(name)).map_err(|refusal| refusal.code)
+    }
+
+    fn on_cluster(&self, operation: Operation) -> Answer<()> {
+        self.rights.require(operation, Resource::Cluster)
+    }
+
+    /// What the client may do with the cluster, if it `is_asked`.
+    fn cluster_operations(&self, is_asked: bool) -> i32 {
+        match is_asked {
+            false => i32::MIN,
+            true if !self.rights.allows(Operation::Describe, Resource::Cluster) => 0,
+            true => self.rights.operations(Resource::Cluster),
+        }
+    }
+
     /// The members that have this client's listener, with their addresses for it.
     pub fn brokers(&self) -> Answer<Vec<Address>> {
         self.broker.registry.brokers_on(&self.listener)
@@ -88,6 +118,9 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         DescribeConfigs => configs::describe,
         AlterConfigs => configs::alter,
         IncrementalAlterConfigs => configs::alter_incrementally,
+        DescribeAcls => acls::describe,
+        CreateAcls => acls::create,
+        DeleteAcls => acls::delete,
         DescribeCluster => cluster::describe,
         DescribeLogDirs => cluster::describe_log_dirs,
         ;

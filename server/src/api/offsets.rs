@@ -13,13 +13,25 @@ use crate::limits::COMMIT_METADATA_BYTES;
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
+use crate::security::rights::Operation;
 use crate::topics::topic::Topic;
 
 /// The name of a topic, and the topic if it exists. The coordinator leads the registry, so it is current.
-async fn find(caller: &Caller<'_>, name: &str, id: Option<Uuid>) -> Result<(String, Option<Topic>), Code> {
+async fn find(
+    caller: &Caller<'_>,
+    operation: Operation,
+    name: &str,
+    id: Option<Uuid>,
+) -> Result<(String, Option<Topic>), Code> {
     let topics = &caller.broker.topics;
-    let found = topics.name_of(name, id).await.and_then(|name| topics.known(&name).map(|it| (name, it)));
-    found.map_err(|it| if it.code == codes::UNKNOWN_TOPIC_ID { it.code } else { codes::NOT_COORDINATOR })
+    let found = topics.name_of(name, id).await.and_then(|name| {
+        caller.on_topic(operation, &name)?;
+        topics.known(&name).map(|it| (name, it))
+    });
+    found.map_err(|refusal| match refusal.code {
+        code @ (codes::UNKNOWN_TOPIC_ID | codes::TOPIC_AUTHORIZATION_FAILED) => code,
+        _ => codes::NOT_COORDINATOR,
+    })
 }
 
 /// The name and the id of the topic that has this partition.
@@ -40,11 +52,15 @@ pub async fn begin_commit(
     request: OffsetCommitRequest,
 ) -> impl Future<Output = OffsetCommitResponse> + Send + use<> {
     let groups = &caller.broker.groups;
-    let (entered, mut offsets, mut topics) = (groups.enter().await, Vec::new(), Vec::new());
+    let entered = async {
+        caller.on_group(Operation::Read, &request.group_id)?;
+        groups.enter().await
+    };
+    let (entered, mut offsets, mut topics) = (entered.await, Vec::new(), Vec::new());
     for OffsetCommitRequestTopic { name, topic_id, partitions } in request.topics {
         let found = async {
             entered?;
-            find(caller, &name, topic_id).await
+            find(caller, Operation::Read, &name, topic_id).await
         }
         .await;
         let mut take = |wish: OffsetCommitRequestPartition| {
@@ -112,16 +128,23 @@ async fn fetch_group(
     group_id: String,
     wanted: Option<Vec<OffsetFetchRequestTopic>>,
 ) -> OffsetFetchResponseGroup {
+    let current = caller.on_group(Operation::Describe, &group_id).and(current);
+    // Only version 1 has no other place for the error than the partitions.
+    if let (Err(error_code @ codes::GROUP_AUTHORIZATION_FAILED), 2..) = (current, caller.header.version) {
+        return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };
+    }
     let known = || caller.broker.groups.known_offsets(&group_id).map_err(|_| codes::NOT_COORDINATOR);
     let offsets = current.and_then(|()| known());
     let (error_code, mut all) = (code(&offsets), BTreeMap::<_, BTreeMap<_, _>>::new());
     for Offset { topic, partition, committed } in offsets.unwrap_or_default() {
         all.entry(topic).or_default().insert(partition, committed);
     }
-    let everything = all.iter().map(|(name, partitions)| OffsetFetchRequestTopic {
-        name: name.clone(),
-        topic_id: partitions.values().next().map(|committed| Topic::uuid_of(committed.topic)),
-        partition_indexes: partitions.keys().copied().collect(),
+    let everything = all.iter().filter(|(name, _)| caller.rights.sees(name)).map(|(name, partitions)| {
+        OffsetFetchRequestTopic {
+            name: name.clone(),
+            topic_id: partitions.values().next().map(|committed| Topic::uuid_of(committed.topic)),
+            partition_indexes: partitions.keys().copied().collect(),
+        }
     });
     let (mut topics, mut seen) = (Vec::new(), BTreeSet::new());
     for OffsetFetchRequestTopic { name, topic_id, partition_indexes } in
@@ -129,7 +152,7 @@ async fn fetch_group(
     {
         let found = async {
             current?;
-            find(caller, &name, topic_id).await
+            find(caller, Operation::Describe, &name, topic_id).await
         }
         .await;
         let committed = found.as_ref().ok().and_then(|(name, _)| all.get_key_value(name));
@@ -165,11 +188,12 @@ async fn delete_offsets(
     caller: &Caller<'_>,
     request: OffsetDeleteRequest,
 ) -> Result<Vec<OffsetDeleteResponseTopic>, Code> {
+    caller.on_group(Operation::Delete, &request.group_id)?;
     named(&request.group_id)?;
     caller.broker.groups.catch_up().await?;
     let (mut topics, mut wanted) = (Vec::new(), Vec::new());
     for OffsetDeleteRequestTopic { name, partitions } in request.topics {
-        let found = find(caller, &name, None).await;
+        let found = find(caller, Operation::Read, &name, None).await;
         let partitions = partitions.into_iter().map(|OffsetDeleteRequestPartition { partition_index }| {
             let known =
                 with_partition(&found, partition_index).map(|(name, _)| wanted.push((name, partition_index)));

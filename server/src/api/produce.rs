@@ -17,6 +17,7 @@ use super::{Caller, Hangup};
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::registry::random_id;
+use crate::security::rights::Operation;
 use checking::{Checker, Rejection, refusal_of};
 use retries::Arrival;
 pub use retries::Retries;
@@ -46,6 +47,7 @@ pub async fn begin(
     let (mut checker, mut topics) = (Checker::new(caller.broker), Vec::new());
     for TopicProduceData { name, topic_id, partition_data } in request.topic_data {
         let (found, mut all) = (caller.broker.topics.name_of(&name, topic_id).await, Vec::new());
+        let found = found.and_then(|name| caller.on_topic(Operation::Write, &name).map(|()| name));
         for PartitionProduceData { index, records } in partition_data {
             let numbers = Claims::of(&records).ok().and_then(|claims| claims.numbers);
             let arrival = found.as_ref().ok().zip(numbers).map(|(name, it)| retries.arrive(name, index, it));
@@ -146,7 +148,7 @@ async fn finish(
 }
 
 /// Without transactions, Kafka gives a new id also to a producer that names its old one.
-pub async fn init_producer_id(_: &Caller<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
+pub async fn init_producer_id(caller: &Caller<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let invalid = |why| Err(Refusal::new(codes::INVALID_REQUEST, why));
     let id = match request.transactional_id.as_deref() {
         _ if (request.producer_id == -1) != (request.producer_epoch == -1) => {
@@ -157,7 +159,8 @@ pub async fn init_producer_id(_: &Caller<'_>, request: InitProducerIdRequest) ->
         // Among 2^63 ids, random ones need no coordination.
         None => random_id(),
     };
-    match id {
+    let allowed = request.transactional_id.is_none().then(|| caller.rights.require_some_writing());
+    match allowed.unwrap_or(Ok(())).and(id) {
         Ok(producer_id) => InitProducerIdResponse { producer_id, ..Default::default() },
         Err(refusal) => {
             InitProducerIdResponse { error_code: refusal.code, producer_epoch: -1, ..Default::default() }

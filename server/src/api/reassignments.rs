@@ -11,10 +11,10 @@ use stonelog_cluster::{Placement, ReplicatedLog};
 use tokio::time::{Instant, timeout_at};
 
 use super::Caller;
-use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::registry::soon;
+use crate::security::rights::Operation;
 use crate::topics::layout::{check_lists, on};
 use crate::topics::placement::{AT_ONCE, ids, replicas};
 use crate::topics::unknown;
@@ -22,14 +22,15 @@ use crate::topics::unknown;
 /// One request spends at most this long on its partitions.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-async fn catch_up(broker: &Broker) -> Answer<()> {
-    broker.registry.catch_up().await?;
-    soon(broker.node.logs()).await.map(drop)
+async fn begin(caller: &Caller<'_>, operation: Operation) -> Answer<()> {
+    caller.on_cluster(operation)?;
+    caller.broker.registry.catch_up().await?;
+    soon(caller.broker.node.logs()).await.map(drop)
 }
 
 /// What all partitions of one request share.
 struct Mover<'a> {
-    broker: &'a Broker,
+    caller: &'a Caller<'a>,
     nodes: Vec<i32>,
     may_change_factor: bool,
     is_possible: Answer<()>,
@@ -46,12 +47,23 @@ pub async fn alter(
         allow_replication_factor_change: may_change_factor || request.topics.is_empty(),
         ..Default::default()
     };
-    if let Err(Refusal { code, message }) = catch_up(broker).await {
+    if let Err(Refusal { code, message }) = begin(caller, Operation::Alter).await {
+        let refused = |it: &ReassignablePartition| ReassignablePartitionResponse {
+            partition_index: it.partition_index,
+            error_code: code,
+            error_message: Some(message.clone()),
+        };
+        let topic = |ReassignableTopic { name, partitions }| ReassignableTopicResponse {
+            name,
+            partitions: partitions.iter().map(refused).collect(),
+        };
+        answer.responses = request.topics.into_iter().map(topic).collect();
+        answer.allow_replication_factor_change = true;
         (answer.error_code, answer.error_message) = (code, Some(message));
         return answer;
     }
     let (is_possible, deadline) = (broker.topics.check_moves().await, Instant::now() + PATIENCE);
-    let mover = Mover { broker, nodes: broker.topics.nodes(), may_change_factor, is_possible, deadline };
+    let mover = Mover { caller, nodes: broker.topics.nodes(), may_change_factor, is_possible, deadline };
     for ReassignableTopic { name, partitions: wanted } in request.topics {
         let mut partitions = Vec::new();
         for some in wanted.chunks(AT_ONCE) {
@@ -77,7 +89,8 @@ impl Mover<'_> {
     }
 
     async fn change(&self, name: &str, wanted: &ReassignablePartition) -> Answer<()> {
-        let (topics, index) = (&self.broker.topics, wanted.partition_index);
+        self.caller.on_topic(Operation::Describe, name)?;
+        let (topics, index) = (&self.caller.broker.topics, wanted.partition_index);
         let stored = topics.stored(name)?.filter(|it| it.topic.has(index)).ok_or_else(unknown)?;
         let log = topics.partition(name, index).await?;
         let Some(list) = &wanted.replicas else { return cancel(&log).await };
@@ -106,22 +119,29 @@ pub async fn list(
     caller: &Caller<'_>,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let topics = moving(caller.broker, request.topics).await;
+    let topics = moving(caller, request.topics.as_deref()).await;
     let (error_code, error_message) = (code_of(&topics), message_of(&topics));
-    let topics = topics.unwrap_or_default();
+    // With an error, Kafka repeats the question.
+    let asked = |ListPartitionReassignmentsTopics { name, partition_indexes }| {
+        let partition =
+            |partition_index| OngoingPartitionReassignment { partition_index, ..Default::default() };
+        OngoingTopicReassignment { name, partitions: partition_indexes.into_iter().map(partition).collect() }
+    };
+    let topics = topics.unwrap_or_else(|_| request.topics.into_iter().flatten().map(asked).collect());
     ListPartitionReassignmentsResponse { error_code, error_message, topics, ..Default::default() }
 }
 
 async fn moving(
-    broker: &Broker,
-    wanted: Option<Vec<ListPartitionReassignmentsTopics>>,
+    caller: &Caller<'_>,
+    wanted: Option<&[ListPartitionReassignmentsTopics]>,
 ) -> Answer<Vec<OngoingTopicReassignment>> {
-    catch_up(broker).await?;
-    let wanted: Option<BTreeSet<(&str, i32)>> = wanted.as_ref().map(|topics| {
+    begin(caller, Operation::Describe).await?;
+    let broker = caller.broker;
+    let wanted: Option<BTreeSet<(&str, i32)>> = wanted.map(|topics| {
         topics.iter().flat_map(|it| it.partition_indexes.iter().map(|index| (&*it.name, *index))).collect()
     });
     let (placements, mut topics) = (broker.topics.placements(), Vec::new());
-    for (name, topic) in broker.topics.all()? {
+    for (name, topic) in broker.topics.all()?.into_iter().filter(|(name, _)| caller.rights.sees(name)) {
         let is_wanted = |index| wanted.as_ref().is_none_or(|wanted| wanted.contains(&(name.as_str(), index)));
         let placed = placements.of_topic(&name).iter().map(|(index, it)| (index.cast_signed(), it));
         let moving = placed.filter(|(index, it)| changes_nodes(it) && topic.has(*index) && is_wanted(*index));

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::configs::of_topic;
 use super::{Caller, distinct};
-use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
+use crate::security::rights::{Operation, Resource};
 use crate::settings::Settings;
 use crate::topics::changes::{NewTopic, Shape};
 use crate::topics::configs::{Configs, Defaults, Edit};
@@ -18,12 +18,25 @@ use crate::topics::ids::unknown_id;
 use crate::topics::layout::{Layout, check_lists, misplaced};
 use crate::topics::table::invalid;
 use crate::topics::topic::Stored;
+use crate::topics::unknown;
 
 /// Separates the items whose key is unique from one item for each other key.
 fn split_repeated<T, K: Ord>(items: Vec<T>, key: impl Fn(&T) -> K) -> (Vec<T>, Vec<T>) {
     let mut seen = BTreeSet::new();
     let repeated: BTreeSet<K> = items.iter().filter(|item| !seen.insert(key(item))).map(&key).collect();
     distinct(items, &key).into_iter().partition(|item| !repeated.contains(&key(item)))
+}
+
+/// Separates the items that are allowed from the others, which get their refusals.
+fn split_refused<T, U>(items: Vec<T>, check: impl Fn(&T) -> Answer<()>) -> (Vec<T>, Vec<(T, Answer<U>)>) {
+    let (mut allowed, mut refused) = (Vec::new(), Vec::new());
+    for item in items {
+        match check(&item) {
+            Ok(()) => allowed.push(item),
+            Err(refusal) => refused.push((item, Err(refusal))),
+        }
+    }
+    (allowed, refused)
 }
 
 fn named_twice<T>() -> Answer<T> {
@@ -88,6 +101,8 @@ pub async fn create(caller: &Caller<'_>, request: CreateTopicsRequest) -> Create
     }
     let (nodes, defaults) = (broker.topics.nodes(), broker.topics.defaults());
     let (unique, repeated) = split_repeated(request.topics, |topic| topic.name.clone());
+    let may_create = |name: &str| caller.rights.require_unless(Operation::Create, Operation::Create, name);
+    let (unique, refused) = split_refused(unique, |topic| may_create(&topic.name));
     let mut new = Vec::new();
     for topic in &unique {
         let shape = shape_of(topic, &nodes, &broker.settings);
@@ -100,7 +115,8 @@ pub async fn create(caller: &Caller<'_>, request: CreateTopicsRequest) -> Create
         tell_of_raised(&unique, &made, defaults.nodes);
     }
     let all = unique.into_iter().zip(made).chain(repeated.into_iter().map(|topic| (topic, named_twice())));
-    let topics = all.map(|(topic, made)| created(topic.name, &made, defaults)).collect();
+    let topics =
+        all.chain(refused).map(|(topic, made)| created(caller, topic.name, &made, defaults)).collect();
     CreateTopicsResponse { topics, ..Default::default() }
 }
 
@@ -116,10 +132,19 @@ fn tell_of_raised(wanted: &[CreatableTopic], made: &[Answer<Stored>], nodes: usi
     }
 }
 
-fn created(name: String, made: &Answer<Stored>, defaults: Defaults) -> CreatableTopicResult {
+fn created(
+    caller: &Caller<'_>,
+    name: String,
+    made: &Answer<Stored>,
+    defaults: Defaults,
+) -> CreatableTopicResult {
     let (error_code, error_message, configs) = (code_of(made), message_of(made), Some(Vec::new()));
     let result = CreatableTopicResult { name, error_code, error_message, configs, ..Default::default() };
     let Ok(stored) = made else { return result };
+    let result = CreatableTopicResult { topic_id: stored.topic.uuid(), ..result };
+    if !caller.rights.allows(Operation::DescribeConfigs, Resource::Topic(&result.name)) {
+        return CreatableTopicResult { topic_config_error_code: codes::TOPIC_AUTHORIZATION_FAILED, ..result };
+    }
     let defaults = Defaults { nodes: stored.layout.count(0, defaults.nodes), ..defaults };
     let configs = of_topic(stored, defaults).into_iter().map(|config| CreatableTopicConfigs {
         name: config.name,
@@ -128,7 +153,6 @@ fn created(name: String, made: &Answer<Stored>, defaults: Defaults) -> Creatable
         ..Default::default()
     });
     CreatableTopicResult {
-        topic_id: stored.topic.uuid(),
         num_partitions: stored.topic.wanted.cast_signed(),
         replication_factor: defaults.nodes.try_into().unwrap_or(i16::MAX),
         configs: Some(configs.collect()),
@@ -150,6 +174,7 @@ pub async fn create_partitions(
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let (unique, repeated) = split_repeated(request.topics, |topic| topic.name.clone());
+    let (unique, refused) = split_refused(unique, |topic| caller.on_topic(Operation::Alter, &topic.name));
     let wanted: Vec<(&str, i32)> = unique.iter().map(|topic| (topic.name.as_str(), topic.count)).collect();
     let lists = |all: &[CreatePartitionsAssignment]| all.iter().map(|it| it.broker_ids.clone()).collect();
     let placed: BTreeMap<&str, Vec<Vec<i32>>> =
@@ -171,7 +196,8 @@ pub async fn create_partitions(
         _ => Ok(Vec::new()),
     };
     let grown = caller.broker.topics.grow(&wanted, check, request.validate_only).await;
-    let all = repeated.into_iter().map(|topic| (topic, named_twice())).chain(unique.into_iter().zip(grown));
+    let all = repeated.into_iter().map(|topic| (topic, named_twice())).chain(refused);
+    let all = all.chain(unique.into_iter().zip(grown));
     let results = all.map(|(topic, grown)| CreatePartitionsTopicResult {
         name: topic.name,
         error_code: code_of(&grown),
@@ -182,6 +208,19 @@ pub async fn create_partitions(
 
 fn deleted<T>(name: Option<String>, topic_id: Uuid, done: &Answer<T>) -> DeletableTopicResult {
     DeletableTopicResult { name, topic_id, error_code: code_of(done), error_message: message_of(done) }
+}
+
+/// As in Kafka, a client that may only describe a topic learns whether it exists.
+async fn may_delete(caller: &Caller<'_>, name: &str, is_by_id: bool) -> Answer<()> {
+    let require = |operation| caller.rights.require_unless(Operation::Delete, operation, name);
+    if is_by_id {
+        return require(Operation::Delete);
+    }
+    require(Operation::Describe)?;
+    match require(Operation::Delete) {
+        Err(_) if caller.broker.topics.current(name).await?.is_none_or(|it| it.is_going()) => Err(unknown()),
+        allowed => allowed,
+    }
 }
 
 pub async fn delete(caller: &Caller<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
@@ -199,7 +238,13 @@ pub async fn delete(caller: &Caller<'_>, request: DeleteTopicsRequest) -> Delete
     for (name, id) in unique {
         let known = || ids.as_ref().map_err(Refusal::clone)?.get(&id).cloned().ok_or_else(unknown_id);
         match name.map_or_else(|| known().map(|(name, topic)| (name, Some(topic))), |name| Ok((name, None))) {
-            Ok(topic) => found.push(topic),
+            Ok((name, topic)) => match may_delete(caller, &name, topic.is_some()).await {
+                Ok(()) => found.push((name, topic)),
+                refused => {
+                    let is_named = topic.is_none() || caller.rights.sees(&name);
+                    responses.push(deleted(is_named.then_some(name), id, &refused));
+                }
+            },
             refused => responses.push(deleted(None, id, &refused)),
         }
     }
@@ -229,7 +274,7 @@ pub async fn delete_records(caller: &Caller<'_>, request: DeleteRecordsRequest) 
     for (name, offsets) in wanted {
         let mut partitions = Vec::new();
         for (partition_index, offset) in offsets {
-            let first = trim(caller.broker, &name, partition_index, offset).await;
+            let first = trim(caller, &name, partition_index, offset).await;
             let (low_watermark, error_code) =
                 (first.as_ref().map_or(-1, |it| it.cast_signed()), code_of(&first));
             partitions.push(DeleteRecordsPartitionResult { partition_index, low_watermark, error_code });
@@ -240,7 +285,9 @@ pub async fn delete_records(caller: &Caller<'_>, request: DeleteRecordsRequest) 
 }
 
 /// Removes the records below `offset`, or all for -1. Returns the new first offset.
-async fn trim(broker: &Broker, name: &str, partition: i32, offset: i64) -> Answer<u64> {
+async fn trim(caller: &Caller<'_>, name: &str, partition: i32, offset: i64) -> Answer<u64> {
+    caller.on_topic(Operation::Delete, name)?;
+    let broker = caller.broker;
     let log = broker.topics.partition(name, partition).await?;
     let is_protected =
         || broker.topics.stored(name).map(|it| it.is_some_and(|it| it.configs.is_only_compacted()));

@@ -5,7 +5,7 @@
 //! which the groups were loaded. So the registry gets the changes in the order of the checks, and
 //! never from an old leader.
 
-mod consumers;
+pub mod consumers;
 pub mod group;
 mod offsets;
 mod stored;

@@ -22,6 +22,7 @@ use crate::broker::{Broker, Budget, Share};
 use crate::limits::{REQUEST_BYTES, SMALL_ANSWER_BYTES, STALLED_CLIENT};
 use crate::protocol::messages::OffsetCommitRequest;
 use crate::protocol::requests::Request;
+use crate::security::acl::Client;
 
 /// The unanswered requests of one connection may have this many bytes.
 const OPEN_BYTES: usize = 2 * REQUEST_BYTES;
@@ -33,22 +34,29 @@ const SMALL_BYTES: usize = 16 << 10;
 /// How long a closing connection waits for the client.
 const LINGER: Duration = Duration::from_millis(200);
 
+/// Where a connection comes from.
+pub struct Origin {
+    pub from: SocketAddr,
+    pub client: Arc<Client>,
+    pub listener: Arc<str>,
+}
+
 /// `start` is the beginning of the first request, if it has been read.
 pub async fn serve(
     broker: &Broker,
     socket: Socket,
     start: Option<[u8; 4]>,
-    from: SocketAddr,
-    listener: Arc<str>,
+    origin: Origin,
     mut stopping: watch::Receiver<()>,
 ) -> Result<(), Hangup> {
+    let from = origin.from;
     let (reading, writing) = tokio::io::split(socket);
     let (queue, queued) = mpsc::unbounded_channel();
     let (is_reading, has_ended) = watch::channel(());
     let mut reading = BufReader::with_capacity(SMALL_BYTES, reading);
     let read = async {
         let ended = tokio::select! {
-            ended = read_requests(broker, &mut reading, start, from, listener, &queue) => ended,
+            ended = read_requests(broker, &mut reading, start, origin, &queue) => ended,
             () = queue.closed() => Ok(()),
             _ = stopping.changed() => Ok(()),
         };
@@ -65,8 +73,7 @@ async fn read_requests<'a>(
     broker: &'a Broker,
     socket: &mut BufReader<ReadHalf<Socket>>,
     mut start: Option<[u8; 4]>,
-    from: SocketAddr,
-    listener: Arc<str>,
+    Origin { from, client, listener }: Origin,
     queue: &mpsc::UnboundedSender<Pending<Work<'a>>>,
 ) -> Result<(), Hangup> {
     let (open, retries, sessions) = (Budget::new(OPEN_BYTES), Retries::default(), Sessions::default());
@@ -86,6 +93,7 @@ async fn read_requests<'a>(
             broker,
             header,
             host: from.ip(),
+            rights: broker.permissions.rights(&client),
             listener: listener.clone(),
             sessions: sessions.clone(),
         };
@@ -109,12 +117,13 @@ async fn read_requests<'a>(
 }
 
 async fn begin_commit(caller: Caller<'_>, request: OffsetCommitRequest) -> Replying<'_> {
+    let caller = caller.renewed();
     let answer = offsets::begin_commit(&caller, request).await;
     async move { Ok(Some(caller.header.frame(&answer.await))) }.boxed()
 }
 
 fn answer(caller: Caller<'_>, request: Request) -> Replying<'_> {
-    async move { api::answer(&caller, request).await.map(Some) }.boxed()
+    async move { api::answer(&caller.renewed(), request).await.map(Some) }.boxed()
 }
 
 /// A client that does not read must not keep the memory of its answer from other clients.

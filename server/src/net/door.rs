@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::connection::Origin;
 use super::frames::{self, Socket};
 use super::shared::Port;
 use super::{connection, http};
@@ -21,7 +22,9 @@ use crate::protocol::codec::Writer;
 use crate::protocol::codes;
 use crate::protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use crate::protocol::requests::{Header, Request};
+use crate::security::acl::Client;
 use crate::security::sasl::{Exchange, MECHANISMS, Step};
+use crate::security::subject;
 use crate::security::users::{UsersFile, random};
 
 /// A connection above the limit has this long to ask for `/health`.
@@ -32,14 +35,14 @@ pub async fn serve(port: Arc<Port>, stream: TcpStream, from: SocketAddr, stoppin
     let served = async {
         let deadline = Instant::now() + STRANGER_TIME;
         let late = |_| Hangup("the client did not authenticate in time".to_string());
-        let mut socket = timeout_at(deadline, secure(&port, stream)).await.map_err(late)??;
+        let (mut socket, mut user) = timeout_at(deadline, secure(&port, stream)).await.map_err(late)??;
         let first = frames::read_start(&mut socket);
         let start = match port.users {
             Some(_) => timeout_at(deadline, first).await.map_err(late)??,
             None => first.await?,
         };
         if http::begins_with(start) {
-            return http::serve(&port, socket, start, false).await;
+            return http::serve(&port, socket, start, Some(Client::new(user.as_deref(), from.ip()))).await;
         }
         if frames::is_from_node(start) {
             return http::turn_node_away(socket).await;
@@ -52,14 +55,17 @@ pub async fn serve(port: Arc<Port>, stream: TcpStream, from: SocketAddr, stoppin
             let mut stranger =
                 Stranger { socket: &mut socket, from, start: start.take(), room: STRANGER_BYTES };
             let admitted = timeout_at(deadline, stranger.authenticate(users)).await.map_err(late)?;
-            admitted.inspect_err(|Hangup(why)| {
+            user = Some(admitted.inspect_err(|Hangup(why)| {
                 metrics::counter!("stonelogd_failed_authentications_total").increment(1);
                 tracing::info!(%from, why, "a client was not let in");
-            })?;
+            })?);
         }
         let broker = timeout(SLOW_CLIENT, port.broker()).await.ok().flatten();
         let broker = broker.ok_or(Hangup("the node is starting or stopping".to_string()))?;
-        connection::serve(&broker, socket, start, from, port.listener.as_str().into(), stopping).await
+        let client = Arc::new(Client::new(user.as_deref(), from.ip()));
+        broker.permissions.admit(&client).await.map_err(|refusal| Hangup(refusal.message))?;
+        let origin = Origin { from, client, listener: port.listener.as_str().into() };
+        connection::serve(&broker, socket, start, origin, stopping).await
     };
     if let Err(Hangup(why)) = served.await {
         tracing::debug!(%from, why, "a connection ended");
@@ -82,17 +88,23 @@ fn unexpected_tls(from: SocketAddr) -> Hangup {
 /// Serves a connection above the limit.
 pub async fn serve_health(port: Arc<Port>, stream: TcpStream) {
     let served = async {
-        let mut socket = secure(&port, stream).await?;
+        let (mut socket, _) = secure(&port, stream).await?;
         let start = frames::read_start(&mut socket).await?;
-        if http::begins_with(start) { http::serve(&port, socket, start, true).await } else { Ok(()) }
+        if http::begins_with(start) { http::serve(&port, socket, start, None).await } else { Ok(()) }
     };
     let _ = timeout(SPARE_TIME, served).await;
 }
 
-async fn secure(port: &Port, stream: TcpStream) -> Result<Socket, Hangup> {
+/// Also returns the user that the client's certificate names, if that counts.
+async fn secure(port: &Port, stream: TcpStream) -> Result<(Socket, Option<String>), Hangup> {
     let _ = stream.set_nodelay(true);
-    let Some(tls) = &port.tls else { return Ok(Box::new(stream)) };
-    Ok(Box::new(tls.acceptor().accept(stream).await.map_err(|error| Hangup(format!("TLS: {error}")))?))
+    let Some(tls) = &port.tls else { return Ok((Box::new(stream), None)) };
+    let stream = tls.acceptor().accept(stream).await.map_err(|error| Hangup(format!("TLS: {error}")))?;
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let user = certificate.filter(|_| port.admins.is_some() && port.users.is_none()).map(|certificate| {
+        subject::of(certificate).ok_or(Hangup("the client's certificate cannot be read".to_string()))
+    });
+    Ok((Box::new(stream), user.transpose()?))
 }
 
 struct Stranger<'a> {
@@ -118,7 +130,8 @@ impl Stranger<'_> {
         frames::decode(&self.frame().await?, self.from)
     }
 
-    async fn authenticate(&mut self, users: &Arc<UsersFile>) -> Result<(), Hangup> {
+    /// Returns the name of the user.
+    async fn authenticate(&mut self, users: &Arc<UsersFile>) -> Result<String, Hangup> {
         loop {
             let (header, request) = self.request().await?;
             let (reply, exchange) = match request {
@@ -147,7 +160,7 @@ impl Stranger<'_> {
         mut exchange: Exchange,
         users: &Arc<UsersFile>,
         is_bare: bool,
-    ) -> Result<(), Hangup> {
+    ) -> Result<String, Hangup> {
         loop {
             let (header, message) = match is_bare {
                 true => (None, self.frame().await?.to_vec()),
@@ -167,11 +180,11 @@ impl Stranger<'_> {
             });
             let step = step.await.flatten();
             let message =
-                step.as_ref().map(|(Step::Challenge(_, message) | Step::Accepted(message))| &message[..]);
+                step.as_ref().map(|(Step::Challenge(_, message) | Step::Accepted(_, message))| &message[..]);
             frames::write(self.socket, &sasl_answer(header, message)).await?;
             match step.ok_or(Hangup("the user or the password is wrong".to_string()))? {
                 Step::Challenge(next, _) => exchange = next,
-                Step::Accepted(_) => return Ok(()),
+                Step::Accepted(user, _) => return Ok(user),
             }
         }
     }

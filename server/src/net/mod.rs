@@ -1,5 +1,5 @@
 //! The connections of clients. `port` accepts them. `door` handles TLS and SASL, `connection` the
-//! Kafka requests after that, and `http` the pages. `frames` reads and writes within time limits.
+//! Kafka requests after that, and `http` and `routes` the pages. `frames` reads and writes within time limits.
 //! `line` orders the requests of a connection. `shared` has what all of them use.
 //!
 //! Invariant: nothing reaches the module `api` before the client has authenticated.
@@ -10,4 +10,5 @@ pub mod frames;
 mod http;
 mod line;
 pub mod port;
+mod routes;
 pub mod shared;

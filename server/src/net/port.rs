@@ -76,6 +76,8 @@ impl Acceptor {
             listener: settings.listeners.first.name.clone(),
             tls: settings.tls.clone(),
             users: settings.users.clone(),
+            admins: settings.admins.clone(),
+            hosts: settings.listeners.iter().map(|it| it.host.clone()).collect(),
             data: std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone()),
             metrics,
             stage: watch::Sender::default(),

@@ -10,6 +10,7 @@ use stonelog_cluster::Node;
 use tokio::sync::watch;
 
 use crate::broker::Broker;
+use crate::security::admins::Admins;
 use crate::security::renewal::Certificates;
 use crate::security::users::UsersFile;
 
@@ -29,6 +30,9 @@ pub struct Port {
     pub listener: String,
     pub tls: Option<Arc<Certificates>>,
     pub users: Option<Arc<UsersFile>>,
+    pub admins: Option<Arc<Admins>>,
+    /// The names that clients are told to use.
+    pub hosts: Vec<String>,
     pub data: PathBuf,
     pub metrics: PrometheusHandle,
     pub stage: watch::Sender<Stage>,

@@ -62,6 +62,9 @@ apis! {
     21 DeleteRecords(DeleteRecordsRequest) 0..=2, flexible 2;
     22 InitProducerId(InitProducerIdRequest) 0..=5, flexible 2;
     23 OffsetForLeaderEpoch(OffsetForLeaderEpochRequest) 2..=4, flexible 4;
+    29 DescribeAcls(DescribeAclsRequest) 1..=3, flexible 2;
+    30 CreateAcls(CreateAclsRequest) 1..=3, flexible 2;
+    31 DeleteAcls(DeleteAclsRequest) 1..=3, flexible 2;
     32 DescribeConfigs(DescribeConfigsRequest) 0..=4, flexible 4;
     33 AlterConfigs(AlterConfigsRequest) 0..=2, flexible 2;
     35 DescribeLogDirs(DescribeLogDirsRequest) 1..=5, flexible 2;

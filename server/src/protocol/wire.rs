@@ -82,6 +82,14 @@ impl Output {
         }
     }
 
+    /// Writes the only tagged field of a struct, unless it has its default.
+    pub fn tagged_code(&mut self, tag: u64, code: i16) {
+        match self.is_flexible && code != 0 {
+            true => _ = self.writer.i8(1).unsigned_varint(tag).i8(2).i16(code),
+            false => self.no_tags(),
+        }
+    }
+
     fn end_chunk(&mut self) {
         if !self.writer.0.is_empty() {
             self.chunks.push(std::mem::take(&mut self.writer.0).into());
@@ -299,15 +307,20 @@ macro_rules! request {
 }
 
 macro_rules! answer {
-    ($(struct $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* })*) => {$(
-        $crate::protocol::wire::message!($name { $($field: $type $(= $default)?,)* });
+    (@tags $out:ident) => { $out.no_tags() };
+    (@tags $out:ident $tag:literal $code:expr) => { $out.tagged_code($tag, $code) };
+    ($(
+        struct $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* }
+        $(=> tag $tag:literal $tagged:ident;)?
+    )*) => {$(
+        $crate::protocol::wire::message!($name { $($field: $type $(= $default)?,)* $($tagged: i16,)? });
 
         impl $crate::protocol::wire::Encode for $name {
             fn encode(&self, out: &mut $crate::protocol::wire::Output) {
                 $(if true $(&& ($versions).contains(&out.version))? {
                     $crate::protocol::wire::Encode::encode(&self.$field, out);
                 })*
-                out.no_tags();
+                $crate::protocol::wire::answer!(@tags out $($tag self.$tagged)?);
             }
         }
     )*};

@@ -1,9 +1,14 @@
 //! Who may connect. `tls` reads certificates, `users` keeps hashed passwords, and `sasl` checks them.
-//! `renewal` loads renewed certificates.
+//! `renewal` loads renewed certificates, and `subject` finds their user. What a user may do follows from
+//! `admins` and `acl`, and `rights` applies it.
 //!
 //! Invariant: no type here that holds a password or a key implements `Debug`, so none reaches a log.
 
+pub mod acl;
+pub mod admins;
 pub mod renewal;
+pub mod rights;
 pub mod sasl;
+pub mod subject;
 pub mod tls;
 pub mod users;

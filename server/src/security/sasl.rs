@@ -13,13 +13,14 @@ pub const MECHANISMS: [&str; 3] = ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"];
 pub enum Exchange {
     Plain,
     First(Hash),
-    Final { credential: Box<Credential>, header: String, nonce: String, messages: String },
+    Final { user: String, credential: Box<Credential>, header: String, nonce: String, messages: String },
 }
 
 /// Each step has a message for the client.
 pub enum Step {
     Challenge(Exchange, Vec<u8>),
-    Accepted(Vec<u8>),
+    /// With the name of the user.
+    Accepted(String, Vec<u8>),
 }
 
 impl Exchange {
@@ -37,7 +38,7 @@ impl Exchange {
                     return None;
                 };
                 let is_right = users.has_password(name, password.as_bytes()) && ["", name].contains(&acts_as);
-                is_right.then_some(Step::Accepted(Vec::new()))
+                is_right.then(|| Step::Accepted(name.to_string(), Vec::new()))
             }
             Exchange::First(hash) => {
                 let ["n" | "y", acts_as, bare] = message.splitn(3, ',').collect::<Vec<_>>()[..] else {
@@ -51,9 +52,10 @@ impl Exchange {
                     format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
                 let (header, messages) =
                     (BASE64.encode(message.strip_suffix(bare)?), format!("{bare},{answer}"));
-                Some(Step::Challenge(Exchange::Final { credential, header, nonce, messages }, answer.into()))
+                let next = Exchange::Final { user: name.to_string(), credential, header, nonce, messages };
+                Some(Step::Challenge(next, answer.into()))
             }
-            Exchange::Final { credential, header, nonce, messages } => {
+            Exchange::Final { user, credential, header, nonce, messages } => {
                 let (rest, proof) = message.rsplit_once(",p=")?;
                 let (mut fields, messages) = (rest.split(','), format!("{messages},{rest}"));
                 // Older librdkafka puts its own nonce in front once more.
@@ -62,7 +64,7 @@ impl Exchange {
                 let signature =
                     BASE64.encode(credential.hash.sign(&credential.server_key, messages.as_bytes()));
                 let is_right = is_ours && credential.has_proof(&messages, &BASE64.decode(proof).ok()?);
-                is_right.then(|| Step::Accepted(format!("v={signature}").into()))
+                is_right.then(|| Step::Accepted(user, format!("v={signature}").into()))
             }
         }
     }
@@ -87,7 +89,7 @@ mod tests {
         for message in messages {
             match exchange.step(&users(), message.as_bytes(), NONCE)? {
                 Step::Challenge(next, _) => exchange = next,
-                Step::Accepted(last) => return String::from_utf8(last).ok(),
+                Step::Accepted(user, last) => return String::from_utf8(last).ok().filter(|_| user == "user"),
             }
         }
         None

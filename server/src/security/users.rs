@@ -110,9 +110,11 @@ impl Users {
         })
     }
 
-    /// What a new node proves to the members. Only the file and the passwords give these values.
-    pub fn secrets(&self) -> Vec<Vec<u8>> {
-        self.0.iter().map(|(_, credential)| credential.server_key.clone()).collect()
+    /// What a new node proves to the members. The file gives these values, and so does a password. A
+    /// node can read everything, so only the users count who `may_do_all`.
+    pub fn secrets(&self, may_do_all: impl Fn(&str) -> bool) -> Vec<Vec<u8>> {
+        let trusted = self.0.iter().filter(|(name, _)| may_do_all(name));
+        trusted.map(|(_, credential)| credential.server_key.clone()).collect()
     }
 
     pub fn has_password(&self, name: &str, password: &[u8]) -> bool {
@@ -141,9 +143,13 @@ pub fn line(name: &str, it: &Credential) -> String {
     format!("{name}:{}:{}:{salt}:{stored}:{server}\n", it.hash.0, it.iterations)
 }
 
+pub fn is_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte))
+}
+
 /// Adds a user to the file, or replaces the user's password.
 pub fn add(path: &Path, name: &str, password: &str) -> Result<(), String> {
-    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte)) {
+    if !is_name(name) {
         return Err(format!("user name {name:?}: use letters, digits, '.', '_', '-' and '@'"));
     }
     if password.is_empty() || password.contains('\0') {

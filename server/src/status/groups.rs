@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use stonelog_cluster::Status;
 use tokio::time::{Instant, timeout_at};
 
-use super::Length;
+use super::{Length, Shown};
 use crate::broker::Broker;
 use crate::groups::Offset;
 use crate::topics::topic::log_prefix;
@@ -41,10 +41,13 @@ async fn ends(broker: &Broker, status: &Status, wanted: BTreeSet<(String, i32)>)
 }
 
 /// The lag of each group, if this node is the coordinator.
-pub async fn of_groups(broker: &Broker, status: &Status, length: Length) -> String {
+pub async fn of_groups(broker: &Broker, status: &Status, shown: &Shown, length: Length) -> String {
     let groups = broker.groups.each(|name, group| (name.to_string(), group.members.len())).await;
-    let groups = groups.unwrap_or_default();
-    let offsets = |group: &str| broker.groups.known_offsets(group).unwrap_or_default();
+    let groups: Vec<_> = groups.into_iter().flatten().filter(|(name, _)| shown.has_group(name)).collect();
+    let offsets = |group: &str| {
+        let all = broker.groups.known_offsets(group).into_iter().flatten();
+        all.filter(|offset| shown.rights.sees(&offset.topic)).collect::<Vec<_>>()
+    };
     let wanted =
         groups.iter().flat_map(|(group, _)| offsets(group)).map(|it| (it.topic, it.partition)).collect();
     let ends = ends(broker, status, wanted).await;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use stonelog_cluster::{MemberStatus, Node, Placement};
 
-use super::{Length, nodes};
+use super::{Length, Shown, nodes};
 
 /// The nodes that vote in a log, unless a move is just ending.
 fn voters(placement: &Placement) -> Vec<u64> {
@@ -77,8 +77,9 @@ fn advice(stopped: &[&Placement], down: &[u64]) -> Option<String> {
 }
 
 /// This is empty while every node has every log, and no node has a rack.
-pub fn of_cluster(node: &Node, down: &[u64], length: Length) -> String {
-    let (members, placements) = (node.members(), node.placements());
+pub fn of_cluster(node: &Node, down: &[u64], shown: &Shown, length: Length) -> String {
+    let (members, mut placements) = (node.members(), node.placements());
+    placements.retain(|placement| shown.has_log(&placement.log));
     if placements.is_empty() && members.iter().all(|it| it.rack.is_none() && !it.is_leaving) {
         return String::new();
     }

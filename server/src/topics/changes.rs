@@ -62,8 +62,9 @@ impl Plan {
         }
         let live = self.old.iter().filter(|(_, old)| !old.topic.is_going());
         match live.map(|(other, _)| other).find(|other| unified(other).eq(unified(name))) {
-            Some(other) => {
-                let why = format!("topic {name} collides with {other}, because metrics treat '.' as '_'");
+            // The client may have no right to learn the other name.
+            Some(_) => {
+                let why = format!("topic {name} collides with another, because metrics treat '.' as '_'");
                 Err(Refusal::new(INVALID_TOPIC, why))
             }
             None => Ok(()),

@@ -2,12 +2,13 @@
 //!
 //! `name: Type [versions] = default` declares a field. Without versions, every version of the struct
 //! around it has the field. A request that lacks a field gives it the default, and an answer drops it.
-//! Tagged fields are optional, so they are left out. An `Option<Uuid>` is `None` in the versions that
-//! name a topic by text.
+//! Tagged fields are optional, so most are left out. `=> tag N field` after an answer declares an error code
+//! with that tag. An `Option<Uuid>` is `None` in the versions that name a topic by text.
 //!
 //! Invariant: the order of the fields is their order on the wire. The differential test reads every
 //! version with Kafka's schemas.
 
+mod acls;
 mod cluster;
 mod configs;
 mod groups;
@@ -16,6 +17,7 @@ mod records;
 mod session;
 mod topics;
 
+pub use acls::*;
 pub use cluster::*;
 pub use configs::*;
 pub use groups::*;

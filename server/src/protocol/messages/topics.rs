@@ -38,7 +38,7 @@ answer! {
         num_partitions: i32 [5..] = -1,
         replication_factor: i16 [5..] = -1,
         configs: Option<Vec<CreatableTopicConfigs>> [5..],
-    }
+    } => tag 0 topic_config_error_code;
     struct CreatableTopicConfigs {
         name: String,
         value: Option<String>,

@@ -1,0 +1,143 @@
+//! Keeps the ACLs in the registry, and gives each request its rights.
+//!
+//! All rules are one value. So a fault can make them older, but cannot remove just a rule that denies.
+//! Invariant: only administrators get in before this node has once seen the current rules.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use stonelog_cluster::Change;
+
+use crate::limits::{RULES, RULES_BYTES};
+use crate::protocol::codes::{self, Answer, Refusal};
+use crate::registry::{Registry, random_id, unreadable};
+use crate::security::acl::{Client, Rules};
+use crate::security::admins::Admins;
+use crate::security::rights::Rights;
+
+pub const RULES_KEY: &str = "acl/rules";
+/// A random number that changes with the rules. Each request looks at it, because it is small.
+const EDITION_KEY: &str = "acl/edition";
+/// How long a new connection waits for the current rules, if this node knows earlier ones.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// A change is repeated this often while other nodes change the rules too.
+const ATTEMPTS: usize = 100;
+
+#[derive(Clone, Default)]
+struct Edition {
+    number: Option<Vec<u8>>,
+    rules: Arc<Rules>,
+}
+
+pub struct Permissions {
+    registry: Registry,
+    /// `None` turns the checks off.
+    admins: Option<Arc<Admins>>,
+    last: Mutex<Edition>,
+    has_caught_up: AtomicBool,
+    turn: tokio::sync::Mutex<()>,
+}
+
+/// The rights of a client that needs no rule. They are known before the node has started.
+pub fn unlimited(admins: Option<&Admins>, client: &Arc<Client>) -> Option<Rights> {
+    admins
+        .is_none_or(|admins| admins.has(client.user()))
+        .then(|| Rights { client: client.clone(), rules: None })
+}
+
+impl Permissions {
+    pub fn new(registry: Registry, admins: Option<Arc<Admins>>) -> Permissions {
+        if admins.is_none() && registry.log.value(RULES_KEY).is_ok_and(|rules| rules.is_some()) {
+            tracing::warn!("the cluster has ACLs, but this node ignores them. Set --admins");
+        }
+        let (last, has_caught_up, turn) = Default::default();
+        Permissions { registry, admins, last, has_caught_up, turn }
+    }
+
+    pub fn are_on(&self) -> bool {
+        self.admins.is_some()
+    }
+
+    /// Lets a new connection see each change of the rules that any node has acknowledged.
+    pub async fn admit(&self, client: &Arc<Client>) -> Answer<Rights> {
+        if unlimited(self.admins.as_deref(), client).is_none() {
+            match self.has_caught_up.load(Ordering::Acquire) {
+                true => drop(tokio::time::timeout(PATIENCE, self.current()).await),
+                false => drop(self.current().await?),
+            }
+        }
+        Ok(self.rights(client))
+    }
+
+    /// While this node's copy of the registry heals, the last rules that it has seen apply.
+    pub fn rights(&self, client: &Arc<Client>) -> Rights {
+        unlimited(self.admins.as_deref(), client).unwrap_or_else(|| {
+            let known = self.known().unwrap_or_else(|_| self.last().clone());
+            Rights { client: client.clone(), rules: Some(known.rules) }
+        })
+    }
+
+    /// The rules, never stale.
+    pub async fn rules(&self) -> Answer<Arc<Rules>> {
+        Ok(self.current().await?.rules)
+    }
+
+    /// Replaces the rules. `edit` may run several times. Returns the rules that it saw last.
+    pub async fn change(&self, edit: impl Fn(&Rules) -> Answer<Rules>) -> Answer<Arc<Rules>> {
+        let (_turn, mut sent) = (self.turn.lock().await, None::<Edition>);
+        for _ in 0..ATTEMPTS {
+            let old = self.current().await?;
+            // A change that the cluster has repeated fails because of its own first attempt.
+            if let Some(sent) = sent.take().filter(|sent| sent.number == old.number) {
+                return Ok(sent.rules);
+            }
+            let new = edit(&old.rules)?;
+            if new == *old.rules {
+                return Ok(old.rules);
+            }
+            let number = Some(random_id()?.to_be_bytes().to_vec());
+            let change = Change::default().only_if(EDITION_KEY, old.number).set(EDITION_KEY, number.clone());
+            if Box::pin(self.registry.log.change(change.set(RULES_KEY, stored(&new)?))).await? {
+                // The client's next request here must see the change.
+                let _ = self.current().await;
+                return Ok(old.rules);
+            }
+            sent = Some(Edition { number, rules: old.rules });
+        }
+        Err(Refusal::new(codes::REQUEST_TIMED_OUT, "other clients keep changing the ACLs. Try again"))
+    }
+
+    fn last(&self) -> std::sync::MutexGuard<'_, Edition> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn current(&self) -> Answer<Edition> {
+        Box::pin(self.registry.catch_up()).await?;
+        self.known().inspect(|_| self.has_caught_up.store(true, Ordering::Release))
+    }
+
+    fn known(&self) -> Answer<Edition> {
+        let mut last = self.last();
+        // The rules can be newer than this number. Then the next call reads them again.
+        let number = self.registry.log.value(EDITION_KEY)?;
+        if number != last.number {
+            let rules = self.registry.log.value(RULES_KEY)?.as_deref().map(Rules::decode).transpose();
+            // Rules that cannot be read may deny anything.
+            let rules = rules
+                .map_err(|why| unreadable(RULES_KEY, why))
+                .inspect_err(|_| last.rules = Arc::default())?;
+            *last = Edition { number, rules: Arc::new(rules.unwrap_or_default()) };
+        }
+        Ok(last.clone())
+    }
+}
+
+fn stored(rules: &Rules) -> Answer<Option<Vec<u8>>> {
+    let bytes = rules.encode();
+    if rules.all().len() > RULES || bytes.len() > RULES_BYTES {
+        let why = format!("a cluster can have {RULES} ACLs, of {RULES_BYTES} bytes together. Use prefixes");
+        return Err(Refusal::new(codes::POLICY_VIOLATION, why));
+    }
+    Ok((!rules.all().is_empty()).then_some(bytes))
+}
