@@ -169,3 +169,14 @@ class Case(unittest.TestCase):
     def setUp(self):
         self.cluster = Cluster()
         self.addCleanup(self.cluster.close)
+
+    def certificate(self, name, authority=None, subject=None):
+        """Returns the path of the certificate and of its key, without `.pem` and `.key`."""
+        path = f"{self.cluster.home}/{name}"
+        flags = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", f"{path}.key"]
+        flags += ["-utf8", "-subj", subject or f"/CN={name}", "-out", f"{path}.pem"]
+        if authority:
+            flags += ["-CA", f"{authority}.pem", "-CAkey", f"{authority}.key"]
+            flags += ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
+        run("openssl", "req", "-x509", *flags, check=True)
+        return path

@@ -49,14 +49,15 @@ def java(main, *arguments, classes=(), log="warn"):
 class Kafka:
     """A real broker of one node, on loopback. `config` adds to its server.properties."""
 
-    def __init__(self, config=None):
+    def __init__(self, config=None, protocol="PLAINTEXT"):
         self.home, self.address, self.process = Path(tempfile.mkdtemp(prefix="kafka-")), address(), None
         controller = address()
         self.config = {
             "process.roles": "broker,controller",
             "node.id": 1,
-            "listeners": f"PLAINTEXT://{self.address},CONTROLLER://{controller}",
-            "advertised.listeners": f"PLAINTEXT://{self.address}",
+            "listeners": f"{protocol}://{self.address},CONTROLLER://{controller}",
+            "advertised.listeners": f"{protocol}://{self.address}",
+            "inter.broker.listener.name": protocol,
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": f"1@{controller}",
             "log.dirs": self.home / "data",

@@ -12,16 +12,17 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 import jvm
-from differential import admin, compacted, groups, logs
+from differential import acls, admin, compacted, groups, logs, permissions
 from differential.compare import compare
-from differential.intended import INTENDED, RULES
-from differential.session import Session, codes, warm_up
-from differential.wire import CLOSED, Connection, api_names, schema, span
+from differential.intended import INTENDED, RULES, WITH_PERMISSIONS
+from differential.session import Session, codes, offered, warm_up, with_schemas
+from differential.wire import CLOSED
 from harness import Cluster
 
 REPLAY = os.environ.get("STONELOG_SEED")
 SEEDS = [int(REPLAY)] if REPLAY else range(1, 21 if os.environ.get("STONELOG_FULL") == "1" else 2)
 SEQUENCES = logs.SEQUENCES + admin.SEQUENCES + groups.SEQUENCES + compacted.SEQUENCES
+ACLS = {"CreateAcls", "DescribeAcls", "DeleteAcls"}
 # On a port without SASL, these can only fail.
 SASL = {"SaslHandshake", "SaslAuthenticate"}
 KAFKA = {
@@ -38,13 +39,6 @@ KAFKA = {
 }
 
 
-def offered(address):
-    connection = Connection(address)
-    listed = connection.ask("ApiVersions", 0)["ApiKeys"]
-    connection.close()
-    return {api_names()[api["ApiKey"]]: range(api["MinVersion"], api["MaxVersion"] + 1) for api in listed}
-
-
 def has_worked(step):
     return step.answer not in (None, CLOSED) and (codes(step.answer) == {0} or step.api in SASL)
 
@@ -58,6 +52,7 @@ def report(seed, sequence, number, difference):
     step = difference.step
     return (
         f"STONELOG_SEED={seed}, sequence {sequence.__name__}, step {number}: {step.note}\n"
+        f"  context:   {step.context}\n"
         f"  request:   {step.api} v{step.version} {short(step.request)}\n"
         f"  path:      {' '.join(difference.path)}\n"
         f"  Kafka:     {short(difference.kafka)}\n"
@@ -65,51 +60,42 @@ def report(seed, sequence, number, difference):
     )
 
 
-class Differential(unittest.TestCase):
+class Comparison(unittest.TestCase):
+    @staticmethod
+    def login(_client):
+        return None
+
     @classmethod
-    def setUpClass(cls):
-        kafka, cluster = jvm.Kafka(KAFKA), Cluster()
+    def start(cls, kafka, cluster, *flags):
         cls.addClassCleanup(kafka.close)
         cls.addClassCleanup(cluster.close)
         kafka.start()
-        cluster.start(1)
+        cluster.start(1, *flags)
         kafka.wait()
         cls.addresses = kafka.address, cluster.servers
         for address in cls.addresses:
-            warm_up(address)
-        cls.theirs, cls.ours = map(offered, cls.addresses)
-        # Kafka lists Produce 0 to 2 for the sake of old clients, but has no schema for them.
-        cls.versions = {
-            api: sorted({*versions} & {*cls.theirs[api]} & {*span(schema(api + "Request")["validVersions"])})
-            for api, versions in cls.ours.items()
-        }
-
-    def test_each_api_has_all_versions_of_kafka(self):
-        for api, versions in self.ours.items():
-            wanted = [
-                version
-                for version in self.theirs[api]
-                if version in span(schema(api + "Request")["validVersions"])
-            ]
-            self.assertEqual(self.versions[api], wanted, api)
-            self.assertEqual(versions[-1], wanted[-1], api)
+            warm_up(address, cls.login("main"))
+        theirs, cls.ours = map(offered, cls.addresses)
+        cls.theirs = with_schemas(theirs)
+        cls.versions = {api: sorted({*versions} & {*cls.theirs[api]}) for api, versions in cls.ours.items()}
 
     def run_on_both(self, seed, sequence):
         prefix, now = f"s{seed}-{sequence.__name__}", int(time.time() * 1000)
 
         def run(address):
             is_kafka = address == self.addresses[0]
-            return Session(address, self.versions, prefix, prefix, now, is_kafka).run(sequence)
+            return Session(address, self.versions, prefix, prefix, now, is_kafka, self.login).run(sequence)
 
         with ThreadPoolExecutor() as pool:
             kafka, ours = pool.map(run, self.addresses)
         self.assertIsNone(kafka.failure, f"STONELOG_SEED={seed}: the sequence does not suit Kafka")
         return kafka, ours
 
-    def test_the_answers_are_those_of_kafka(self):
+    def check(self, sequences, apis, needed):
+        """Each version of the `apis` must succeed once, and each of the `needed` rules must apply."""
         faults, used, worked, count = collections.defaultdict(list), set(), set(), 0
         for seed in SEEDS:
-            for sequence in SEQUENCES:
+            for sequence in sequences:
                 kafka, ours = self.run_on_both(seed, sequence)
                 for number, difference in compare(kafka, ours):
                     rules = {rule for rule in RULES if rule(difference)}
@@ -126,11 +112,41 @@ class Differential(unittest.TestCase):
             self.fail("\n\n".join(["the answers differ", *firsts]))
         print(f"{count} answers compared ... ", end="", flush=True)
         if not REPLAY:
-            wanted = {(api, version) for api, versions in self.versions.items() for version in versions}
+            wanted = {(api, version) for api in apis for version in self.versions[api]}
             self.assertEqual(sorted(wanted - worked), [], "no request in these versions succeeded")
             self.assertEqual(
-                [rule.__name__ for rule in RULES if rule not in used], [], "these no longer differ"
+                [rule.__name__ for rule in needed if rule not in used], [], "these no longer differ"
             )
+
+
+class Differential(Comparison):
+    @classmethod
+    def setUpClass(cls):
+        cls.start(jvm.Kafka(KAFKA), Cluster())
+
+    def test_each_api_has_all_versions_of_kafka(self):
+        for api, versions in self.ours.items():
+            self.assertEqual(self.versions[api], self.theirs[api], api)
+            self.assertEqual(versions[-1], self.theirs[api][-1], api)
+
+    def test_the_answers_are_those_of_kafka(self):
+        needed = [rule for rule in RULES if rule not in WITH_PERMISSIONS]
+        self.check(SEQUENCES, self.versions.keys() - ACLS, needed)
+
+
+class Permissions(Comparison):
+    """Kafka has its StandardAuthorizer."""
+
+    login = staticmethod(permissions.login)
+
+    @classmethod
+    def setUpClass(cls):
+        kafka, cluster = jvm.Kafka(KAFKA | permissions.kafka_config(), "SASL_PLAINTEXT"), Cluster()
+        users = permissions.write_users(f"{cluster.home}/users")
+        cls.start(kafka, cluster, "--users", users, "--admins", permissions.ADMIN)
+
+    def test_the_answers_are_those_of_kafka(self):
+        self.check(acls.SEQUENCES + permissions.SEQUENCES, ACLS, WITH_PERMISSIONS)
 
 
 class Manual(unittest.TestCase):

@@ -15,27 +15,6 @@ TOOL = os.path.join(os.path.dirname(STONELOGD), "stonelog-cluster")
 
 
 class Security(Case):
-    def certificate(self, name, authority=None):
-        path = f"{self.cluster.home}/{name}"
-        signed = ["-CA", f"{authority}.pem", "-CAkey", f"{authority}.key"] if authority else []
-        signed += ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"] * bool(
-            authority
-        )
-        key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", f"{path}.key"]
-        run(
-            "openssl",
-            "req",
-            "-x509",
-            *key,
-            "-subj",
-            f"/CN={name}",
-            "-out",
-            f"{path}.pem",
-            *signed,
-            check=True,
-        )
-        return path
-
     def start(self, count, *flags):
         self.authority = self.certificate("authority")
         own = self.certificate("node", self.authority)

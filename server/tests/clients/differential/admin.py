@@ -2,6 +2,7 @@
 
 from harness import until
 
+from . import acls
 from .logs import produce, some_records
 from .records import batch
 from .session import UNKNOWN_ID, codes
@@ -115,6 +116,7 @@ def cluster(s):
         for version in s.versions[api]:
             s.ask(api, version, client=f"{api}-{version}", **request)
             s.ask("Metadata", s.version("Metadata", 1), f"after {api}", f"{api}-{version}", Topics=[])
+    acls.without_permissions(s)
 
 
 def new_topic(name, partitions=1, factor=1, configs=(), replicas=None):

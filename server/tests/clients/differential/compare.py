@@ -28,6 +28,8 @@ KEYS = (
     "MemberId",
 )
 ORDERED = {"Synonyms"}
+# The lists whose items have no single key.
+SETS = {("DescribeAcls", "Resources"), ("DescribeAcls", "Acls"), ("DeleteAcls", "MatchingAcls")}
 # The lists in which a server may name what belongs to other sequences.
 LISTINGS = {
     ("Metadata", "Topics"): "Name",
@@ -87,7 +89,8 @@ class Names:
         if isinstance(value, list):
             if (name := LISTINGS.get((step.api, key))) and not step.request.get("Topics"):
                 value = [item for item in value if item[name].startswith(self.session.prefix)]
-            return [self.walk(step, key + "[]", item, topic, partition) for item in value]
+            items = [self.walk(step, key + "[]", item, topic, partition) for item in value]
+            return sorted(items, key=str) if (step.api, key) in SETS else items
         if isinstance(value, dict):
             for name, known in step.topics.items():
                 if name in (value.get("Name"), value.get("Topic")) or known.id == value.get("TopicId"):
@@ -163,7 +166,7 @@ def differences(step, kafka, ours, path=(), around=()):
                 step, left.get(key, MISSING), right.get(key, MISSING), (*path, key), around
             )
     else:
-        yield Difference(step, path, kafka, ours, around)
+        yield Difference(step, path or ("the answer",), kafka, ours, around)
 
 
 def compare(kafka, ours):

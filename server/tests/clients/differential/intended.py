@@ -7,6 +7,8 @@ where you can. The test fails if a rule covers nothing.
 from .admin import BROKER, GROUP, OUR_DEFAULTS
 from .compare import MISSING
 from .logs import SPOIL_THE_REQUEST
+from .session import codes
+from .wire import CLOSED
 
 TOPIC_SOURCE = 1
 
@@ -165,6 +167,25 @@ def named_causes(d):
     return answers(d, {-1}, {42, 76, 87})
 
 
+def is_hidden(d, topic):
+    return topic in d.step.note.partition("hidden:")[2].split()
+
+
+def hidden_sizes(d):
+    return d.field == "DescribeLogDirs.Results.Topics" and d.ours == MISSING and is_hidden(d, d.kafka["Name"])
+
+
+def hidden_moves(d):
+    is_move = d.step.api == "AlterPartitionReassignments"
+    return is_move and answers(d, {0, 3}, {29}) and is_hidden(d, d.near("Name"))
+
+
+def unknown_numbers(d):
+    """Kafka hangs up."""
+    is_zero = d.step.api.endswith("Acls") and d.step.note.endswith("=0")
+    return is_zero and d.kafka == CLOSED and (codes(d.ours) == {42} or d.ours.get("Resources") == [])
+
+
 # The text for the manual, and its rules. An item without rules needs more nodes or more time to be seen.
 INTENDED = {
     "Records stay for ever by default. Their age counts from when the leader wrote them, not from their "
@@ -218,9 +239,15 @@ INTENDED = {
     ],
     "After a static leader has restarted with JoinGroup 8 or older, any member's join starts a "
     "rebalance. A request that names a group twice gets one answer for it.": [untold_leader, repeated_groups],
+    "Log dirs and reassignments hide a topic that the user may not describe. A malformed ACL fails alone.": [
+        hidden_sizes,
+        hidden_moves,
+        unknown_numbers,
+    ],
     "More errors have a message, and a bad request never gets `UNKNOWN_SERVER_ERROR`.": [
         more_messages,
         named_causes,
     ],
 }
 RULES = [rule for rules in INTENDED.values() for rule in rules]
+WITH_PERMISSIONS = [hidden_sizes, hidden_moves, unknown_numbers]

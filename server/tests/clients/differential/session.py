@@ -13,9 +13,11 @@ import uuid
 
 from harness import until
 
-from .wire import CLOSED, Connection
+from .acls import EVERY_RULE
+from .wire import CLOSED, Connection, api_names, schema, span
 
 CHANGES = {"CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"}
+CHANGES |= {"CreateAcls", "DeleteAcls"}
 UNKNOWN_ID = uuid.UUID(int=0xDEAD << 64)
 MARKER = "marker"
 LOADING = 14
@@ -35,6 +37,7 @@ class Step:
     note: str
     client: str
     request: dict
+    context: str = ""  # What else helps to understand a difference.
     answer: dict = None
     topics: dict = None  # The topics that existed afterwards.
 
@@ -48,14 +51,29 @@ def codes(value):
     return set()
 
 
+def offered(address):
+    connection = Connection(address)
+    listed = connection.ask("ApiVersions", 0)["ApiKeys"]
+    connection.close()
+    return {api_names()[api["ApiKey"]]: range(api["MinVersion"], api["MaxVersion"] + 1) for api in listed}
+
+
+def with_schemas(apis):
+    """Kafka lists Produce 0 to 2 for the sake of old clients, but has no schema for them."""
+    return {
+        api: [version for version in versions if version in span(schema(api + "Request")["validVersions"])]
+        for api, versions in apis.items()
+    }
+
+
 def commit_marker(connection):
     topics = [{"Name": MARKER, "Partitions": [{}]}]
     return codes(connection.ask("OffsetCommit", 8, GroupId=MARKER, Topics=topics)) == {0}
 
 
-def warm_up(address):
+def warm_up(address, login=None):
     """Kafka creates its internal topic, and takes a block of producer ids, at the first use."""
-    connection = Connection(address)
+    connection = Connection(address, login=login)
     topics = [{"Name": MARKER, "NumPartitions": 1, "ReplicationFactor": 1}]
     until("a topic can be created", lambda: codes(connection.ask("CreateTopics", 4, Topics=topics)) & {0, 36})
     until("groups have a coordinator", lambda: codes(connection.ask("FindCoordinator", 2, Key=MARKER)) == {0})
@@ -90,12 +108,15 @@ def catch_up(connection):
 
 
 class Session(random.Random):
-    """`versions` has the versions to use for each API. `now` is the same for both servers."""
+    """`versions` has the versions to use for each API. `now` is the same for both servers.
+
+    `login` is a function that gives the user and the password of a client.
+    """
 
     def __new__(cls, *_, **__):
         return super().__new__(cls)
 
-    def __init__(self, address, versions, seed, prefix, now, is_kafka):
+    def __init__(self, address, versions, seed, prefix, now, is_kafka, login=lambda _: None):
         super().__init__(seed)
         self.address, self.versions, self.prefix, self.now, self.is_kafka = (
             address,
@@ -106,6 +127,7 @@ class Session(random.Random):
         )
         self.steps, self.topics, self.decks, self.connections = [], {}, {}, {}
         self.numbers, self.failure, self.ended = itertools.count(), None, None
+        self.login, self.context = login, ""
         self.cluster_id = self.peek("Metadata", 2, Topics=[])["ClusterId"]
 
     def deal(self, deck, cards):
@@ -141,7 +163,7 @@ class Session(random.Random):
 
     def connection(self, client):
         if client not in self.connections:
-            self.connections[client] = Connection(self.address, client)
+            self.connections[client] = Connection(self.address, client, self.login(client))
         return self.connections[client]
 
     def peek(self, api, version, /, **request):
@@ -151,6 +173,7 @@ class Session(random.Random):
     def send(self, api, request, version=None, note="", client="main"):
         """Returns a function that waits for the answer."""
         step = Step(api, self.version(api) if version is None else version, note, client, request)
+        step.context = self.context
         self.connection(client).send(api, step.version, request)
 
         def receive():
@@ -211,6 +234,12 @@ class Session(random.Random):
             self.failure = traceback.format_exc()
         self.ended = time.time() * 1000
         self.peek("DeleteTopics", 3, TopicNames=list(self.topics), TimeoutMs=60_000)
+        if self.login("peek"):
+            self.peek("DeleteAcls", 3, Filters=[EVERY_RULE])
+            self.settle()
+        self.close()
+        return self
+
+    def close(self):
         for connection in self.connections.values():
             connection.close()
-        return self

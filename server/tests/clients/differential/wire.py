@@ -202,22 +202,35 @@ class Codec:
 
 
 class Connection:
-    """Connects again after the server has hung up."""
+    """Connects again after the server has hung up.
 
-    def __init__(self, address, client="oracle"):
+    `login` is a user and a password, and `tls` an SSLContext.
+    """
+
+    def __init__(self, address, client="oracle", login=None, tls=None):
         host, port = address.split(":")
         self.place, self.client, self.socket, self.sent, self.open = (host, int(port)), client, None, 0, []
+        self.login, self.tls = login, tls
+
+    def connect(self):
+        self.socket = socket.create_connection(self.place, PATIENCE)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if self.tls:
+            self.socket = self.tls.wrap_socket(self.socket, server_hostname=self.place[0])
+        if self.login:
+            self.ask("SaslHandshake", 1, Mechanism="PLAIN")
+            answer = self.ask("SaslAuthenticate", 1, AuthBytes="\0".join(["", *self.login]).encode())
+            assert answer.get("ErrorCode") == 0, answer
 
     def send(self, api, version, request, answered=True):
+        if not self.socket:
+            self.connect()
         codec = Codec(api + "Request", version)
         codec.check_names(request, codec.schema)
         self.sent += 1
         header = {"RequestApiKey": codec.schema["apiKey"], "RequestApiVersion": version}
         header |= {"CorrelationId": self.sent, "ClientId": self.client}
         frame = Codec("RequestHeader", 1 + codec.flexible).encode(header) + codec.encode(request)
-        if not self.socket:
-            self.socket = socket.create_connection(self.place, PATIENCE)
-            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if answered:
             self.open.append((api, version, self.sent))
         try:
