@@ -20,11 +20,12 @@ def partitions(s, topics, item, key="Partitions", name_key="Name", has_ids=False
 
 def about_records(s, topics):
     fetched, first = {"PartitionMaxBytes": LARGE}, {"PartitionIndex": 0}
+    epochs = [{"Topic": name, "Partitions": [{"LeaderEpoch": s.epoch(name, 0)}]} for name in topics]
     return {
         "Produce": produce_request(s, [(name, 0, batch(some_records(s, 1))) for name in topics]),
         "Fetch": {"Topics": partitions(s, topics, fetched, name_key="Topic", has_ids=True)},
         "ListOffsets": {"ReplicaId": -1, "Topics": partitions(s, topics, {"Timestamp": -1}), **WAIT},
-        "OffsetForLeaderEpoch": {"ReplicaId": -1, "Topics": partitions(s, topics, {}, name_key="Topic")},
+        "OffsetForLeaderEpoch": {"ReplicaId": -1, "Topics": epochs},
         "DeleteRecords": {"Topics": partitions(s, topics, {**first, "Offset": 1}), **WAIT},
         "InitProducerId": {"TransactionalId": None},
     }
@@ -92,7 +93,6 @@ def request(s, api, topics, groups):
 def unnamed(s, topics, groups):
     """The requests that name no topic, or only its id. Each has a note, an API and its first version."""
     ids = [{**s.topic(name), "Name": None} for name in topics]
-    ids = list({it["TopicId"]: it for it in ids}.values())
     offsets = {"GroupId": groups[0], "Topics": None}
     return [
         ("all topics", "Metadata", 1, {"Topics": None, **OPERATIONS}),

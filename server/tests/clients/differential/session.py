@@ -156,7 +156,8 @@ class Session(random.Random):
 
     def topic(self, name, key="Name"):
         """The fields that name a topic. The version decides which of them is sent."""
-        return {key: name, "TopicId": self.topics[name].id if name in self.topics else UNKNOWN_ID}
+        known = self.topics.get(name)
+        return {key: name, "TopicId": known.id if known else uuid.uuid5(UNKNOWN_ID, name)}
 
     def epoch(self, name, partition):
         return self.topics[name].epochs.get(partition, 0) if name in self.topics else 0
