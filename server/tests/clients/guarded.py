@@ -52,7 +52,9 @@ def ask(node, user, api, version, /, **request):
 
 
 def topics_of(node, user):
-    return {topic["Name"] for topic in ask(node, user, "Metadata", 12, Topics=None)["Topics"]}
+    """None if the node hangs up, as it does while it cannot learn the rules."""
+    listed = ask(node, user, "Metadata", 12, Topics=None).get("Topics")
+    return None if listed is None else {topic["Name"] for topic in listed}
 
 
 class Guarded(Case):

@@ -9,6 +9,7 @@ import re
 import shutil
 import ssl
 import unittest.mock
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from confluent_kafka import KafkaError, TopicPartition
@@ -108,16 +109,16 @@ class Clients(Guarded):
 
     def test_the_subcommands_obey(self):
         self.start(), self.cluster.create("t")
-        commands = [["status"], ["set-factor", "t", "3"], ["remove", "1", "--cancel"]]
+        commands = [["status"], ["set-factor", "t", "1"], ["remove", "1", "--cancel"]]
 
         def allowed():
             ended = [command(self.node, "bob", *words) for words in commands]
             for it in ended:
-                self.assertEqual("may not" in it.stdout + it.stderr, it.returncode != 0, it)
+                self.assertEqual("lacks the permission" in it.stdout + it.stderr, it.returncode != 0, it)
             return [it.returncode == 0 for it in ended]
 
         self.assertEqual(allowed(), [False, False, False])
-        self.assertIn("may not", command(self.node, "bob", "remove", "1").stderr)
+        self.assertIn("lacks the permission", command(self.node, "bob", "remove", "1").stderr)
         self.grant(rule("bob", DESCRIBE, CLUSTER), rule("bob", DESCRIBE, TOPIC, "t"))
         self.assertEqual(allowed(), [True, False, False])
         self.grant(rule("bob", ALTER, CLUSTER))
@@ -133,7 +134,7 @@ class Clients(Guarded):
         for word in "bob", "127.0.0.1", "Read", "first", "forged line":
             self.assertIn(word, lines[0])
         self.assertNotIn("\x1b[2J", lines[0])
-        self.assertLess(len(lines), 1500)
+        self.assertLess(len(lines), 1000)
 
 
 class Nodes(Guarded):
@@ -155,6 +156,45 @@ class Nodes(Guarded):
             for node in self.cluster.nodes:
                 getattr(node, step)()
         self.until_all_show({"b"})
+
+    def test_changes_at_the_same_time_on_all_nodes_lose_no_rule(self):
+        self.start(3)
+
+        def change(node):
+            for number in range(10):
+                kept, brief = (
+                    rule("bob", READ, TOPIC, f"{it}-{node.id}-{number}") for it in ("kept", "brief")
+                )
+                self.grant(kept, brief, node=node), self.revoke(brief, node=node)
+
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(change, self.cluster.nodes))
+        wanted = [f"kept-{node.id}-{number}" for node in self.cluster.nodes for number in range(10)]
+        listed = until(
+            "the rules are listed",
+            lambda: ask(self.node, ADMIN, "DescribeAcls", 3, **EVERY_RULE)["Resources"],
+        )
+        self.assertCountEqual([it["ResourceName"] for it in listed], wanted)
+
+    def test_status_names_a_node_that_checks_nothing(self):
+        self.start()
+        lax = self.cluster.add("--peers", self.node.peer, "--users", self.users)
+
+        def warns():
+            return "ACLs DO NOT APPLY on node 2" in command(self.node, ADMIN, "status").stdout
+
+        lax.start(), lax.wait(), until("status warns", warns), lax.stop()
+        lax.flags += ["--admins", ADMIN]
+        lax.start(), lax.wait(), until("the warning ends", lambda: not warns())
+
+    def test_too_many_rules_are_refused_and_the_others_stay(self):
+        self.start(), self.cluster.create("t0")
+        self.grant(*(rule("bob", READ, TOPIC, f"t{number}") for number in range(10_000)))
+        more = rule("eve", READ, TOPIC, "t0")
+        self.assertEqual(codes(ask(self.node, ADMIN, "CreateAcls", 3, Creations=[more])), {44})
+        self.assertEqual([topics_of(self.node, user) for user in ("bob", "eve")], [{"t0"}, set()])
+        self.revoke(rule("bob", READ, TOPIC, "t0")), self.grant(more)
+        self.assertEqual([topics_of(self.node, user) for user in ("bob", "eve")], [set(), {"t0"}])
 
     def test_a_backup_has_the_rules(self):
         self.start(), self.cluster.create("shop-a"), self.cluster.create("shop-b")
@@ -209,6 +249,7 @@ class Certificates(Guarded):
         self.node.flags += ["--client-ca", f"{self.authority}.pem"]
         self.node.start()
         until("the node is ready", lambda: "is ready" in self.node.messages() or self.node.process.poll())
+        self.assertIsNone(self.node.process.poll(), self.node.messages())
 
     def holder(self, name, subject):
         path = self.certificate(name, self.authority, subject)
@@ -227,7 +268,7 @@ class Certificates(Guarded):
         return code, call(self.node, user, "GET /status", tls).status
 
     def test_a_certificate_has_the_name_that_kafka_gives_it(self):
-        self.start_with_tls("--admins", "anna;User:CN=ops,O=Example")
+        self.start_with_tls("--admins", "CN=anna;User:CN=ops,O=Example")
         ops, tls = self.holder("ops", "/O=Example/CN=ops")
         admin = self.connect(tls)
         for number, subject in enumerate(self.SUBJECTS):
@@ -244,10 +285,8 @@ class Certificates(Guarded):
             self.assertEqual(run(STONELOGD, "status", "--server", self.node.address, *flags).returncode, code)
 
     def test_with_a_password_the_certificate_gives_no_name(self):
-        self.start_with_tls(
-            "--users", write_users(f"{self.cluster.home}/users"), "--admins", f"{ADMIN};CN=ops"
-        )
-        self.assertEqual(self.outcomes(self.holder("ops", "/CN=ops")[1], "bob"), (31, 403))
+        self.start_with_tls("--users", write_users(f"{self.cluster.home}/users"), "--admins", ADMIN)
+        self.assertEqual(self.outcomes(self.holder("ops", f"/CN={ADMIN}")[1], "bob"), (31, 403))
         self.assertEqual(self.outcomes(self.holder("other", "/CN=other")[1], ADMIN), (0, 200))
 
 
@@ -274,9 +313,15 @@ class Settings(Guarded):
         own = ["--data", f"{self.cluster.home}/data", "--listen", address(), "--peer-listen", address()]
         cases = [(["--admins", ADMIN], "--admins.*--users.*--client-ca")]
         cases += [([*users, "--admins", names], "--admins") for names in ("", ";", "User:")]
+        cases += [([*users, "--admins", "CN=ops"], "is a subject"), ([*users, "--admins", "a b"], "neither")]
+        authority = self.certificate("authority")
+        node = self.certificate("node", authority)
+        tls = ["--tls-cert", f"{node}.pem", "--tls-key", f"{node}.key", "--client-ca", f"{authority}.pem"]
+        cases += [([*tls, "--admins", "ops"], "CN=ops"), ([*tls, "--admins", "/CN=ops"], "neither")]
+        cases += [([*tls, "--admins", "CN=ops", "--peers", own[-1]], "Set --peer-ca")]
         for flags, words in cases:
             with self.subTest(flags):
                 ended = run(STONELOGD, *own, *flags)
                 self.assertEqual(ended.returncode, 1)
                 self.assertRegex(ended.stderr, words)
-        self.assertEqual(os.listdir(self.cluster.home), ["users"])
+        self.assertNotIn("data", os.listdir(self.cluster.home))

@@ -1,11 +1,12 @@
 """A user with few rights tries every API and every route. It must learn and change nothing.
 
-The server itself says which APIs and pages it has, so a new one cannot be forgotten.
+The server's own tables say which APIs and routes it has, so a new one cannot be forgotten.
 Each name and record that must stay hidden contains the word in `HUSH`.
 """
 
 import re
 
+import jvm
 from differential import requests
 from differential.acls import ALL, ALTER, CLUSTER, GROUP, TOPIC, rule
 from differential.admin import new_topic
@@ -33,14 +34,28 @@ CODES = {
 }
 REFUSALS = {api: {code} - {None} for code, apis in CODES.items() for api in apis.split()}
 UNSUPPORTED_VERSION = 35
-# These need no right. Each other page that the server lists must be refused.
-OPEN_PAGES = {"/health", "/members"}
-CHANGES = ["DELETE /members/1", "DELETE /members/1/removal", "DELETE /members/9"]
+# The status for a user without rights. test_page.py tests what the page shows to each user.
+ROUTES = {
+    "GET /health": 200,
+    "GET /": 200,
+    "GET /page/*": 404,
+    "GET /members": 200,
+    "GET /metrics": 403,
+    "GET /status": 403,
+    "GET /placement": 403,
+    "DELETE /members/*": 403,
+    "DELETE /members/*/removal": 403,
+    "PUT /topics/*/factor/*": 403,
+}
+PAGES = [route.split()[1] for route in ROUTES if route.startswith("GET")]
 FACTORS = ["PUT /topics/hush.topic/factor/3", "PUT /topics/hush.other/factor/3"]
 OPERATOR = [rule("bob", ALTER, CLUSTER), rule("bob", ALL, TOPIC, "open"), rule("bob", ALL, GROUP, "open")]
 
 
 class Refusals(Guarded):
+    # As in Kafka, the right to describe the cluster is enough for that.
+    lists_all_groups = False
+
     def fill(self):
         self.start()
         for name in *TOPICS, "open":
@@ -73,6 +88,8 @@ class Refusals(Guarded):
         rest = Codec(api + "Response", version).encode(answer)
         for named in re.findall(rb"hush\.(?:topic|other)|hush-(?:group|other)|_hush", sent):
             rest = rest.replace(named, b"")
+        if api == "ListGroups" and self.lists_all_groups:
+            rest = rest.replace(b"hush-group", b"")
         ids = [self.s.topics[name].id.bytes for name in TOPICS]
         for secret in HUSH.encode(), *(it for it in ids if it not in sent):
             self.assertNotIn(secret, rest, answer)
@@ -105,14 +122,9 @@ class Refusals(Guarded):
             self.assertEqual(*(self.without_names(api, version, *names) for names in (THERE, MISSING)))
 
     def without_names(self, api, version, topic, group):
+        """Also without the free space of the disk, which changes."""
         answer = self.attempt(api, version, requests.request(self.s, api, [topic], [group]))
-        return str(answer).replace(topic, "TOPIC").replace(group, "GROUP")
-
-    def pages(self):
-        missing = call(self.node, ADMIN, "GET /no-such-page")
-        listed = re.findall(r"(?<!\w)/[\w./-]*\w", missing.text)
-        self.assertEqual((missing.status, {"/status", "/metrics", "/placement"} - {*listed}), (404, set()))
-        return listed
+        return re.sub(r"Bytes': \d+", "", str(answer)).replace(topic, "TOPIC").replace(group, "GROUP")
 
     def read(self, user, path):
         page = call(self.node, user, f"GET {path}")
@@ -127,27 +139,31 @@ class Refusals(Guarded):
         for note, api, _, request in requests.other_configs(GROUPS):
             answer = self.attempt(api, self.s.versions[api][-1], request)
             self.assertEqual(codes(answer), {31 if note == "a node" else 30})
-        for path in self.pages():
-            with self.subTest(path):
-                self.assertEqual(self.read("bob", path).status, 200 if path in OPEN_PAGES else 403)
-                self.assertEqual(call(self.node, "bob", f"HEAD {path}").status, self.read("bob", path).status)
-                self.assertEqual(self.read(None, path).status, 200 if path == "/health" else 401)
-        for request in CHANGES + FACTORS:
-            self.assertEqual([call(self.node, user, request).status for user in ("bob", None)], [403, 401])
+        table = (jvm.HERE.parents[1] / "src/net/routes.rs").read_text()
+        self.assertEqual({*re.findall(r'"([A-Z]{3,} /[^"]*)"', table)}, {*ROUTES}, "each route needs a case")
+        for route, status in ROUTES.items():
+            request = route.replace("topics/*", "topics/hush.topic").replace("*", "1")
+            for request in request, request.replace("GET", "HEAD"):
+                with self.subTest(request):
+                    page = call(self.node, "bob", request)
+                    self.assertEqual((page.status, HUSH in page.text), (status, False), page.text)
+                    self.assertEqual(call(self.node, None, request).status, 200 if "health" in route else 401)
         self.assertEqual(self.state(), before)
 
     def test_an_operator_sees_only_its_own_topics_and_groups(self):
         self.fill()
         self.grant(*OPERATOR)
-        before = self.state()
+        before, self.lists_all_groups = self.state(), True
         allowed = ["DescribeLogDirs", "ListPartitionReassignments", "InitProducerId"]
         allowed += ["DescribeAcls", "CreateAcls", "DeleteAcls"]
         self.try_everything(REFUSALS | dict.fromkeys(allowed, set()) | {"AlterPartitionReassignments": {29}})
-        for path in self.pages():
+        for path in PAGES:
             self.read("bob", path)
         for path in "/status", "/status?brief", "/metrics":
-            self.assertIn("open-0", self.read("bob", path).text)
-            self.assertIn("hush.topic-0", call(self.node, ADMIN, f"GET {path}").text)
+            until(
+                f"{path} has the secret", lambda: "hush.topic-0" in call(self.node, ADMIN, f"GET {path}").text
+            )
+            until(f"{path} has the open topic", lambda: "open-0" in self.read("bob", path).text)
         self.assertIn('group "open"', self.read("bob", "/status").text)
         (status, there), missing = (call(self.node, "bob", request) for request in FACTORS)
         self.assertEqual((403, there.replace("hush.topic", "hush.other")), missing)
@@ -174,17 +190,39 @@ class Refusals(Guarded):
         self.change(None, "AlterPartitionReassignments", 1, Topics=moves)
 
         def moving(user):
-            listed = ask(self.node, user, "ListPartitionReassignments", 0, Topics=None)["Topics"]
+            listed = ask(self.node, user, "ListPartitionReassignments", 0, Topics=None).get("Topics", [])
             return {topic["Name"] for topic in listed}
 
         until("both topics move", lambda: moving(ADMIN) == {"hush-moves", "open"})
-        self.assertEqual(moving("bob"), {"open"})
+        self.assertEqual(until("bob sees a move", lambda: moving("bob")), {"open"})
         until("the trouble shows", lambda: "hush-stuck" in call(self.node, ADMIN, "GET /placement").text)
         until("the strict check fails", lambda: self.read(None, "/health?strict").status == 503)
         self.assertIn("open-0", self.read("bob", "/placement").text)
-        for path in self.pages():
+        for path in PAGES:
             self.read("bob", path), self.read("bob", f"{path}?brief")
-        for words in ["status", "--all", "--strict"], ["remove", "3"]:
-            ended = command(self.node, "bob", *words)
-            self.assertEqual(ended.returncode, 1, ended)
-            self.assertNotIn(HUSH, ended.stdout + ended.stderr)
+        status = command(self.node, "bob", "status", "--all", "--strict")
+        self.assertEqual((status.returncode, "open-0" in status.stdout), (1, True), status)
+        removal = call(self.node, "bob", "DELETE /members/3")
+        self.assertEqual(removal.status, 503)
+        self.assertNotIn(HUSH, status.stdout + status.stderr + removal.text)
+
+    def test_a_member_of_a_group_shows_no_forbidden_topic(self):
+        self.fill(), self.grant(*OPERATOR)
+        for topics in ["open"], ["open", "hush.topic"]:
+            consumer = self.cluster.consumer("open", {"client.id": f"reads-{len(topics)}"})
+            self.addCleanup(consumer.close)
+            consumer.subscribe(topics)
+
+            def described(user):
+                (group,) = self.s.connection(user).ask("DescribeGroups", 5, Groups=["open"])["Groups"]
+                return group["Members"]
+
+            until(
+                "it has its partitions",
+                lambda: (consumer.poll(0), len(consumer.assignment()))[1] == len(topics),
+            )
+            (whole,), (shown,) = described(ADMIN), described("bob")
+            self.assertIn(topics[-1].encode(), whole["MemberAssignment"])
+            blank = {"MemberMetadata": b"", "MemberAssignment": b""} if "hush.topic" in topics else {}
+            self.assertEqual(shown, whole | blank)
+            consumer.close()

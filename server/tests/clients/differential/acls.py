@@ -70,7 +70,7 @@ def odd_fields():
     yield {"ResourceType": CLUSTER, "ResourceName": "*"}
     yield from ({"ResourceName": name} for name in ["", "bad name!", "x" * 300])
     yield from ({"Principal": name} for name in ["", "*", "bob", "User:", ":bob", "user:bob", "Group:a:b"])
-    yield from ({"Host": host} for host in ["", "localhost", "::1", "127.0.0.0/8", "127.0.0.0/99", "a/b"])
+    yield from ({"Host": host} for host in ["", "::1", "127.0.0.0/8", "127.0.0.0/99", "a/b"])
     yield from ({"Host": host} for host in ["fd00::/8", "fd00::/129", "127.0.0.1/", "localhost/8"])
 
 
@@ -85,6 +85,7 @@ def odd_rules(s):
         s.ask("DescribeAcls", note=note, **only(odd))
         s.ask("DeleteAcls", note=note, Filters=[only(it) for it in listed])
         s.ask("DeleteAcls", note=f"after {note}", Filters=[EVERY_RULE])
+    s.ask("CreateAcls", note="the name of a host", Creations=[{**good, "Host": "localhost"}])
     s.ask("CreateAcls", note="no rules", Creations=[])
     s.ask("DeleteAcls", note="no filters", Filters=[])
 

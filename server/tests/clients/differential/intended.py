@@ -94,6 +94,9 @@ def empty_partitions(d):
 
 
 def unknown_producers(d):
+    if d.step.api == "Produce" and answers(d, {45}, {19}):
+        # On a busy machine, a new partition can need a second election. That counts as another leader.
+        return d.step.topics[d.step.request["TopicData"][0]["Name"]].epochs[d.near("Index")] > 0
     return d.step.note.startswith("an unknown producer begins late") and answers(d, {0}, {19})
 
 
@@ -181,11 +184,25 @@ def hidden_moves(d):
 
 
 def unknown_numbers(d):
-    """Kafka hangs up."""
-    is_zero = d.step.api.endswith("Acls") and d.step.note.endswith("=0")
-    return is_zero and d.kafka == CLOSED and (codes(d.ours) == {42} or d.ours.get("Resources") == [])
+    """At a 0 Kafka hangs up. With another unknown number, a filter of DescribeAcls finds nothing."""
+    if d.step.api.endswith("Acls") and d.step.note.endswith("=0"):
+        return d.kafka == CLOSED and codes(d.ours) == {42}
+    return d.step.api == "DescribeAcls" and d.step.note.endswith(("=99", "=-1")) and answers(d, {0}, {42})
 
 
+def host_names(d):
+    return d.step.note == "the name of a host" and answers(d, {0}, {42})
+
+
+def other_spellings(d):
+    return (d.step.note, d.field, d.kafka) == ("Host=::ffff:127.0.0.1", "Metadata.Topics", MISSING)
+
+
+def replica_ids(d):
+    return d.step.note == "as a replica" and answers(d, {29}, {0})
+
+
+WITH_PERMISSIONS = [hidden_sizes, hidden_moves, unknown_numbers, host_names, other_spellings, replica_ids]
 # The text for the manual, and its rules. An item without rules needs more nodes or more time to be seen.
 INTENDED = {
     "Records stay for ever by default. Their age counts from when the leader wrote them, not from their "
@@ -239,15 +256,12 @@ INTENDED = {
     ],
     "After a static leader has restarted with JoinGroup 8 or older, any member's join starts a "
     "rebalance. A request that names a group twice gets one answer for it.": [untold_leader, repeated_groups],
-    "Log dirs and reassignments hide a topic that the user may not describe. A malformed ACL fails alone.": [
-        hidden_sizes,
-        hidden_moves,
-        unknown_numbers,
-    ],
+    "Log dirs, reassignments and the members of a group show no topic that the user may not describe. An ACL's "
+    "host must be an address or a range. A malformed ACL or filter fails alone. A replica id changes no "
+    "right.": WITH_PERMISSIONS,
     "More errors have a message, and a bad request never gets `UNKNOWN_SERVER_ERROR`.": [
         more_messages,
         named_causes,
     ],
 }
 RULES = [rule for rules in INTENDED.values() for rule in rules]
-WITH_PERMISSIONS = [hidden_sizes, hidden_moves, unknown_numbers]

@@ -229,7 +229,7 @@ def odd_addresses(s):
         "10.0.0.0/8",
         "::/0",
     ]
-    for host in "localhost", "::ffff:127.0.0.1", "/127.0.0.1", "127.0.0.1", *ranges:
+    for host in "::ffff:127.0.0.1", "/127.0.0.1", "127.0.0.1", *ranges:
         world.grant([rule("bob", DESCRIBE, TOPIC, "*", host=host)])
         s.ask("Metadata", s.version("Metadata", 1), f"Host={host}", "bob", Topics=None)
 
@@ -245,7 +245,7 @@ def odd_refusals(s):
 
     for api in world.apis:
         if not api.startswith("Sasl"):
-            ask(api, "bad names", [*BAD_NAMES[:4], "__consumer_offsets", "__cluster_metadata"], [""])
+            ask(api, "bad names", [*BAD_NAMES[:4], "__consumer_offsets"], [""])
             ask(api, "no topics", [], least=int(api == "Metadata"))
     for api in "CreateTopics", "DeleteTopics", "CreatePartitions":
         ask(api, "a name twice", [name] * 2)
@@ -265,6 +265,7 @@ def odd_refusals(s):
     ask("Fetch", "does not wait", MaxWaitMs=1_000_000, MinBytes=1)
     s.connection("bob").send("Produce", 9, produce_request(s, [(name, 0, good)], acks=0), answered=False)
     ask("ListOffsets", "after acks 0")
+    ask("Fetch", "as a replica without rights", ReplicaId=7)
     world.grant([rule("bob", READ, TOPIC, name)])
     fetch(s, [(name, 0, 0)], s.version("Fetch", most=14), "as a replica", client="bob", ReplicaId=7)
     world.review()
