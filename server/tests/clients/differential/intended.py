@@ -7,6 +7,8 @@ where you can. The test fails if a rule covers nothing.
 from .admin import BROKER, GROUP, OUR_DEFAULTS
 from .compare import MISSING
 from .logs import SPOIL_THE_REQUEST
+from .session import codes
+from .wire import CLOSED
 
 TOPIC_SOURCE = 1
 
@@ -92,6 +94,9 @@ def empty_partitions(d):
 
 
 def unknown_producers(d):
+    if d.step.api == "Produce" and answers(d, {45}, {19}):
+        # On a busy machine, a new partition can need a second election. That counts as another leader.
+        return d.step.topics[d.step.request["TopicData"][0]["Name"]].epochs[d.near("Index")] > 0
     return d.step.note.startswith("an unknown producer begins late") and answers(d, {0}, {19})
 
 
@@ -165,6 +170,39 @@ def named_causes(d):
     return answers(d, {-1}, {42, 76, 87})
 
 
+def is_hidden(d, topic):
+    return topic in d.step.note.partition("hidden:")[2].split()
+
+
+def hidden_sizes(d):
+    return d.field == "DescribeLogDirs.Results.Topics" and d.ours == MISSING and is_hidden(d, d.kafka["Name"])
+
+
+def hidden_moves(d):
+    is_move = d.step.api == "AlterPartitionReassignments"
+    return is_move and answers(d, {0, 3}, {29}) and is_hidden(d, d.near("Name"))
+
+
+def unknown_numbers(d):
+    """At a 0 Kafka hangs up. With another unknown number, a filter of DescribeAcls finds nothing."""
+    if d.step.api.endswith("Acls") and d.step.note.endswith("=0"):
+        return d.kafka == CLOSED and codes(d.ours) == {42}
+    return d.step.api == "DescribeAcls" and d.step.note.endswith(("=99", "=-1")) and answers(d, {0}, {42})
+
+
+def host_names(d):
+    return d.step.note == "the name of a host" and answers(d, {0}, {42})
+
+
+def other_spellings(d):
+    return (d.step.note, d.field, d.kafka) == ("Host=::ffff:127.0.0.1", "Metadata.Topics", MISSING)
+
+
+def replica_ids(d):
+    return d.step.note == "as a replica" and answers(d, {29}, {0})
+
+
+WITH_PERMISSIONS = [hidden_sizes, hidden_moves, unknown_numbers, host_names, other_spellings, replica_ids]
 # The text for the manual, and its rules. An item without rules needs more nodes or more time to be seen.
 INTENDED = {
     "Records stay for ever by default. Their age counts from when the leader wrote them, not from their "
@@ -218,6 +256,9 @@ INTENDED = {
     ],
     "After a static leader has restarted with JoinGroup 8 or older, any member's join starts a "
     "rebalance. A request that names a group twice gets one answer for it.": [untold_leader, repeated_groups],
+    "Log dirs, reassignments and the members of a group show no topic that the user may not describe. An ACL's "
+    "host must be an address or a range. A malformed ACL or filter fails alone. A replica id changes no "
+    "right.": WITH_PERMISSIONS,
     "More errors have a message, and a bad request never gets `UNKNOWN_SERVER_ERROR`.": [
         more_messages,
         named_causes,
