@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::net::frames::Socket;
 use crate::removal::{NO_SUCH_MEMBER, STILL_LEAVING, progress, removed};
+use crate::security::rights::LACKS;
 use crate::security::tls;
 use crate::topics::topic::check_name;
 
@@ -84,6 +85,9 @@ impl Remote {
                 "-" => Err("it is joining, and has no address for clients yet".to_string()),
                 address => target.call(address, &page, 5).await,
             };
+            if status.as_ref().is_err_and(|why| why.contains(LACKS)) {
+                return status.map(drop);
+            }
             silent += usize::from(status.is_err());
             if self.strict && status.is_ok() {
                 unhealthy += usize::from(target.call(address, "GET /health?strict", 5).await.is_err());

@@ -11,6 +11,8 @@ use super::acl::{Client, Rules};
 pub use super::acl::{Operation, Resource};
 use crate::protocol::codes::{self, Answer, Refusal};
 
+/// A part of each refusal. The command `status` looks for it.
+pub const LACKS: &str = "lacks the permission";
 /// The log has each refusal once in this time, and at most this many different ones.
 const LOG_TIME: Duration = Duration::from_secs(60);
 const LOG_LINES: usize = 100;
@@ -85,7 +87,7 @@ impl Rights {
             tracing::warn!(user, %host, ?operation, resource, skipped, "a request is not allowed");
         }
         metrics::counter!("stonelogd_failed_authorizations_total").increment(1);
-        let why = format!("{user} lacks the permission {operation:?} on this {kind}. See kafka-acls");
+        let why = format!("{user} {LACKS} {operation:?} on this {kind}. See kafka-acls");
         Refusal::new(code, why)
     }
 }
