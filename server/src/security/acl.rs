@@ -114,10 +114,14 @@ pub struct Rule {
 }
 
 impl Rule {
+    fn is_wildcard(&self) -> bool {
+        self.pattern == LITERAL && self.name == WILDCARD
+    }
+
     fn covers(&self, name: &str) -> bool {
         match self.pattern {
             PREFIXED => name.starts_with(&self.name),
-            _ => self.name == name || self.name == WILDCARD,
+            _ => self.name == name || self.is_wildcard(),
         }
     }
 
@@ -220,10 +224,11 @@ impl Rules {
     pub fn allow_some_writing(&self, client: &Client) -> bool {
         let (allowing, denying): (Vec<&Rule>, Vec<&Rule>) =
             self.of(client, Operation::Write, TOPIC).partition(|rule| rule.permission == ALLOW);
-        // Denying one name leaves the others that begin with it.
-        let cancels = |deny: &Rule, allow: &Rule| {
-            let is_one_name = deny.pattern == LITERAL && deny.name != WILDCARD;
-            deny.covers(&allow.name) && !(is_one_name && allow.pattern == PREFIXED)
+        let cancels = |deny: &Rule, allow: &Rule| match (deny.pattern, allow.pattern) {
+            _ if deny.is_wildcard() || allow.is_wildcard() => deny.is_wildcard(),
+            // Denying one name leaves the others that begin with it.
+            (LITERAL, PREFIXED) => false,
+            _ => deny.covers(&allow.name),
         };
         allowing.iter().any(|allow| !denying.iter().any(|deny| cancels(deny, allow)))
     }
@@ -319,6 +324,7 @@ mod tests {
             ("a..", "a", true),
             ("ab..", "a..", false),
             ("a", "*", false),
+            ("*", "*..", true),
         ] {
             let rules = [rule(ALLOW, "anna", ALL, allowed), rule(DENY, "*", Write as i8, denied)];
             assert_eq!(Rules::from_iter(rules).allow_some_writing(&anna()), is_allowed, "{allowed} {denied}");
