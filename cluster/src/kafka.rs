@@ -17,6 +17,7 @@ use crate::support::compaction::{Compaction, WHOLE};
 use crate::support::error::Result;
 use crate::support::io::damaged;
 
+pub use crate::api::survey::{CopyReport, NodeReport, survey};
 pub use crate::format::kafka::MOST_UNPACKED;
 pub use crate::format::kafka::check::{Invalid, Rules};
 pub use crate::format::kafka::codecs::Codec;

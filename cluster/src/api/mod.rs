@@ -15,6 +15,7 @@ pub(crate) mod remote;
 pub(crate) mod serving;
 pub(crate) mod status;
 pub(crate) mod stored;
+pub(crate) mod survey;
 pub(crate) mod terms;
 pub(crate) mod times;
 pub(crate) mod values;

@@ -1,4 +1,5 @@
-//! Answers the reads of nodes that have no copy of a log. `host::service` answers all other requests.
+//! Answers the reads of nodes that have no copy of a log, and surveys. `host::service` answers all
+//! other requests.
 //!
 //! Invariant: such a read is never passed on again.
 
@@ -9,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::api::log::ReplicatedLog;
 use crate::api::remote::{ATTEMPT, is_about_records};
+use crate::api::survey::report;
 use crate::format::inquiry::{Inquiry, Query, Wire};
 use crate::format::wire::{Answer, Hello, Reply, Request};
 use crate::host::service::Requests;
@@ -23,6 +25,14 @@ pub(crate) struct Reads(pub(crate) Requests);
 
 impl Service for Reads {
     fn answer(&self, peer: &Arc<Hello>, request: Request) -> BoxFuture<'static, Reply> {
+        if let Request::Inquire { inquiry: Inquiry::Report, .. } = request
+            && let Some(host) = self.0.0.upgrade().filter(|_| peer.cluster.is_some())
+        {
+            return Box::pin(async move {
+                host.shared.peers.connected().await;
+                Reply::Found(report(&host).await.encoded())
+            });
+        }
         let Request::Inquire { log, inquiry: Inquiry::Read { seen, query } } = &request else {
             return self.0.answer(peer, request);
         };

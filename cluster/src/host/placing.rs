@@ -109,10 +109,16 @@ impl Host {
 
     /// The answer to [`Inquiry::Usage`].
     pub(crate) async fn usage(&self) -> std::io::Result<(u64, ByLog)> {
+        self.usage_holding(()).await
+    }
+
+    /// Like [`Host::usage`]. Keeps `held` until the disk has answered, even if the caller gives up.
+    pub(crate) async fn usage_holding(&self, held: impl Send + 'static) -> std::io::Result<(u64, ByLog)> {
         let (space, groups) = (self.shared.space.clone(), self.groups());
         let stores: Vec<_> =
             groups.iter().map(|group| (group.name.to_string(), group.store.clone())).collect();
         self.on_files(move || {
+            let _held = held;
             Ok((space.room(), stores.into_iter().map(|(key, it)| (key, it.bytes())).collect()))
         })
         .await

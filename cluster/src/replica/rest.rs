@@ -64,6 +64,12 @@ impl Rest {
         self.parked().is_some() && !self.has_changed_within(time)
     }
 
+    /// For how long the log has been parked.
+    pub(crate) fn parked_for(&self) -> Option<Duration> {
+        let changed = *self.changed.lock().unwrap_or_else(PoisonError::into_inner);
+        self.parked().and(changed).map(|at| at.elapsed())
+    }
+
     fn has_changed_within(&self, time: Duration) -> bool {
         self.changed.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < time)
     }
