@@ -66,6 +66,7 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     );
     tokio::select! {
         () = acceptor.during(broker.keep_house()) => {}
+        () = crate::page::remember(&broker) => {}
         () = stop => tracing::info!("stonelogd hands its partitions over, and stops"),
     }
     port.stage.send_modify(|stage| stage.is_stopping = true);

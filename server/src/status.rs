@@ -19,7 +19,7 @@ use crate::broker::Broker;
 use crate::registry;
 pub use groups::of_groups;
 pub use length::Length;
-pub use placement::of_cluster;
+pub use placement::{lacks_majority, of_cluster};
 pub use shown::Shown;
 
 /// The state of the node, in which each placed log is judged by its own nodes. A copy that is still
@@ -76,7 +76,7 @@ pub fn health(broker: &Broker, is_strict: bool) -> Result<String, String> {
 }
 
 /// "node 2", or "nodes 2, 3".
-fn nodes(ids: &[u64]) -> String {
+pub fn nodes(ids: &[u64]) -> String {
     let list: Vec<String> = ids.iter().map(u64::to_string).collect();
     format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, list.join(", "))
 }
@@ -175,7 +175,7 @@ pub fn of_checks(broker: &Broker) -> String {
 }
 
 /// The path as one word of a shell command.
-fn quoted(path: &Path) -> String {
+pub fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     match text.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) {
         true => text,

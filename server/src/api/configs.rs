@@ -60,7 +60,7 @@ fn config(name: &str, value: &str, config_type: i8, config_source: i8) -> Config
 }
 
 /// Every config of a topic, sorted by name.
-pub(super) fn of_topic(stored: &Stored, defaults: Defaults) -> Vec<Config> {
+pub fn of_topic(stored: &Stored, defaults: Defaults) -> Vec<Config> {
     let own = stored.own_configs(defaults.kept);
     let all = TABLE.iter().map(|it| {
         let (own, default) = (own.get(it.name), defaults.of(it));

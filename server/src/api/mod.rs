@@ -6,7 +6,7 @@
 
 mod acls;
 mod cluster;
-mod configs;
+pub mod configs;
 mod epoch_ends;
 pub mod fetch;
 mod groups;

@@ -8,7 +8,7 @@
 pub mod consumers;
 pub mod group;
 mod offsets;
-mod stored;
+pub mod stored;
 #[cfg(test)]
 mod tests;
 

@@ -150,7 +150,6 @@ async fn visit(port: &Port, call: &Call, rights: &Rights) -> Response {
         query: &call.query,
         broker: stage.broker.clone().ok_or_else(|| not_ready(&stage)),
         node: stage.node,
-        data: &port.data,
         listener: &port.listener,
         rights,
     };

@@ -1,0 +1,143 @@
+// Shows the records of one partition.
+//
+// Invariant: a record is shown as it is stored. JSON only gets white space, and offsets stay strings or
+// BigInts, so that no number loses a digit.
+
+// The live view keeps this many records.
+const LIVE_RECORDS = 100;
+// Deeper levels of JSON get no more indentation, or a small record could become a huge text.
+const DEEPEST = 16;
+const GAPS = {
+  compacted: ["", "removed by compaction"],
+  deleted: ["", "deleted"],
+  lost: ["warning", "given up by a repair"],
+  damaged: ["failure", "damaged. The page of the cluster says what helps"],
+  skipped: ["", "not shown, because they came too fast"],
+};
+
+// A text that was cut cannot be checked, so its start decides.
+function isJson(text, isCut) {
+  if (isCut) return /^\s*(\[\s*)*(\{\s*"|\[\s*["\d])/.test(text);
+  try {
+    return typeof JSON.parse(text) === "object";
+  } catch {
+    return false;
+  }
+}
+
+function indented(json) {
+  let depth = 0;
+  const line = () => "\n" + "  ".repeat(Math.max(0, Math.min(depth, DEEPEST)));
+  return json.replace(/"(?:[^"\\]|\\.)*"?|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
+    if (token === "{" || token === "[") return (depth++, token + line());
+    if (token === "}" || token === "]") return (depth--, line() + token);
+    return token === "," ? "," + line() : token === ":" ? ": " : token.trim() && token;
+  });
+}
+
+function hexDump(hex) {
+  const letter = (pair) => (pair >= "20" && pair < "7f" ? String.fromCharCode(parseInt(pair, 16)) : ".");
+  const columns = $("records").clientWidth < 650 ? 8 : 16;
+  return hex.match(new RegExp(`.{1,${columns * 2}}`, "g")).map((row, place) => {
+    const [pairs, start] = [row.match(/../g), (place * columns).toString(16).padStart(3, "0")];
+    return `${start}  ${pairs.join(" ").padEnd(columns * 3)} ${pairs.map(letter).join("")}`;
+  }).join("\n");
+}
+
+// A key, a value or a part of a header. Only a value gets a block of its own.
+function fieldOf(field, isBlock) {
+  if (!field || !field.bytes) return el("i", field ? "empty" : "null");
+  const { text, hex, bytes, shown } = field;
+  const cut = shown < bytes && el("i", ` cut after ${size(shown)} of ${size(bytes)}`);
+  if (!isBlock) return [hex && el("i", "hex "), el("code", hex ? hex.match(/../g).join(" ") : text), cut];
+  return [hex ? el("pre.hex", hexDump(hex)) : el("pre", isJson(text, shown < bytes) ? indented(text) : text), cut];
+}
+
+// The time in the zone of the browser, as an input of the type `datetime-local` has it.
+function localTime(millis) {
+  const date = new Date(millis);
+  const shifted = new Date(millis - date.getTimezoneOffset() * 60000);
+  return isNaN(shifted) ? null : shifted.toISOString().slice(0, -1);
+}
+
+function itemOf(item) {
+  if (item.gap) {
+    const [[tone, why], first, last] = [GAPS[item.why], BigInt(item.gap[0]), BigInt(item.gap[1]) - 1n];
+    return el(`li.card.gap.${tone}`, first === last ? `Offset ${first}` : `Offsets ${first} to ${last}`, `: ${why}.`);
+  }
+  const time = item.time && (localTime(Number(item.time))?.replace("T", " ") ?? `${item.time} ms`);
+  const headers = item.headers.map(([name, value]) => el("div", fieldOf(name), el("code", ": "), fieldOf(value)));
+  return el("li.card.record",
+    el("p.top", el("b.mono", item.offset), el("span.faint", time)),
+    el("dl",
+      el("dt", "key"), el("dd.key", fieldOf(item.key)),
+      headers.length > 0 && [el("dt", "headers"),
+        el("dd.headers", headers, item.moreHeaders > 0 && el("i", `and ${count(item.moreHeaders)} more`))],
+      el("dt", "value"), el("dd.value", fieldOf(item.value, true))));
+}
+
+function describeOffsets([first, next]) {
+  return first === next ? "The partition is empty." : `The partition has the offsets ${first} to ${BigInt(next) - 1n}.`;
+}
+
+async function showRecords(source, place, signal) {
+  const start = ["offset", "time", "before"].find((name) => place.has(name));
+  const { offsets, covered, items } = await ask("records", { ...source, ...(start && { [start]: place.get(start) }) }, signal);
+  const isForward = start === "offset" || start === "time";
+  const order = items.length ? (isForward ? "" : " The newest record is first.") : " No record is that late.";
+  show("records-note", describeOffsets(offsets), offsets[0] !== offsets[1] && (items.length > 0 || isForward) && order);
+  $("records").replaceChildren(...(isForward ? items : items.reverse()).map(itemOf));
+  show("records-more", joined([
+    covered[0] !== offsets[0] && link({ ...source, before: covered[0] }, "Older records"),
+    covered[1] !== offsets[1] && link({ ...source, offset: covered[1] }, "Newer records"),
+  ], " \u00b7 "));
+}
+
+function followRecords(source, signal, fail) {
+  let since = null;
+  const poll = async () => {
+    const { offsets, covered, items } = await ask("records", { ...source, since: since ?? 0 }, signal);
+    if (since != null && BigInt(covered[0]) > BigInt(since)) items.unshift({ gap: [since, covered[0]], why: "skipped" });
+    since = covered[1];
+    show("records-note", el("b", "Live. "), describeOffsets(offsets), " The newest record is first.");
+    $("records").prepend(...items.reverse().map(itemOf));
+    [...$("records").children].slice(LIVE_RECORDS).forEach((old) => old.remove());
+  };
+  repeat(1000, signal, () => poll().catch(fail));
+}
+
+function showInputs() {
+  for (const id of ["offset", "time"]) $(id).hidden = $(id).disabled = $("start").value !== id;
+}
+
+// Fills the form from the address, and shows the records that it names.
+function openRecords(place, mayRead, signal) {
+  const source = { topic: place.get("topic"), partition: place.get("partition") ?? 0 };
+  $("seek").hidden = !mayRead;
+  $("partition").value = source.partition;
+  $("start").value = ["offset", "time", "live"].find((name) => place.has(name)) ?? "newest";
+  $("offset").value = place.get("offset") ?? 0;
+  $("time").value = localTime(Number(place.get("time") ?? Date.now() - 600000))?.slice(0, -4) ?? "";
+  showInputs();
+  ["records", "records-more"].forEach((id) => show(id));
+  show("records-note", mayRead ? "Reading\u2026" : "The records need the permission Read on the topic.");
+  const fail = (error) => signal.aborted || show("records-note", el("span.state.failure", sentence(error.message)));
+  if (mayRead && place.has("live")) followRecords(source, signal, fail);
+  else if (mayRead) showRecords(source, place, signal).catch(fail);
+}
+
+function watchRecords(reload) {
+  $("start").addEventListener("change", () => {
+    showInputs();
+    if (["newest", "live"].includes($("start").value)) $("seek").requestSubmit();
+  });
+  $("seek").addEventListener("submit", (event) => {
+    event.preventDefault();
+    const starts = { offset: $("offset").value, time: new Date($("time").value).getTime(), live: 1 };
+    const [topic, start] = [new URLSearchParams(location.hash.slice(1)).get("topic"), $("start").value];
+    const place = { topic, partition: $("partition").valueAsNumber, ...(start in starts && { [start]: starts[start] }) };
+    const hash = "#" + new URLSearchParams(place);
+    if (hash === location.hash) reload();
+    else location.hash = hash;
+  });
+}

@@ -1,0 +1,66 @@
+//! Turns a record into JSON of a limited size. All is pure.
+//!
+//! Invariant: text is passed on exactly as it is stored, and never parsed. So no number loses a digit.
+
+use std::fmt::Write;
+
+use serde_json::{Value, json};
+use stonelog_cluster::Record;
+
+const VALUE_BYTES: usize = 16 << 10;
+/// The limit for a key, and for all binary data.
+const KEY_BYTES: usize = 1 << 10;
+const HEADER_BYTES: usize = 256;
+const HEADERS: usize = 32;
+
+fn start(bytes: &[u8], most: usize) -> &[u8] {
+    bytes.get(..most).unwrap_or(bytes)
+}
+
+/// The start of `bytes`, if that is text. The cut may split the last character.
+fn text(bytes: &[u8], most: usize) -> Option<&str> {
+    let text = match std::str::from_utf8(start(bytes, most)) {
+        Err(error) if error.error_len().is_none() && bytes.len() > most => {
+            std::str::from_utf8(start(bytes, error.valid_up_to())).ok()?
+        }
+        text => text.ok()?,
+    };
+    text.chars().all(|it| !it.is_control() || "\t\n\r".contains(it)).then_some(text)
+}
+
+/// Null, or the whole size and the start as `text` or as `hex`.
+fn field(bytes: Option<&[u8]>, most: usize) -> Value {
+    let Some(bytes) = bytes else { return Value::Null };
+    if let Some(text) = text(bytes, most) {
+        return json!({ "bytes": bytes.len(), "shown": text.len(), "text": text });
+    }
+    let (shown, mut hex) = (start(bytes, most.min(KEY_BYTES)), String::new());
+    shown.iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
+    json!({ "bytes": bytes.len(), "shown": shown.len(), "hex": hex })
+}
+
+pub fn of(record: &Record) -> Value {
+    let header = |(name, value)| json!([field(Some(name), HEADER_BYTES), field(value, HEADER_BYTES)]);
+    json!({
+        "offset": record.offset.to_string(),
+        "time": record.timestamp().map(|millis| millis.to_string()),
+        "key": field(record.key(), KEY_BYTES),
+        "value": field(record.value(), VALUE_BYTES),
+        "headers": Value::from_iter(record.headers().take(HEADERS).map(header)),
+        "moreHeaders": record.headers().skip(HEADERS).count(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cut_keeps_text_as_text_and_all_else_is_hex() {
+        assert_eq!(field(Some("aé".as_bytes()), 2), json!({ "bytes": 3, "shown": 1, "text": "a" }));
+        assert_eq!(field(Some(b"a\xc3"), 2), json!({ "bytes": 2, "shown": 2, "hex": "61c3" }));
+        assert_eq!(field(Some(b"\0\0\0\x07"), 3), json!({ "bytes": 4, "shown": 3, "hex": "000000" }));
+        assert_eq!(field(Some(b""), 2), json!({ "bytes": 0, "shown": 0, "text": "" }));
+        assert_eq!(field(None, 2), Value::Null);
+    }
+}

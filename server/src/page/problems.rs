@@ -1,0 +1,248 @@
+//! Answers "is anything wrong?", and says what helps. All is pure.
+//!
+//! Invariant: only the topics that the viewer may see are named or counted. A command that can lose
+//! data comes after the harmless step, and says when it is right.
+
+use std::path::Path;
+
+use serde::Serialize;
+
+use super::partitions::{Partition, State};
+use super::snapshot::{Member, Snapshot, Topic};
+use crate::status::{nodes, quoted};
+
+/// A problem names this many of its partitions.
+const EXAMPLES: usize = 6;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Severity {
+    Failure,
+    Warning,
+    Note,
+}
+
+#[derive(Serialize)]
+struct Step {
+    words: String,
+    command: Option<String>,
+}
+
+/// A partition, or one of the cluster's own logs.
+#[derive(Clone, Copy, Serialize)]
+struct Place<'a> {
+    name: &'a str,
+    partition: Option<usize>,
+    #[serde(skip)]
+    state: &'a Partition,
+}
+
+#[derive(Serialize)]
+pub struct Problem<'a> {
+    severity: Severity,
+    title: String,
+    cause: Option<String>,
+    places: Vec<Place<'a>>,
+    more: usize,
+    steps: Vec<Step>,
+}
+
+impl<'a> Problem<'a> {
+    fn new(severity: Severity, title: String) -> Problem<'a> {
+        Problem { severity, title, cause: None, places: Vec::new(), more: 0, steps: Vec::new() }
+    }
+
+    /// The title is the number of `places`, and then the words for one or for many.
+    fn at(severity: Severity, mut places: Vec<Place<'a>>, [one, many]: [&str; 2], end: &str) -> Option<Self> {
+        let kind = if places.iter().all(|it| it.partition.is_some()) { "partition" } else { "log" };
+        let title = match places.len() {
+            0 => return None,
+            1 => format!("1 {kind} {one} {end}"),
+            count => format!("{count} {kind}s {many} {end}"),
+        };
+        let more = places.len().saturating_sub(EXAMPLES);
+        places.truncate(EXAMPLES);
+        Some(Problem { places, more, ..Problem::new(severity, title) })
+    }
+
+    fn say(mut self, words: impl Into<String>) -> Self {
+        self.steps.push(Step { words: words.into(), command: None });
+        self
+    }
+
+    fn run(mut self, words: impl Into<String>, command: String) -> Self {
+        self.steps.push(Step { words: words.into(), command: Some(command) });
+        self
+    }
+
+    fn because(self, cause: impl Fn(&Partition) -> Option<String>) -> Self {
+        Problem { cause: self.places.iter().find_map(|place| cause(place.state)), ..self }
+    }
+}
+
+const IS: [&str; 2] = ["is", "are"];
+const HAS: [&str; 2] = ["has", "have"];
+
+struct Examiner<'a> {
+    now: &'a Snapshot,
+    places: Vec<Place<'a>>,
+    /// The option that points a command to this node.
+    server: String,
+}
+
+/// The worst problem comes first. `address` is the one for clients of this node.
+pub fn find<'a>(now: &'a Snapshot, topics: &[&'a Topic], address: &str, is_admin: bool) -> Vec<Problem<'a>> {
+    let internal = now.internal.iter().map(|(name, state)| Place { name, partition: None, state });
+    let partitions = topics.iter().flat_map(|topic| {
+        let place = |(index, state)| Place { name: &topic.name, partition: Some(index), state };
+        topic.partitions.iter().enumerate().map(place)
+    });
+    let places = internal.chain(partitions).filter(|place| place.state.needs_a_look()).collect();
+    let is_plain = address.chars().all(|it| it.is_ascii_alphanumeric() || ".:-".contains(it));
+    let server = format!("--server {}", if is_plain { address.into() } else { quoted(Path::new(address)) });
+    let examiner = Examiner { now, places, server };
+    let mut all: Vec<Problem<'a>> = examiner.of_majority().into_iter().collect();
+    all.extend(now.members.iter().flat_map(|member| examiner.of_copies(member)).flatten());
+    all.extend(now.members.iter().filter_map(|member| examiner.of_member(member)));
+    all.extend(examiner.of_partitions().into_iter().chain(examiner.of_this_node()).flatten());
+    // Only the cause of a partition's trouble is sure to name no other topic.
+    let is_general = |it: &&mut Problem<'a>| it.places.first().is_none_or(|it| it.partition.is_none());
+    all.iter_mut().filter(|it| !is_admin && is_general(it)).for_each(|it| it.cause = None);
+    all.sort_by_key(|problem| problem.severity);
+    all
+}
+
+/// The option that names the data directory of a node.
+fn data(member: Option<&Member>) -> String {
+    let report = member.and_then(|member| member.report.as_ref());
+    format!("--data {}", quoted(Path::new(report.map_or("DIR", |report| &report.directory))))
+}
+
+impl<'a> Examiner<'a> {
+    fn all(&self, is_so: impl Fn(&Partition) -> bool) -> Vec<Place<'a>> {
+        self.places.iter().filter(|place| is_so(place.state)).copied().collect()
+    }
+
+    fn of_majority(&self) -> Option<Problem<'a>> {
+        let Snapshot { status, members, .. } = self.now;
+        let data = data(members.iter().find(|member| member.id == status.id));
+        (!status.has_majority).then(|| {
+            Problem::new(Severity::Failure, format!("Node {} reaches no majority", status.id))
+                .say(format!("Start {}, or repair the network.", nodes(&status.down)))
+                .run(
+                    "If the majority is lost for good, stop all nodes. Then run on this one:",
+                    format!("stonelogd start-alone {data}"),
+                )
+        })
+    }
+
+    fn of_member(&self, member: &Member) -> Option<Problem<'a>> {
+        let (id, status, server) = (member.id, &self.now.status, &self.server);
+        let problem = |severity, what: &str| Problem::new(severity, format!("Node {id} {what}"));
+        let cut_off = member.report.iter().flat_map(|report| &report.down);
+        let cut_off: Vec<u64> = cut_off.filter(|it| !status.down.contains(it)).copied().collect();
+        Some(match &member.report {
+            _ if status.down.contains(&id) && !status.has_majority => return None,
+            _ if status.down.contains(&id) => problem(Severity::Warning, "is down")
+                .say("Start it. If it has lost its disk, start it once with `stonelogd replace`.")
+                .run("If it is gone for good, remove it:", format!("stonelogd remove {id} {server}")),
+            None => problem(Severity::Warning, "does not report its state")
+                .run("It is busy, or runs an older version. Ask it:", format!("stonelogd status {server}")),
+            Some(report) if report.is_disk_full => problem(Severity::Failure, "has a full disk")
+                .say("Free space on the disk, delete a topic, or lower its retention."),
+            Some(_) if !cut_off.is_empty() => {
+                problem(Severity::Warning, &format!("cannot reach {}", nodes(&cut_off)))
+                    .run("Check the network between them:", format!("stonelogd status {server}"))
+            }
+            Some(_) if member.share.as_ref().is_some_and(|share| share.is_leaving) => {
+                problem(Severity::Note, "is leaving").run(
+                    "Its partitions move to the other nodes. To keep it:",
+                    format!("stonelogd remove {id} --cancel {server}"),
+                )
+            }
+            Some(_) => return None,
+        })
+    }
+
+    fn of_copies(&self, member: &Member) -> [Option<Problem<'a>>; 5] {
+        let (id, data) = (member.id, data(Some(member)));
+        let find = |severity, state: State, is_sole: bool, what: &str| {
+            let is_so = |it: &Partition| it.on(id).is_some_and(|copy| copy.state == state);
+            let places =
+                self.all(|it| is_so(it) && (state != State::Damaged || is_sole == (it.copies.len() == 1)));
+            let problem = Problem::at(severity, places, IS, &format!("{what} on node {id}"))?;
+            Some(problem.because(|it| it.on(id)?.failure.clone()))
+        };
+        let wait = |problem: Problem<'a>| {
+            problem.say("Wait while the node asks the others.").run(
+                "If none has a copy, stop all nodes. Then run on this one:",
+                format!("stonelogd repair {data} --start-alone"),
+            )
+        };
+        let watch = |problem: Problem<'a>, words: &str| {
+            problem.run(words, format!("stonelogd status --all {}", self.server))
+        };
+        [
+            find(Severity::Failure, State::Damaged, true, "damaged").map(|it| {
+                it.run(
+                    format!("There is no other copy. Stop node {id}. Then run there:"),
+                    format!("stonelogd repair {data}"),
+                )
+            }),
+            find(Severity::Failure, State::Damaged, false, "damaged").map(wait),
+            find(Severity::Warning, State::Fenced, false, "fenced").map(wait),
+            find(Severity::Warning, State::Healing, false, "healing")
+                .map(|it| watch(it, "The node fetches what it has lost. To follow that:")),
+            find(Severity::Warning, State::Behind, false, "behind")
+                .map(|it| watch(it, "If the lag grows, check the node's disk and network:")),
+        ]
+    }
+
+    fn of_partitions(&self) -> [Option<Problem<'a>>; 4] {
+        let (status, list) = (&self.now.status, format!("stonelogd status --all {}", self.server));
+        // One problem says it for all.
+        let stopped = self.all(|it| it.leader.is_none() && status.has_majority);
+        let is_needed = |id: &u64| stopped.iter().any(|place| place.state.on(*id).is_some());
+        let needed: Vec<u64> = status.down.iter().copied().filter(is_needed).collect();
+        let start = match needed.is_empty() {
+            true => "An election takes a moment. If this lasts, ask the nodes why:".to_string(),
+            false => format!("Start {}. The other partitions go on. To list them all:", nodes(&needed)),
+        };
+        let is_moving = |it: &Partition| it.has(State::Arriving) || it.has(State::Leaving);
+        let lacking = self.all(|it| it.lacks_copies && !it.has(State::Down) && !is_moving(it));
+        [
+            Problem::at(Severity::Failure, stopped, HAS, "no leader").map(|it| it.run(start, list.clone())),
+            Problem::at(Severity::Warning, lacking, HAS, "too few copies")
+                .map(|it| it.run("Add a node, or make room on one. To see their shares:", list.clone())),
+            Problem::at(
+                Severity::Warning,
+                self.all(|it| it.blocked.is_some()),
+                ["cannot"; 2],
+                "be compacted",
+            )
+            .map(|it| it.because(|it| it.blocked.clone()).say("Compaction goes on when the cause is gone.")),
+            Problem::at(Severity::Note, self.all(is_moving), IS, "moving")
+                .map(|it| it.run("Clients can go on. To list the moves:", list.clone())),
+        ]
+    }
+
+    fn of_this_node(&self) -> [Option<Problem<'a>>; 3] {
+        let Snapshot { status, unread, unchecked, .. } = self.now;
+        let unready = |why: &String| {
+            let problem =
+                Problem::new(Severity::Failure, format!("Node {} cannot list the topics", status.id));
+            Problem { cause: Some(why.clone()), ..problem }
+                .run("Ask the nodes why:", format!("stonelogd status {}", self.server))
+        };
+        let open = || {
+            Problem::new(Severity::Warning, "The port for peers is open to strangers".to_string())
+                .say(format!("Upgrade {}, with `--users`.", nodes(&status.without_key)))
+        };
+        let lax = || {
+            Problem::new(Severity::Warning, format!("ACLs do not apply on {}", nodes(unchecked)))
+                .say("Set `--admins` on each node.")
+        };
+        let (is_open, is_lax) = (!status.without_key.is_empty(), !unchecked.is_empty());
+        [unread.as_ref().map(unready), is_open.then(open), is_lax.then(lax)]
+    }
+}

@@ -1,0 +1,146 @@
+//! The whole cluster at one moment. All viewers share it, whatever their rights are.
+//!
+//! Invariant: a snapshot is made from what this node has in memory, and from the reports of the nodes.
+//! It opens no log and asks no leader, so it wakes nothing, and it works without a majority.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Instant;
+
+use stonelog_cluster::kafka::{CopyReport, NodeReport};
+use stonelog_cluster::{MemberStatus, Node, Status};
+
+use super::partitions::{Evidence, Partition};
+use crate::groups::stored::{GROUP, decode_group};
+use crate::groups::{Committed, OFFSET, parse_offset_key};
+use crate::protocol::codes::Answer;
+use crate::registry::{self, Registry};
+use crate::topics::Topics;
+use crate::topics::topic::log_prefix;
+
+/// Where the topics and the groups are stored.
+pub struct Stores {
+    pub registry: Registry,
+    pub topics: Arc<Topics>,
+}
+
+pub struct Member {
+    pub id: u64,
+    pub share: Option<MemberStatus>,
+    /// Without its copies. `None` if it has not answered.
+    pub report: Option<NodeReport>,
+}
+
+pub struct Topic {
+    pub name: String,
+    pub id: i64,
+    pub partitions: Vec<Partition>,
+}
+
+impl Topic {
+    /// The sum of the next offsets, if all are known.
+    pub fn end(&self) -> Option<u64> {
+        self.partitions.iter().try_fold(0, |sum: u64, it| Some(sum.saturating_add(it.offsets?.1)))
+    }
+
+    pub fn next_offset(&self, partition: usize) -> Option<u64> {
+        Some(self.partitions.get(partition)?.offsets?.1)
+    }
+
+    pub fn lag(&self, commit: &Commit) -> Option<u64> {
+        Some(self.next_offset(commit.partition)?.saturating_sub(commit.offset))
+    }
+}
+
+pub struct Commit {
+    pub partition: usize,
+    pub offset: u64,
+}
+
+#[derive(Default)]
+pub struct Group {
+    pub members: usize,
+    /// By the position of their topic in [`Snapshot::topics`].
+    pub commits: BTreeMap<usize, Vec<Commit>>,
+}
+
+pub struct Snapshot {
+    pub taken: Instant,
+    /// Without its logs.
+    pub status: Status,
+    pub members: Vec<Member>,
+    /// The catalogue and the registry, each with its name for people.
+    pub internal: Vec<(&'static str, Partition)>,
+    pub topics: Vec<Topic>,
+    pub groups: BTreeMap<String, Group>,
+    /// Why the topics and the groups are missing.
+    pub unread: Option<String>,
+    /// The nodes that check no permissions, although others do.
+    pub unchecked: Vec<u64>,
+}
+
+impl Snapshot {
+    /// Without `reports`, only the copies of this node are known. This looks at every log.
+    pub fn take(
+        node: &Node,
+        stores: Result<Stores, String>,
+        reports: Option<BTreeMap<u64, NodeReport>>,
+    ) -> Snapshot {
+        let (mut status, placements, shares) = (node.status(), node.placements(), node.members());
+        let mut reports = reports.unwrap_or_else(|| {
+            let copies = status.logs.iter().map(CopyReport::of).collect();
+            [(status.id, NodeReport { copies, ..NodeReport::default() })].into()
+        });
+        let ids = status.peers.iter().copied().chain([status.id]);
+        let ids = Vec::from_iter(ids.collect::<BTreeSet<u64>>());
+        let evidence = Evidence::new(&status, &ids, &placements, &reports);
+        let internal = [("the catalogue", status.catalogue.name.as_str()), ("the registry", registry::NAME)];
+        let internal = internal.map(|(name, log)| (name, evidence.judge(log))).into();
+        let unchecked = stores.iter().flat_map(|it| it.registry.unchecked().unwrap_or_default()).collect();
+        let read = stores.and_then(|stores| {
+            let topics = topics(&stores.topics, &evidence).map_err(|refusal| refusal.message)?;
+            Ok((groups(&stores.registry, &topics).map_err(|refusal| refusal.message)?, topics))
+        });
+        let unread = read.as_ref().err().cloned();
+        let (groups, topics) = read.unwrap_or_default();
+        let member = |id: u64| Member {
+            id,
+            share: shares.iter().find(|share| share.id == id).cloned(),
+            report: reports.remove(&id).map(|report| NodeReport { copies: Vec::new(), ..report }),
+        };
+        let members = ids.into_iter().map(member).collect();
+        status.logs = Vec::new();
+        Snapshot { taken: Instant::now(), status, members, internal, topics, groups, unread, unchecked }
+    }
+}
+
+fn topics(topics: &Topics, evidence: &Evidence<'_>) -> Answer<Vec<Topic>> {
+    let usable = topics.all()?.into_iter().filter(|(_, topic)| topic.has(0));
+    let topics = usable.map(|(name, topic)| {
+        let prefix = log_prefix(&name);
+        let partitions = (0..topic.partitions).map(|index| evidence.judge(&format!("{prefix}{index}")));
+        Topic { name, id: topic.id, partitions: partitions.collect() }
+    });
+    Ok(topics.collect())
+}
+
+/// Every node has the groups as the coordinator last stored them, which it does after each rebalance.
+fn groups(registry: &Registry, topics: &[Topic]) -> Answer<BTreeMap<String, Group>> {
+    let mut groups = BTreeMap::new();
+    for (key, bytes) in registry.log.values(GROUP)? {
+        let members = decode_group(&bytes, Instant::now()).map_or(0, |group| group.members.len());
+        let name = key.strip_prefix(GROUP).unwrap_or_default().to_string();
+        groups.insert(name, Group { members, ..Group::default() });
+    }
+    let places: HashMap<(&str, i64), usize> =
+        topics.iter().enumerate().map(|(place, it)| ((it.name.as_str(), it.id), place)).collect();
+    for (key, bytes) in registry.log.values(OFFSET)? {
+        if let (Some((group, topic, partition)), Ok(it)) = (parse_offset_key(&key), Committed::decode(&bytes))
+            && let (Some(group), Some(place)) = (groups.get_mut(group), places.get(&(topic, it.topic)))
+            && let (Ok(partition), Ok(offset)) = (partition.try_into(), it.offset.try_into())
+        {
+            group.commits.entry(*place).or_default().push(Commit { partition, offset });
+        }
+    }
+    Ok(groups)
+}
