@@ -27,6 +27,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::broker::Broker;
+use crate::groups::stored::GROUP;
 use crate::security::rights::{Operation, Resource, Rights};
 use crate::topics::topic::log_prefix;
 use history::History;
@@ -203,16 +204,16 @@ async fn read(visit: &Visit<'_>) -> Result<Value, Failure> {
 /// Keeps the history while nobody looks, so that the plots show at once. This asks no other node, so it
 /// covers only the topics of which this node has all partitions. Never returns.
 pub async fn remember(broker: &Broker) {
+    let has_groups = || broker.registry.log.values(GROUP).is_ok_and(|groups| !groups.is_empty());
     loop {
+        sleep(SAMPLE).await;
         let mut latest = LATEST.lock().await;
         latest.take_if(|it| it.taken.elapsed() >= SAMPLE / 2);
-        if latest.is_none() && history().is_due() {
+        if latest.is_none() && history().is_due() && has_groups() {
             let (node, stores) = (broker.node.clone(), Ok(stores(broker)));
             if let Ok(snapshot) = spawn_blocking(move || Snapshot::take(&node, stores, None)).await {
                 history().note(&snapshot);
             }
         }
-        drop(latest);
-        sleep(SAMPLE).await;
     }
 }

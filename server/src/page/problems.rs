@@ -202,7 +202,11 @@ impl<'a> Examiner<'a> {
         let (status, list) = (&self.now.status, format!("stonelogd status --all {}", self.server));
         // One problem says it for all.
         let stopped = self.all(|it| it.leader.is_none() && status.has_majority);
-        let is_needed = |id: &u64| stopped.iter().any(|place| place.state.on(*id).is_some());
+        let lacks_majority = |it: &Partition| {
+            it.copies.iter().filter(|copy| copy.state == State::Down).count() * 2 >= it.copies.len()
+        };
+        let is_needed =
+            |id: &u64| stopped.iter().any(|it| it.state.on(*id).is_some() && lacks_majority(it.state));
         let needed: Vec<u64> = status.down.iter().copied().filter(is_needed).collect();
         let start = match needed.is_empty() {
             true => "An election takes a moment. If this lasts, ask the nodes why:".to_string(),

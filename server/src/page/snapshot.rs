@@ -38,9 +38,12 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// The sum of the next offsets, if all are known.
+    /// The sum of the next offsets, if all are known. Without a leader, a copy may not have replayed its
+    /// records yet, and that would look like traffic later.
     pub fn end(&self) -> Option<u64> {
-        self.partitions.iter().try_fold(0, |sum: u64, it| Some(sum.saturating_add(it.offsets?.1)))
+        self.partitions
+            .iter()
+            .try_fold(0, |sum: u64, it| Some(sum.saturating_add(it.leader.and(it.offsets)?.1)))
     }
 
     pub fn next_offset(&self, partition: usize) -> Option<u64> {

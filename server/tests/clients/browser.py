@@ -47,7 +47,9 @@ class Browser:
     def call(self, method, session=None, **params):
         self.calls += 1
         message = {"id": self.calls, "method": method, "params": params}
-        self.process.stdin.write(json.dumps(message | ({"sessionId": session} if session else {})).encode() + b"\0")
+        self.process.stdin.write(
+            json.dumps(message | ({"sessionId": session} if session else {})).encode() + b"\0"
+        )
         while (answer := self.receive()).get("id") != self.calls:
             self.events.append(answer)
         assert "error" not in answer, (method, answer)
@@ -68,6 +70,7 @@ class Tab:
         self.session = browser.call("Target.attachToTarget", flatten=True, **target)["sessionId"]
         for domain in ("Page", "Runtime", "Log"):
             self.call(f"{domain}.enable")
+        self.call("Page.setLifecycleEventsEnabled", enabled=True)
         self.resize(1100)
 
     def call(self, method, **params):
@@ -76,17 +79,19 @@ class Tab:
     def events(self, method):
         """Those that came before the answer to the last call."""
         events = self.browser.events
-        return [it["params"] for it in events if it.get("sessionId") == self.session and it["method"] == method]
+        return [
+            it["params"] for it in events if it.get("sessionId") == self.session and it["method"] == method
+        ]
 
     def open(self, url):
         """Loads the page anew, even if only the part after # differs."""
         for step in ("about:blank", url):
-            before = len(self.events("Page.loadEventFired"))
-            self.call("Page.navigate", url=step)
-            until(f"{step} has loaded", lambda: self.ping() and len(self.events("Page.loadEventFired")) > before)
+            wanted = ("load", self.call("Page.navigate", url=step)["loaderId"])
+            until(f"{step} has loaded", lambda: wanted in self.stages())
 
-    def ping(self):
-        return self.browser.call("Browser.getVersion")
+    def stages(self):
+        self.browser.call("Browser.getVersion")
+        return [(it["name"], it["loaderId"]) for it in self.events("Page.lifecycleEvent")]
 
     def run(self, script):
         answer = self.call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
@@ -124,11 +129,19 @@ class Tab:
 
     def errors(self):
         """What scripts have thrown, and what the content security policy has refused."""
-        refused = [it["entry"]["text"] for it in self.events("Log.entryAdded") if it["entry"]["source"] == "security"]
+        refused = [
+            it["entry"]["text"] for it in self.events("Log.entryAdded") if it["entry"]["source"] == "security"
+        ]
         return refused + self.events("Runtime.exceptionThrown")
 
     def resize(self, width, height=800):
-        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+        self.call(
+            "Emulation.setDeviceMetricsOverride",
+            width=width,
+            height=height,
+            deviceScaleFactor=1,
+            mobile=False,
+        )
 
     def photograph(self, path, most=2000):
         width, height = self.run("[innerWidth, document.body.offsetHeight]")

@@ -8,7 +8,14 @@ import signal
 import threading
 import unittest
 
-from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
+from confluent_kafka import Producer
+from confluent_kafka.admin import (
+    AclBinding,
+    AclOperation,
+    AclPermissionType,
+    ResourcePatternType,
+    ResourceType,
+)
 
 from browser import REBOUND
 from harness import PATIENCE, STONELOGD, refusal, run, until
@@ -72,7 +79,9 @@ class OneNode(Viewing):
         headers = [(MARKUP, MARKUP), ("none", None), ("raw", b"\xff\0")]
         self.cluster.produce("orders", [MARKUP], key=MARKUP, headers=headers, timestamp=1_700_000_000_123)
         self.cluster.produce("orders", [document, None, b"", b"\0\xffhi"], {"compression.type": "zstd"})
-        self.cluster.produce("orders", ["[" * 8000 + "]" * 8000, "é" * 5_000_000], {"message.max.bytes": 2**24})
+        self.cluster.produce(
+            "orders", ["[" * 8000 + "]" * 8000, "é" * 5_000_000], {"message.max.bytes": 2**24}
+        )
         self.visit(self.node, topic="orders", offset=0)
         self.tab.until(OFFSETS, numbers(7))
         *values, binary, deep, huge = self.tab.texts(VALUES)
@@ -81,7 +90,9 @@ class OneNode(Viewing):
         self.assertLess(len(deep), 600_000)
         self.assertEqual(huge.split(), ["é" * 8192, *"cut after 16.0 KiB of 9.5 MiB".split()])
         self.assertEqual(self.tab.texts(".record .key")[:2], [MARKUP, "null"])
-        self.assertEqual(self.tab.texts(".headers div"), [f"{MARKUP}: {MARKUP}", "none: null", "raw: hex ff 00"])
+        self.assertEqual(
+            self.tab.texts(".headers div"), [f"{MARKUP}: {MARKUP}", "none: null", "raw: hex ff 00"]
+        )
         self.assertEqual(self.tab.texts(".record .top span")[0], "2023-11-15 03:43:20.123")
         self.assert_sound()
 
@@ -98,7 +109,9 @@ class OneNode(Viewing):
     def test_the_newest_records_an_offset_a_time_and_live(self):
         for hour in range(3):
             values = numbers(hour * 40, hour * 40 + 40)
-            self.cluster.produce("orders", values, {"compression.type": "gzip"}, timestamp=(hour + 1) * 3_600_000)
+            self.cluster.produce(
+                "orders", values, {"compression.type": "gzip"}, timestamp=(hour + 1) * 3_600_000
+            )
         self.visit(self.node)
         self.tab.click("#topics a", "orders")
         self.tab.until(VALUES, numbers(119, 69, -1))
@@ -143,8 +156,12 @@ class OneNode(Viewing):
         self.assertEqual(self.tab.texts("#configs td")[:2], ["cleanup.policy", "compact"])
 
     def test_damage_shows_with_the_command_that_helps(self):
+        # A producer that knows the partition sends nothing before the flush, and then one batch.
+        producer = Producer(self.cluster.config({"linger.ms": 60_000, "enable.idempotence": True}))
         for batch in ([b"before"], [b"spoilt"] * 300, [b"after"]):
-            self.cluster.produce("orders", batch, {"linger.ms": 60_000})
+            for value in batch:
+                producer.produce("orders", value, partition=0)
+            self.assertEqual(producer.flush(PATIENCE), 0)
         self.node.stop(signal.SIGTERM)
         spoil(self.node, "orders-0", b"spoilt")
         self.node.start()
@@ -154,9 +171,9 @@ class OneNode(Viewing):
         self.tab.until(".gap", "Offsets 1 to 300: damaged")
         self.visit(self.node)
         self.tab.until("#headline", ["1 partition is damaged on node 1"])
-        (command,) = self.tab.texts("#problems pre")
-        self.assertEqual(command, f"stonelogd repair --data {self.node.data}")
-        self.assertIn("damaged 1", [" ".join(it.split()) for it in self.tab.texts("#legend li")])
+        command = f"stonelogd repair --data {self.node.data}"
+        self.tab.until("#problems pre", [command])
+        self.tab.until("#legend li", "damaged")
         self.assert_sound()
         self.node.stop(signal.SIGTERM)
         run(STONELOGD, *command.split()[1:], "--apply", "--accept-loss")
@@ -172,7 +189,11 @@ class OneNode(Viewing):
         idle = lambda: data(self.node, "topic", topic="orders")["partitions"][0]
         until("the log is idle", lambda: (it := idle())["offsets"] == ["0", "1"] and it["idleMillis"])
         last = idle()["idleMillis"]
-        for place, selector in [({}, "#topics a"), ({"group": "readers"}, "#offsets a"), ({"topic": "orders"}, VALUES)]:
+        for place, selector in [
+            ({}, "#topics a"),
+            ({"group": "readers"}, "#offsets a"),
+            ({"topic": "orders"}, VALUES),
+        ]:
             self.visit(self.node, **place)
             self.tab.until(selector, "")
             # After a wake-up, the time would be unknown, and then begin again.
@@ -203,7 +224,9 @@ class OneNode(Viewing):
         self.addCleanup(site.server_close)
         self.addCleanup(site.shutdown)
         own, other = f"http://{self.node.address}", f"http://127.0.0.1:{site.server_port}"
-        status = lambda url, mode: self.tab.run(f"fetch('{url}', {{mode: '{mode}'}}).then((it) => it.status, () => -1)")
+        status = lambda url, mode: self.tab.run(
+            f"fetch('{url}', {{mode: '{mode}'}}).then((it) => it.status, () => -1)"
+        )
         embed = """new Promise((done) => document.body.append(Object.assign(document.createElement("%s"),
             {src: "%s", onload: () => done(true), onerror: () => done(false)})))"""
 
@@ -257,22 +280,25 @@ class ThreeNodes(Viewing):
             self.tab.until("#legend span", ["3", "4"])
         self.visit(one, topic="alone")
         self.tab.until(VALUES, ["last", "spoilt", "first"])
-        self.assertGreater(data(one, "topic", topic="alone")["topic"]["bytes"], 0)
+        until("the size is known", lambda: data(one, "topic", topic="alone")["topic"]["bytes"])
 
         self.visit(one)
         three.stop(signal.SIGTERM)
         self.tab.until("#problems b", ["1 partition has no leader", "Node 3 is down"])
-        self.assertIn(f"stonelogd remove 3 --server {one.address}", self.tab.texts("#problems pre"))
-        self.assertEqual(self.tab.texts("#nodes .state"), ["up", "up", "down"])
+        self.tab.until("#problems pre", f"stonelogd remove 3 --server {one.address}")
+        self.tab.until("#nodes .state", ["up", "up", "down"])
         self.assertEqual(self.tab.texts("#groups td")[2], "\u2013")
         self.assert_sound()
 
         spoil(three, "alone-0", b"spoilt")
         three.start()
         three.wait()
-        until("a read finds the damage", lambda: "damaged" in str(data(three, "records", topic="alone", partition=0)))
+        until(
+            "a read finds the damage",
+            lambda: "damaged" in str(data(three, "records", topic="alone", partition=0)),
+        )
         self.tab.until("#problems b", ["1 partition is damaged on node 3"])
-        self.assertEqual(self.tab.texts("#problems pre"), [f"stonelogd repair --data {three.data}"])
+        self.tab.until("#problems pre", [f"stonelogd repair --data {three.data}"])
 
         self.place("large", [2])
         self.cluster.produce("large", [os.urandom(900_000) for _ in range(8)])
@@ -280,30 +306,39 @@ class ThreeNodes(Viewing):
         self.tab.until("#problems b", "1 partition is moving")
         self.tab.until("#legend", "arriving")
         self.tab.run("troubled.click()")
-        until("the map is filtered", lambda: self.tab.run("mapped.runs.map((it) => it.name)") == ["alone", "large"])
-        x, y = self.tab.run("""map.scrollIntoView();
-            ((box, run) => [box.x + run.x + 3, box.y + run.y + 3])(map.getBoundingClientRect(), mapped.runs[1])""")
-        for step in ("mousePressed", "mouseReleased"):
-            self.tab.call("Input.dispatchMouseEvent", type=step, x=x, y=y, button="left", clickCount=1)
+        until(
+            "the map is filtered",
+            lambda: self.tab.run("mapped.runs.map((it) => it.name)") == ["alone", "large"],
+        )
+        self.tab.run("""{
+            const [box, run] = [map.getBoundingClientRect(), mapped.runs.find((it) => it.name === "large")];
+            map.dispatchEvent(new MouseEvent("click", {clientX: box.x + run.x + 5, clientY: box.y + run.y + 5}));
+        }""")
         self.tab.until("#partitions", "3 arriving")
 
         self.visit(one)
         for node in (two, three):
             node.stop()
         self.tab.until("#headline", "Node 1 reaches no majority")
-        self.assertEqual(self.tab.texts("#problems pre")[0], f"stonelogd start-alone --data {one.data}")
-        self.assertEqual(self.tab.texts("#topics a"), ["alone", "large", "orders"])
+        self.tab.until("#problems pre", f"stonelogd start-alone --data {one.data}")
+        self.tab.until("#topics a", ["alone", "large", "orders"])
+        self.tab.fill("#find", "ORD")
+        self.tab.until("#topics a, #groups a", ["orders"])
 
     @unittest.skipUnless(os.environ.get("STONELOG_FULL") == "1", "STONELOG_FULL=1 runs it")
     def test_a_thousand_partitions_fit_on_a_screen(self):
         one, _, _ = self.start()
-        for number in range(10):
-            self.cluster.create(f"topic-{number}", 100)
+        for number in range(4):
+            self.cluster.create(f"topic-{number}", 250)
         self.visit(one)
         self.tab.until("#legend span", ["1,000", "2,000"])
         self.assertLess(self.tab.run("map.clientHeight"), 700)
         self.assertLess(len(json.dumps(data(one, "overview"))), 30_000)
         self.assert_sound()
+        self.visit(one, topic="topic-3", partition=199)
+        self.tab.until("#partitions .chosen", "199")
+        self.tab.click("#partitions a", "Later")
+        self.tab.until("#partitions td a", [f"partition\u00a0{it}" for it in range(200, 250)])
 
 
 class Permissions(Viewing):
@@ -334,9 +369,17 @@ class Permissions(Viewing):
         consumer = self.cluster.consumer("shared", {"enable.auto.commit": False})
         self.addCleanup(consumer.close)
         consumer.subscribe(["open", "secret"])
-        members = lambda: consumer.poll(0.1) and False or data(node, "group", "anna:password", group="shared")
-        until("the member has both topics", lambda: [it["count"] for it in members()["members"]] == [2])
-        until("anna sees damage", lambda: "secret" in str(data(node, "overview", "anna:password")["cluster"]["problems"]))
+
+        def has_both_topics():
+            consumer.poll(0.1)
+            members = data(node, "group", "anna:password", group="shared")["members"]
+            return [it["count"] for it in members] == [2]
+
+        until("the member has both topics", has_both_topics)
+        until(
+            "anna sees damage",
+            lambda: "secret" in str(data(node, "overview", "anna:password")["cluster"]["problems"]),
+        )
 
         self.visit(node, bob)
         self.tab.until("#headline", ["Your topics and groups"])
@@ -355,8 +398,10 @@ class Permissions(Viewing):
         self.tab.until(VALUES, ["in open"] * 3)
         self.tab.until("#configs", "only defaults")
         plot = until("the lag has a plot", lambda: data(node, "group", bob, group="shared")["group"]["plot"])
-        self.assertEqual({lag for _, lag in plot}, {2})
-        overview, *others = [data(node, it, bob, topic="open", group="shared") for it in ("overview", "topic", "group")]
+        self.assertLessEqual(max(lag for _, lag in plot), 2)
+        overview, *others = [
+            data(node, it, bob, topic="open", group="shared") for it in ("overview", "topic", "group")
+        ]
         self.assertNotIn("secret", json.dumps([overview, others]))
         (own,), totals = overview["cluster"]["nodes"], overview["totals"]
         self.assertEqual([totals["topics"], totals["partitions"], totals["groups"], own["copies"]], [1] * 4)

@@ -64,7 +64,9 @@ class Viewing(Placing):
 
     def assert_sound(self):
         """No script has failed, no text has become markup, and nothing overflows a narrow window."""
-        self.assertEqual(self.tab.run("document.querySelectorAll('body img, body script, body style').length"), 0)
+        self.assertEqual(
+            self.tab.run("document.querySelectorAll('body img, body script, body style').length"), 0
+        )
         self.tab.resize(400)
         self.assertLessEqual(self.tab.run("document.documentElement.scrollWidth"), 400)
         self.tab.resize(1100)
