@@ -189,7 +189,7 @@ async fn read(visit: &Visit<'_>) -> Result<Value, Failure> {
         return Err(Failure::Missing("partition"));
     }
     rights.require(Operation::Read, Resource::Topic(&name)).map_err(|_| Failure::Forbidden)?;
-    // `Topics::partition` would wake the registry and the catalogue, and needs their majority.
+    // `Topics::partition` needs a majority, and a cluster without one is worth a look.
     let log = broker.node.existing_log(&format!("{}{partition}", log_prefix(&name))).await;
     let read = async {
         let log = log?;

@@ -151,7 +151,7 @@ async fn backward(log: &ReplicatedLog, offsets: Range<u64>) -> Result<Part, Erro
 }
 
 pub async fn read(log: &ReplicatedLog, start: Start) -> Result<Value, Error> {
-    // Only this search asks the leader, and so wakes the log.
+    // Only this search needs a leader.
     let wanted = match &start {
         Start::Time(time) => log.find_by_time(*time).await?.map_or(u64::MAX, |it| it.offset)..u64::MAX,
         Start::Offset(offset) => *offset..u64::MAX,
