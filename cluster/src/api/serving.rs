@@ -25,7 +25,7 @@ pub(crate) struct Reads(pub(crate) Requests);
 
 impl Service for Reads {
     fn answer(&self, peer: &Arc<Hello>, request: Request) -> BoxFuture<'static, Reply> {
-        if let Request::Inquire { inquiry: Inquiry::Report, .. } = request
+        if let Request::Survey = request
             && let Some(host) = self.0.0.upgrade().filter(|_| peer.cluster.is_some())
         {
             return Box::pin(async move {

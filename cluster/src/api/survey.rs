@@ -12,9 +12,11 @@ use tokio::time::timeout;
 use crate::api::node::Node;
 use crate::api::status::{Health, LogStatus, Role, status};
 use crate::format::codec::{Malformed, Put, Reader};
-use crate::format::inquiry::{ByLog, Inquiry, Wire};
+use crate::format::inquiry::{ByLog, Wire};
 use crate::format::names::split;
+use crate::format::wire::{Reply, Request};
 use crate::host::core::Host;
+use crate::net::peers::Lane;
 
 const PATIENCE: Duration = Duration::from_millis(1500);
 /// A reason is cut after this many characters, so that the report of a node stays below a few MiB.
@@ -71,7 +73,9 @@ pub async fn survey(node: &Node) -> BTreeMap<u64, NodeReport> {
     let (host, identity) = (&node.host, node.host.shared.peers.identity());
     let up = identity.peers.iter().filter(|(raft, _)| !host.shared.peers.pulses.is_down(**raft));
     let asked = up.map(|(raft, peer)| async move {
-        Some((peer.member, timeout(PATIENCE, host.inquire(*raft, Inquiry::Report, PATIENCE)).await.ok()??))
+        let call = host.shared.peers.call(*raft, Lane::Control, &Request::Survey, PATIENCE);
+        let Ok(Ok(Reply::Found(bytes))) = timeout(PATIENCE, call).await else { return None };
+        Some((peer.member, NodeReport::decoded(bytes).ok()?))
     });
     let (others, own) = tokio::join!(join_all(asked), report(host));
     others.into_iter().flatten().chain([(identity.member, own)]).collect()
@@ -84,7 +88,7 @@ async fn usage(host: &Host) -> Option<(u64, ByLog)> {
     timeout(PATIENCE / 2, measured).await.ok()?
 }
 
-/// The answer to [`Inquiry::Report`].
+/// The answer to [`Request::Survey`].
 pub(super) async fn report(host: &Host) -> NodeReport {
     let (room, sizes) = usage(host).await.unzip();
     let (status, groups) = (status(host), host.groups());

@@ -24,8 +24,6 @@ pub(crate) enum Inquiry {
     Usage,
     /// Reads from a copy that has reached `seen`.
     Read { seen: Reached, query: Query },
-    /// Asks for the state of the node and of each copy there. `api::survey` encodes the answer.
-    Report,
 }
 
 /// How far a copy of a log has come.
@@ -231,7 +229,6 @@ impl Wire for Inquiry {
         match self {
             Inquiry::Leads => bytes.put_u8(1),
             Inquiry::Usage => bytes.put_u8(2),
-            Inquiry::Report => bytes.put_u8(4),
             Inquiry::Read { seen, query } => {
                 bytes.put_u8(3);
                 seen.put(bytes);
@@ -245,7 +242,6 @@ impl Wire for Inquiry {
             1 => Inquiry::Leads,
             2 => Inquiry::Usage,
             3 => Inquiry::Read { seen: Reached::take(reader)?, query: Query::take(reader)? },
-            4 => Inquiry::Report,
             _ => return Err(Malformed("inquiry: its kind is unknown")),
         })
     }

@@ -164,6 +164,9 @@ pub(crate) enum Request {
     InSync { logs: Vec<String> },
     /// A question that placement needs.
     Inquire { log: String, inquiry: Inquiry },
+    /// Asks for the state of the node and of each copy there. `api::survey` encodes the answer. A node that
+    /// does not know a kind of request keeps the connection, but not for a new kind of [`Inquiry`].
+    Survey,
 }
 
 /// An operation for the leader.
@@ -221,7 +224,7 @@ pub(crate) enum Reply {
     Parked,
     /// The member ids for each log of the request. None at all for a log that the node does not lead.
     InSync(Vec<Vec<u64>>),
-    /// The answer to an [`Inquiry`]. The sender of that knows its type.
+    /// The answer to an [`Inquiry`] or a survey. The sender of that knows its type.
     Found(Bytes),
 }
 
@@ -260,6 +263,7 @@ const PING: u8 = 11;
 const PARK: u8 = 12;
 const IN_SYNC: u8 = 13;
 const INQUIRE: u8 = 14;
+const SURVEY: u8 = 15;
 
 impl Request {
     pub(crate) fn log(&self) -> &str {
@@ -273,14 +277,14 @@ impl Request {
             | Request::Park { log, .. }
             | Request::Inquire { log, .. }
             | Request::ReadIndex { log } => log,
-            Request::Ping { .. } | Request::InSync { .. } => "",
+            Request::Ping { .. } | Request::InSync { .. } | Request::Survey => "",
         }
     }
 
     /// The first protocol version that has this request. An older peer would close the connection.
     pub(crate) fn protocol(&self) -> u32 {
         match self {
-            Request::Inquire { .. } => PLACING,
+            Request::Inquire { .. } | Request::Survey => PLACING,
             Request::InSync { .. } => TELLS_IN_SYNC,
             Request::Ask { .. } | Request::Ping { .. } | Request::Park { .. } => HEALING,
             _ => 1,
@@ -334,6 +338,7 @@ impl Request {
                 put_proposal(&mut bytes, proposal);
             }
             Request::ReadIndex { .. } => start(&mut bytes, READ_INDEX),
+            Request::Survey => start(&mut bytes, SURVEY),
             Request::Ask { question, .. } => {
                 start(&mut bytes, ASK);
                 question.encode(&mut bytes);
@@ -410,6 +415,7 @@ impl Request {
             },
             IN_SYNC => Request::InSync { logs: list(&mut reader, 4, Reader::string)? },
             INQUIRE => Request::Inquire { log, inquiry: Inquiry::take(&mut reader)? },
+            SURVEY => Request::Survey,
             _ => return Err(UNKNOWN_REQUEST),
         };
         reader.end()?;

@@ -99,7 +99,7 @@ async fn inform(node: &Host, inquiry: Inquiry) -> Reply {
             Ok(usage) => Reply::Found(usage.encoded()),
             Err(error) => Reply::Failed(error.to_string()),
         },
-        Inquiry::Read { .. } | Inquiry::Report => Reply::Failed(STOPPING.to_string()),
+        Inquiry::Read { .. } => Reply::Failed(STOPPING.to_string()),
     }
 }
 

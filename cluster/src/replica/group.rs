@@ -293,6 +293,7 @@ impl Group {
             | Request::Ping { .. }
             | Request::Park { .. }
             | Request::InSync { .. }
+            | Request::Survey
             | Request::Inquire { .. } => Err(io::Error::other("the node answers this request, not the log")),
         };
         answered.unwrap_or_else(|error| Reply::Failed(error.to_string()))
