@@ -209,6 +209,7 @@ def any_topic(s):
     """An idempotent producer needs the right to write to some topic, which no rule takes away."""
     world = World(s)
     patterns = [("*", LITERAL), ("ab", LITERAL), ("a", PREFIXED), ("ab", PREFIXED), ("abc", PREFIXED)]
+    patterns += [("*", PREFIXED)]
     for allowed in patterns:
         for denied in patterns:
             user, operation = s.choice(["bob", "*"]), s.choice([ALL, acls.WRITE])
