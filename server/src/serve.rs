@@ -39,6 +39,7 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     let (mut stop, hangups) = signals.map_err(|error| format!("cannot wait for signals: {error}"))?;
     let sockets = bind(&mut settings.listeners).await?;
     tracing::info!("stonelogd starts. Its page is at {}", page_address(&settings));
+    warn_of_missing_admins(&settings);
     let Handles { connections: most, partitions } = share_handles(settings.max_connections);
     // The registry is a log too.
     settings.node = settings.node.max_logs(partitions + 1);
@@ -86,6 +87,15 @@ fn page_address(settings: &Settings) -> String {
         (Some(_), first) => format!("https://{}/", first.address()),
         (None, Listener { host, port, .. }) if host == "127.0.0.1" => format!("http://localhost:{port}/"),
         (None, first) => format!("http://{}/", first.address()),
+    }
+}
+
+/// This is no error, because the file of users can change at any time.
+fn warn_of_missing_admins(settings: &Settings) {
+    let (Some(admins), Some(users)) = (&settings.admins, &settings.users) else { return };
+    let users = users.current();
+    for user in admins.names().filter(|name| !users.has(name)) {
+        tracing::warn!(user, "--admins names a user whom --users lacks. Run `stonelogd add-user`");
     }
 }
 

@@ -24,8 +24,12 @@ impl Admins {
         }
     }
 
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
+    }
+
     pub fn has(&self, user: &str) -> bool {
-        self.0.iter().any(|name| name == user)
+        self.names().any(|name| name == user)
     }
 
     /// Refuses a name that no client can have. With passwords, certificates name no user.

@@ -100,6 +100,10 @@ impl Users {
         lines.map(|(line, number)| parse_line(line).ok_or(number)).collect::<Result<_, _>>().map(Users)
     }
 
+    pub fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|(user, _)| user == name)
+    }
+
     /// For an unknown user, returns a credential that no password fits.
     pub fn find(&self, name: &str, hash: Hash) -> Credential {
         let found = self.0.iter().find(|(user, credential)| user == name && credential.hash.0 == hash.0);

@@ -1,5 +1,6 @@
 """Starts servers on loopback, and has what all tests need from a client."""
 
+import glob
 import os
 import random
 import shutil
@@ -54,6 +55,16 @@ def refusal(future):
         future.result(PATIENCE)
     except KafkaException as error:
         return error.args[0].name()
+
+
+def spoil(node, log, value):
+    """Overwrites a record of a stopped node."""
+    for path in glob.glob(f"{node.data}/logs/{log}/*.store"):
+        with open(path, "r+b") as store:
+            if (place := store.read().find(value)) >= 0:
+                store.seek(place)
+                return store.write(b"####")
+    raise AssertionError(f"{value} is not in {log}")
 
 
 class Node:

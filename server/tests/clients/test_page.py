@@ -1,6 +1,5 @@
 """The web page, in Chromium. STONELOG_FULL=1 adds a cluster with 1,000 partitions."""
 
-import glob
 import http.server
 import json
 import os
@@ -18,7 +17,7 @@ from confluent_kafka.admin import (
 )
 
 from browser import REBOUND
-from harness import PATIENCE, STONELOGD, refusal, run, until
+from harness import PATIENCE, STONELOGD, refusal, run, spoil, until
 from test_admin import new
 from viewing import Viewing, commit, data, fetch
 
@@ -28,16 +27,6 @@ OFFSETS, VALUES = ".record .top b", ".record .value"
 
 def numbers(*limits):
     return [str(number) for number in range(*limits)]
-
-
-def spoil(node, log, value):
-    """Overwrites a record of a stopped node."""
-    for path in glob.glob(f"{node.data}/logs/{log}/*.store"):
-        with open(path, "r+b") as store:
-            if (place := store.read().find(value)) >= 0:
-                store.seek(place)
-                return store.write(b"####")
-    raise AssertionError(f"{value} is not in {log}")
 
 
 class OneNode(Viewing):

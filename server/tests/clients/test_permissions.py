@@ -22,7 +22,7 @@ from differential.records import unpack
 from differential.session import codes
 from differential.wire import Connection
 from guarded import Guarded, ask, call, command, sasl, topics_of
-from harness import PATIENCE, STONELOGD, address, run, until
+from harness import PATIENCE, STONELOGD, address, run, spoil, until
 
 REFUSED = "a request is not allowed"
 
@@ -210,6 +210,26 @@ class Nodes(Guarded):
         self.assertEqual(ask(node, ADMIN, "DescribeAcls", 3, **EVERY_RULE), rules)
         self.assertEqual(topics_of(node, "bob"), {"shop-a"})
 
+    def repair_a_lost_denial(self, *later):
+        """Returns what the repair prints."""
+        self.start(), self.cluster.create("shop-a"), self.cluster.create("shop-b")
+        self.grant(rule("bob", READ, TOPIC, "shop-", PREFIXED))
+        self.grant(rule("bob", DESCRIBE, TOPIC, "shop-b", permission=DENY, host="127.0.0.0/9"))
+        self.cluster.create("later"), self.grant(rule("bob", READ, TOPIC, "shop-", PREFIXED), *later)
+        self.node.stop(), spoil(self.node, "stonelogd", b"127.0.0.0/9")
+        repaired = run(STONELOGD, "repair", "--data", self.node.data, "--apply", "--accept-loss")
+        self.node.start(), self.node.wait()
+        return repaired.stdout
+
+    def test_a_repair_that_loses_the_last_change_says_so(self):
+        self.assertIn("the ACLs", self.repair_a_lost_denial())
+        self.assertIn("the ACLs", self.node.messages())
+        self.assertEqual(topics_of(self.node, "bob"), {"shop-a", "shop-b"})
+
+    def test_a_repair_loses_no_rule_that_a_later_change_has_seen(self):
+        self.assertNotIn("the ACLs", self.repair_a_lost_denial(rule("bob", READ, TOPIC, "later")))
+        self.assertEqual(topics_of(self.node, "bob"), {"shop-a", "later"})
+
     def test_only_the_line_of_an_administrator_lets_a_node_join(self):
         self.start()
         lines = Path(self.users).read_text().splitlines(keepends=True)
@@ -307,6 +327,11 @@ class Settings(Guarded):
             statuses = [call(node, user, "GET /status").status for user in (ADMIN, "eve", "bob")]
             self.assertEqual(statuses, [200, 200, 403], flags)
             node.stop()
+
+    def test_an_administrator_who_is_no_user_gets_a_warning(self):
+        self.cluster.start(1, "--users", write_users(f"{self.cluster.home}/users"), "--admins", "bob,ana")
+        warnings = re.findall(r"--admins names.*", self.cluster.nodes[0].messages())
+        self.assertEqual([it.split()[-1] for it in warnings], ['user="ana"'])
 
     def test_wrong_administrators_get_an_error_that_names_the_cause(self):
         users = ["--users", write_users(f"{self.cluster.home}/users")]

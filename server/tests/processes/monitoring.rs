@@ -116,3 +116,23 @@ fn a_damaged_log_fails_the_strict_checks_and_status_names_the_repair() {
     server.answers("/health", 503);
     assert!(status_with(server, &advice).contains("  stonelogd is "));
 }
+
+#[test]
+fn the_first_line_names_the_page_and_only_programs_may_use_any_host_name() {
+    let server = Server::alone(&[]);
+    let address = server.address.replace("127.0.0.1", "localhost");
+    let first = server.messages().lines().next().unwrap().to_string();
+    assert!(first.ends_with(&format!(" http://{address}/")), "{first}");
+    let browser = "Accept-Language: en\r\n";
+    for (path, host, headers, code) in [
+        ("/", &*address, browser, "200"),
+        ("/", "alias.example", "", "403"),
+        ("/metrics", "alias.example", browser, "403"),
+        ("/metrics", "alias.example", "", "200"),
+        // Node.js sends these.
+        ("/metrics", "alias.example", "accept-language: *\r\nsec-fetch-mode: cors\r\n", "200"),
+    ] {
+        let answer = server.http(&format!("GET {path}"), &format!("Host: {host}\r\n{headers}")).unwrap();
+        assert_eq!(&answer[9..12], code, "{path} {host} {headers}");
+    }
+}
