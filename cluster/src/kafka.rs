@@ -4,12 +4,15 @@
 //! Invariant: readers see the same records at the same offsets as after [`ReplicatedLog::send`]. While
 //! a member has a format level below 5, the leader stores them in that form.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
 
 use crate::api::log::ReplicatedLog;
+use crate::api::node::Node;
 use crate::api::record::{Part, each_part};
+use crate::api::survey::ask_all;
 use crate::format::kafka::check::{Checked, check, frame};
 use crate::format::wire::Proposed;
 use crate::replica::store::Store;
@@ -17,7 +20,7 @@ use crate::support::compaction::{Compaction, WHOLE};
 use crate::support::error::Result;
 use crate::support::io::damaged;
 
-pub use crate::api::survey::{CopyReport, NodeReport, survey};
+pub use crate::api::survey::{CopyReport, NodeReport};
 pub use crate::format::kafka::MOST_UNPACKED;
 pub use crate::format::kafka::check::{Invalid, Rules};
 pub use crate::format::kafka::codecs::Codec;
@@ -31,6 +34,11 @@ pub const LEVEL: u32 = 5;
 pub fn options_of(compaction: &Compaction) -> ([u64; 3], f64) {
     let Compaction { tombstone_millis, min_lag_millis, max_lag_millis, ratio } = *compaction;
     ([tombstone_millis, min_lag_millis, max_lag_millis], f64::from(ratio) / f64::from(WHOLE))
+}
+
+/// The reports of all nodes that answer, by their ids. A node with an older protocol is never asked.
+pub async fn survey(node: &Node) -> BTreeMap<u64, NodeReport> {
+    ask_all(&node.host).await
 }
 
 /// What the head of a batch says.

@@ -9,7 +9,6 @@ use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::api::node::Node;
 use crate::api::status::{Health, LogStatus, Role, status};
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::inquiry::{ByLog, Wire};
@@ -68,9 +67,8 @@ pub struct CopyReport {
     pub lags: Vec<(u64, u64)>,
 }
 
-/// The reports of all nodes that answer, by their ids. A node with an older protocol is never asked.
-pub async fn survey(node: &Node) -> BTreeMap<u64, NodeReport> {
-    let (host, identity) = (&node.host, node.host.shared.peers.identity());
+pub(crate) async fn ask_all(host: &Host) -> BTreeMap<u64, NodeReport> {
+    let identity = host.shared.peers.identity();
     let up = identity.peers.iter().filter(|(raft, _)| !host.shared.peers.pulses.is_down(**raft));
     let asked = up.map(|(raft, peer)| async move {
         let call = host.shared.peers.call(*raft, Lane::Control, &Request::Survey, PATIENCE);
@@ -116,7 +114,7 @@ pub(super) async fn report(host: &Host) -> NodeReport {
 }
 
 impl CopyReport {
-    /// The part of a report that [`Node::status`] knows.
+    /// The part of a report that [`Node::status`](crate::Node::status) knows.
     pub fn of(log: &LogStatus) -> CopyReport {
         let cut = |why: &String| why.chars().take(REASON_CHARS).collect();
         let blocked = log.compaction.as_ref().filter(|it| it.is_blocked);
