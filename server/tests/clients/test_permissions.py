@@ -114,7 +114,7 @@ class Clients(Guarded):
         def allowed():
             ended = [command(self.node, "bob", *words) for words in commands]
             for it in ended:
-                self.assertEqual("lacks the permission" in it.stdout + it.stderr, it.returncode != 0, it)
+                self.assertEqual("lacks the permission" in it.stderr, it.returncode != 0, it)
             return [it.returncode == 0 for it in ended]
 
         self.assertEqual(allowed(), [False, False, False])
