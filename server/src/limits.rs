@@ -29,6 +29,8 @@ pub const CONNECTION_SESSIONS: usize = 4;
 /// What a connection may send before it has authenticated, and in which time.
 pub const STRANGER_BYTES: usize = 8 << 10;
 pub const STRANGER_TIME: Duration = Duration::from_secs(5);
+/// The head of an HTTP request. A browser adds the cookies of all other servers on `localhost`.
+pub const HTTP_BYTES: usize = 32 << 10;
 /// This many connections above the limit may ask for `/health`.
 pub const SPARE_CONNECTIONS: usize = 8;
 /// A client must finish a request, and must take an answer, within this time.

@@ -15,7 +15,7 @@ use super::frames::{self, Socket};
 use super::routes::{self, Call, FORBIDDEN, HEALTH, UNAVAILABLE, text};
 use super::shared::Port;
 use crate::api::Hangup;
-use crate::limits::{STRANGER_BYTES, STRANGER_TIME};
+use crate::limits::{HTTP_BYTES, STRANGER_BYTES, STRANGER_TIME};
 use crate::page::Response;
 use crate::security::acl::Client;
 use crate::security::users::Users;
@@ -111,9 +111,13 @@ pub async fn serve(
 }
 
 async fn read(socket: &mut Socket, start: [u8; 4]) -> Option<Asked> {
-    let (mut bytes, mut rest) = (start.to_vec(), socket.take(STRANGER_BYTES as u64));
+    let (mut bytes, mut rest) = (start.to_vec(), socket.take(HTTP_BYTES as u64));
     loop {
-        rest.read_buf(&mut bytes).await.ok().filter(|count| *count > 0)?;
+        let count = rest.read_buf(&mut bytes).await.ok().filter(|count| *count > 0)?;
+        // Otherwise, a client that sends single bytes makes each of them cost the whole head.
+        if !bytes.iter().rev().take(count).any(|byte| *byte == b'\n') {
+            continue;
+        }
         let mut headers = [httparse::EMPTY_HEADER; 64];
         let mut request = httparse::Request::new(&mut headers);
         if request.parse(&bytes).ok()?.is_complete() {

@@ -124,8 +124,9 @@ fn the_first_line_names_the_page_and_only_programs_may_use_any_host_name() {
     let first = server.messages().lines().next().unwrap().to_string();
     assert!(first.ends_with(&format!(" http://{address}/")), "{first}");
     let browser = "Accept-Language: en\r\n";
+    let cookies = format!("{browser}Cookie: {}\r\n", "a".repeat(20_000));
     for (path, host, headers, code) in [
-        ("/", &*address, browser, "200"),
+        ("/", &*address, &*cookies, "200"),
         ("/", "alias.example", "", "403"),
         ("/metrics", "alias.example", browser, "403"),
         ("/metrics", "alias.example", "", "200"),
