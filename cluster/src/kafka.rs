@@ -29,6 +29,8 @@ pub use crate::format::placement::PLACEMENT_LEVEL;
 
 /// The format level from which a log stores batches as they are.
 pub const LEVEL: u32 = 5;
+/// The highest format level that this program can read.
+pub const HIGHEST_LEVEL: u32 = crate::format::operation::LEVEL;
 
 /// The time for tombstones, the least and the most lag in milliseconds, and the dirty ratio.
 pub fn options_of(compaction: &Compaction) -> ([u64; 3], f64) {

@@ -2,8 +2,10 @@
 #![no_main]
 #![allow(dead_code, unused_imports, reason = "only the decoders are used")]
 
-#[path = "../src/limits.rs"]
-mod limits;
+#[path = "../src/support"]
+mod support {
+    pub mod limits;
+}
 #[path = "../src/protocol"]
 mod protocol {
     pub mod codec;

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use stonelog_cluster::Config;
 
-use crate::limits::{NODE_PARTITIONS, PARTITIONS, RECENT_BYTES};
-use crate::listeners::{Listeners, advertised, resolve, security_protocol, split};
 use crate::security::admins::Admins;
 use crate::security::renewal::{Certificates, Files};
 use crate::security::tls::{self, read};
 use crate::security::users::UsersFile;
+use crate::support::limits::{NODE_PARTITIONS, PARTITIONS, RECENT_BYTES};
+use crate::support::listeners::{Listeners, advertised, resolve, security_protocol, split};
 use crate::topics::configs::Kept;
 
 /// By default, the port for peers is this much above the port for clients.

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use super::Caller;
-use crate::limits::RULES_BYTES;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::security::acl::{self, Filter, Network, Rule, Rules};
 use crate::security::rights::Operation;
+use crate::support::limits::RULES_BYTES;
 
 /// The highest codes that Kafka has.
 const LAST_KIND: i8 = 7;

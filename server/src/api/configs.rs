@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Caller;
 use crate::broker::Broker;
-use crate::limits;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::security::rights::{Operation, Resource};
+use crate::support::limits;
 use crate::topics::configs::{Defaults, Edit};
 use crate::topics::layout::Layout;
 use crate::topics::placement::Placements;

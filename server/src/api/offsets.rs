@@ -9,11 +9,11 @@ use super::groups::{code, named};
 use super::{Caller, distinct};
 use crate::groups::group::Claim;
 use crate::groups::{Committed, Offset, now_millis};
-use crate::limits::COMMIT_METADATA_BYTES;
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
 use crate::security::rights::Operation;
+use crate::support::limits::COMMIT_METADATA_BYTES;
 use crate::topics::topic::Topic;
 
 /// The name of a topic, and the topic if it exists. The coordinator leads the registry, so it is current.

@@ -3,6 +3,9 @@
 //! Invariant: a task holds at most one permit of each [`Budget`], and takes them in the order of the
 //! fields. So no two tasks wait for each other.
 
+pub mod recovery;
+pub mod removal;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,11 +15,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
 use crate::groups::Coordinator;
-use crate::limits::{ANSWERS_BYTES, SESSIONS_BYTES, SHARED_BYTES};
-use crate::memory::Memory;
-use crate::permissions::Permissions;
 use crate::registry::Registry;
+use crate::registry::permissions::Permissions;
 use crate::settings::Settings;
+use crate::support::limits::{ANSWERS_BYTES, SESSIONS_BYTES, SHARED_BYTES};
+use crate::support::memory::Memory;
 use crate::topics::Topics;
 
 pub const NO_EPOCH: i32 = -1;

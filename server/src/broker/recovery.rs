@@ -13,9 +13,9 @@ use tokio::time::sleep;
 
 use crate::broker::Broker;
 use crate::groups::{Committed, OFFSET, parse_offset_key};
-use crate::permissions::RULES_KEY;
 use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, Refusal};
 use crate::registry;
+use crate::registry::permissions::RULES_KEY;
 use crate::topics::TOPIC;
 use crate::topics::recovered::Doubtful;
 

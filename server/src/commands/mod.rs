@@ -1,41 +1,10 @@
-//! `stonelogd`: Stonelog's replicated log, over the Kafka protocol. `docs/SERVER.md` is the manual.
+//! The arguments of the program, and its subcommands.
 //!
-//! A partition is one log of `stonelog-cluster`. The server has no storage or consensus of its own.
-//!
-//! | module | what it does |
-//! |---|---|
-//! | `serve`, `remote`, `offline` | the subcommands |
-//! | `recovery` | what the first start after a restore or a repair does |
-//! | `net` | connections, authentication and HTTP |
-//! | `api`, `page`, `status`, `removal` | the answers to requests |
-//! | `broker`, `settings` | what all connections share |
-//! | `groups`, `topics`, `permissions` | consumer groups, the logs of topics, and the stored ACLs |
-//! | `registry` | the log that stores groups, topics, ACLs and addresses |
-//! | `protocol`, `security`, `limits`, `listeners` | encodings, passwords, certificates, rules and addresses |
+//! Invariant: released flags, subcommands and exit codes keep their meaning.
 
-#![warn(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
-#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
-
-mod api;
-mod broker;
-mod groups;
-mod limits;
-mod listeners;
-mod memory;
-mod net;
 mod offline;
-mod page;
-mod permissions;
-mod protocol;
-mod recovery;
-mod registry;
 mod remote;
-mod removal;
-mod security;
 mod serve;
-mod settings;
-mod status;
-mod topics;
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
@@ -43,16 +12,14 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
+use crate::security;
+use crate::settings::Flags;
+use crate::support::version::{set_commit, version};
 use remote::Remote;
-use settings::Flags;
-
-/// The allocator of glibc gives large buffers back to the system, and pays for each page again.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A small, crash-safe server that speaks the Kafka protocol. Without a command, it runs a node.
 #[derive(Parser)]
-#[command(version, args_conflicts_with_subcommands = true, max_term_width = 100)]
+#[command(version = version(), args_conflicts_with_subcommands = true, max_term_width = 100)]
 struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
@@ -127,7 +94,8 @@ async fn run(arguments: Arguments) -> Result<ExitCode, String> {
 }
 
 #[tokio::main]
-async fn main() -> ExitCode {
+pub async fn main(commit: Option<&'static str>) -> ExitCode {
+    set_commit(commit);
     let arguments = match Arguments::try_parse() {
         Err(error) if error.use_stderr() && std::env::args_os().nth(1).is_some_and(|it| it == "repair") => {
             let _ = error.print();

@@ -10,8 +10,8 @@ use stonelog::disk::{Disk, OsDisk};
 use stonelog_cluster::offline::RepairOptions;
 use stonelog_cluster::offline::tool::{self, Done, Mode, RestoreOptions, Terms};
 
+use crate::broker::recovery::describe;
 use crate::groups::{Committed, parse_offset_key};
-use crate::recovery::describe;
 use crate::registry;
 use crate::topics::recovered::split_log;
 use crate::topics::topic::log_prefix;

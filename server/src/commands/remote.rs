@@ -10,8 +10,8 @@ use base64::Engine;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::broker::removal::{NO_SUCH_MEMBER, STILL_LEAVING, progress, removed};
 use crate::net::frames::Socket;
-use crate::removal::{NO_SUCH_MEMBER, STILL_LEAVING, progress, removed};
 use crate::security::rights::LACKS;
 use crate::security::tls;
 use crate::topics::topic::check_name;

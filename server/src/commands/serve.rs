@@ -14,13 +14,14 @@ use tracing_subscriber::filter::{Targets, filter_fn};
 use tracing_subscriber::prelude::*;
 
 use crate::broker::Broker;
-use crate::limits::Handles;
-use crate::listeners::Listener;
 use crate::net::port::{Acceptor, bind};
 use crate::net::shared::Port;
 use crate::registry::{self, Registry};
 use crate::security::renewal::Renewal;
 use crate::settings::{Settings, in_flags};
+use crate::support::limits::Handles;
+use crate::support::listeners::Listener;
+use crate::support::version::version;
 
 /// After the handover, clients have this long to learn of the new leaders.
 const GRACE: Duration = Duration::from_secs(1);
@@ -38,7 +39,11 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     let signals = stop_signal().and_then(|stop| Ok((Box::pin(stop), Hangups::new()?)));
     let (mut stop, hangups) = signals.map_err(|error| format!("cannot wait for signals: {error}"))?;
     let sockets = bind(&mut settings.listeners).await?;
-    tracing::info!("stonelogd starts. Its page is at {}", page_address(&settings));
+    tracing::info!(
+        "stonelogd starts. Its version is {}. Its page is at {}",
+        version(),
+        page_address(&settings)
+    );
     warn_of_missing_admins(&settings);
     let Handles { connections: most, partitions } = share_handles(settings.max_connections);
     // The registry is a log too.
@@ -50,7 +55,7 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     let starting = async {
         let (node, registry) = start(&settings, &address, &port).await.map_err(|error| explain(&error))?;
         let broker = Arc::new(Broker::new(settings, node, registry, address, metrics, partitions));
-        crate::recovery::before_serving(&broker).await;
+        crate::broker::recovery::before_serving(&broker).await;
         Ok::<_, String>(broker)
     };
     let broker = tokio::select! {

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 use super::consumers;
-use crate::limits::GROUP_MEMBERS;
 use crate::protocol::codes::{self, Code};
+use crate::support::limits::GROUP_MEMBERS;
 
 /// The first rebalance of a group waits this long, because consumers tend to start together.
 const FIRST_DELAY: Duration = Duration::from_millis(300);

@@ -19,9 +19,9 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use stonelog_cluster::{Change, Error};
 use tokio::sync::oneshot;
 
-use crate::limits::{GROUPS, GROUPS_BYTES, NAME_BYTES};
 use crate::protocol::codes::{self, Code};
 use crate::registry::{Registry, random_id, unreadable};
+use crate::support::limits::{GROUPS, GROUPS_BYTES, NAME_BYTES};
 use crate::topics::Topics;
 use group::{Claim, Group, Join, Joined, Profile, Synced};
 pub use offsets::Offset;

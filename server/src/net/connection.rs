@@ -19,10 +19,10 @@ use crate::api::fetch::Sessions;
 use crate::api::produce::{self, Retries};
 use crate::api::{self, Caller, Hangup, Reply, offsets};
 use crate::broker::{Broker, Budget, Share};
-use crate::limits::{REQUEST_BYTES, SMALL_ANSWER_BYTES, STALLED_CLIENT};
 use crate::protocol::messages::OffsetCommitRequest;
 use crate::protocol::requests::Request;
 use crate::security::acl::Client;
+use crate::support::limits::{REQUEST_BYTES, SMALL_ANSWER_BYTES, STALLED_CLIENT};
 
 /// The unanswered requests of one connection may have this many bytes.
 const OPEN_BYTES: usize = 2 * REQUEST_BYTES;

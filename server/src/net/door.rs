@@ -17,7 +17,6 @@ use super::frames::{self, Socket};
 use super::shared::Port;
 use super::{connection, http};
 use crate::api::{Hangup, Reply, session};
-use crate::limits::{SLOW_CLIENT, STRANGER_BYTES, STRANGER_TIME};
 use crate::protocol::codec::Writer;
 use crate::protocol::codes;
 use crate::protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
@@ -26,6 +25,7 @@ use crate::security::acl::Client;
 use crate::security::sasl::{Exchange, MECHANISMS, Step};
 use crate::security::subject;
 use crate::security::users::{UsersFile, random};
+use crate::support::limits::{SLOW_CLIENT, STRANGER_BYTES, STRANGER_TIME};
 
 /// A connection above the limit has this long to ask for `/health`.
 const SPARE_TIME: Duration = Duration::from_secs(2);

@@ -10,9 +10,9 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::api::Hangup;
-use crate::limits::{IDLE_CLIENT, REQUEST_BYTES, SLOW_CLIENT};
 use crate::protocol::codec::Malformed;
 use crate::protocol::requests::{self, Header, Request, Undecoded};
+use crate::support::limits::{IDLE_CLIENT, REQUEST_BYTES, SLOW_CLIENT};
 
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}

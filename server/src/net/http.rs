@@ -15,10 +15,10 @@ use super::frames::{self, Socket};
 use super::routes::{self, Call, FORBIDDEN, HEALTH, UNAVAILABLE, text};
 use super::shared::Port;
 use crate::api::Hangup;
-use crate::limits::{HTTP_BYTES, STRANGER_BYTES, STRANGER_TIME};
 use crate::page::Response;
 use crate::security::acl::Client;
 use crate::security::users::Users;
+use crate::support::limits::{HTTP_BYTES, STRANGER_BYTES, STRANGER_TIME};
 
 /// Each answer has these. The page loads only its own files, and no other site can embed anything.
 const HEADERS: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \

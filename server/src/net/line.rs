@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use crate::api::{Hangup, Reply};
 use crate::broker::Share;
-use crate::limits::SMALL_ANSWER_BYTES;
+use crate::support::limits::SMALL_ANSWER_BYTES;
 
 /// Gives the answer to a request, if it has one.
 pub type Replying<'a> = BoxFuture<'a, Result<Option<Reply>, Hangup>>;

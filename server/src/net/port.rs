@@ -15,9 +15,9 @@ use tokio::time::{sleep, timeout};
 
 use super::door;
 use super::shared::{Port, Stage};
-use crate::limits::SPARE_CONNECTIONS;
-use crate::listeners::Listeners;
 use crate::settings::Settings;
+use crate::support::limits::SPARE_CONNECTIONS;
+use crate::support::listeners::Listeners;
 
 /// How long a stopping node waits for its connections.
 const DRAIN: Duration = Duration::from_secs(1);

@@ -10,13 +10,14 @@ use tokio::time::timeout;
 
 use super::shared::{Port, Stage};
 use crate::broker::Broker;
+use crate::broker::removal;
 use crate::page::{self, Response, Visit};
 use crate::protocol::codes::{self, Refusal};
 use crate::registry::Address;
+use crate::registry::permissions;
 use crate::security::acl::Client;
 use crate::security::rights::{Operation, Resource, Rights};
 use crate::status::{self, Length, Shown};
-use crate::{permissions, removal};
 
 /// `/health` waits this long for the state of the node, and the other pages for the node's start.
 const HEALTH_TIME: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::{Duration, Instant};
 
-use super::snapshot::{Snapshot, Topic};
+use crate::status::snapshot::{Snapshot, Topic};
 
 const KEPT: Duration = Duration::from_secs(300);
 const STEP: Duration = Duration::from_secs(4);

@@ -9,11 +9,8 @@
 
 mod content;
 mod history;
-mod partitions;
-mod problems;
 mod query;
 mod records;
-mod snapshot;
 mod views;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,11 +26,11 @@ use tokio::time::{sleep, timeout};
 use crate::broker::Broker;
 use crate::groups::stored::GROUP;
 use crate::security::rights::{Operation, Resource, Rights};
+use crate::status::snapshot::{Snapshot, Stores};
 use crate::topics::topic::log_prefix;
 use history::History;
 use query::Query;
 use records::Start;
-use snapshot::{Snapshot, Stores};
 use views::{Filter, View};
 
 /// A snapshot serves all viewers for this long.

@@ -10,15 +10,15 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use super::history::History;
-use super::partitions::{Partition, State};
-use super::problems;
-use super::snapshot::{Group, Member, Snapshot, Topic};
 use crate::api::configs::of_topic;
 use crate::broker::Broker;
 use crate::groups::consumers;
 use crate::groups::stored::{decode_group, group_key};
 use crate::protocol::codes::Answer;
 use crate::security::rights::{Operation, Resource, Rights};
+use crate::status::partitions::{Partition, State};
+use crate::status::problems;
+use crate::status::snapshot::{Group, Member, Snapshot, Topic};
 use crate::topics::configs::Defaults;
 
 /// The rows of a table.

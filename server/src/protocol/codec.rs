@@ -3,7 +3,7 @@
 //! Invariant: an array grows only by elements that were really decoded, and one [`Reader`] decodes
 //! only a limited number of them.
 
-use crate::limits::REQUEST_ITEMS;
+use crate::support::limits::REQUEST_ITEMS;
 
 /// The bytes are not what the protocol allows. The field says why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::codec::{Reader, Writer};
 use super::requests::{APIS, decode};
-use crate::limits::REQUEST_ITEMS;
+use crate::support::limits::REQUEST_ITEMS;
 
 #[test]
 fn numbers_of_any_size_come_back() {

@@ -4,6 +4,8 @@
 //!
 //! Invariant: a node says that something does not exist only after [`Registry::catch_up`].
 
+pub mod permissions;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,9 +13,9 @@ use std::time::{Duration, Instant};
 use ring::rand::{SecureRandom, SystemRandom};
 use stonelog_cluster::{Change, Node, ReplicatedLog};
 
-use crate::listeners::Listeners;
 use crate::protocol::codec::Malformed;
 use crate::protocol::codes::{Answer, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
+use crate::support::listeners::Listeners;
 
 pub const NAME: &str = "stonelogd";
 const BROKER: &str = "broker/";

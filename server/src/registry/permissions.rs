@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use stonelog_cluster::Change;
 
-use crate::limits::{RULES, RULES_BYTES};
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::registry::{Registry, random_id, unreadable};
 use crate::security::acl::{Client, Rules};
 use crate::security::admins::Admins;
 use crate::security::rights::Rights;
+use crate::support::limits::{RULES, RULES_BYTES};
 
 pub const RULES_KEY: &str = "acl/rules";
 /// A random number that changes with the rules. Each request looks at it, because it is small.

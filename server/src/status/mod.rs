@@ -5,9 +5,12 @@
 
 mod groups;
 mod length;
+pub mod partitions;
 mod placement;
+pub mod problems;
 mod series;
 mod shown;
+pub mod snapshot;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -11,8 +11,8 @@ use stonelog_cluster::{Compaction, Retention};
 
 use super::layout::Layout;
 use super::table::{Definition, Kind, find, invalid, items, majority};
-use crate::limits::REQUEST_BYTES;
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, Refusal};
+use crate::support::limits::REQUEST_BYTES;
 
 const MILLIS: &str = "retention.ms";
 const BYTES: &str = "retention.bytes";

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::layout::Layout;
-use crate::limits::{NODE_PARTITIONS, PARTITIONS};
 use crate::protocol::codes::{Answer, INVALID_PARTITIONS, Refusal};
+use crate::support::limits::{NODE_PARTITIONS, PARTITIONS};
 
 pub struct Room {
     /// The number of further copies, for each node.

@@ -15,9 +15,9 @@ use super::layout::on;
 use super::placement::ids;
 use super::topic::{Phase, Stored, Topic, log_prefix, partition_of};
 use super::{Topics, swap, unknown};
-use crate::limits::NODE_PARTITIONS;
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
 use crate::registry::soon;
+use crate::support::limits::NODE_PARTITIONS;
 
 /// The fewest and the most logs that are created or deleted in one round. On busy nodes, many elections at
 /// once make each other fail, so the rounds grow only while they are quick.

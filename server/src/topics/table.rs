@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::limits::INFLATED_BYTES;
 use crate::protocol::codes::{Answer, INVALID_CONFIG, Refusal};
+use crate::support::limits::INFLATED_BYTES;
 use Class::{AlreadyTrue, Honoured, Limited};
 use Kind::{Boolean, GzipLevel, Int, Long, OneOf, Policies, Ratio, Replicas};
 

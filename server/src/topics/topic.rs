@@ -4,9 +4,9 @@
 
 use super::configs::{Cleanup, Configs, Kept};
 use super::layout::Layout;
-use crate::limits::{NODE_PARTITIONS, PARTITIONS};
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
 use crate::protocol::codes::{Answer, INVALID_TOPIC, Refusal};
+use crate::support::limits::{NODE_PARTITIONS, PARTITIONS};
 
 /// A name that cannot be part of a log's name is replaced by this prefix and a hash.
 const HASHED: &str = "x.";

@@ -11,12 +11,12 @@ use stonelog_cluster::{Error, Health, ReplicatedLog, Wanted};
 use tokio::time::{Instant, timeout_at};
 
 use crate::broker::Broker;
-use crate::limits::{FETCH_BYTES, MEMORY_PATIENCE, SMALL_ANSWER_BYTES};
-use crate::memory::Lease;
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::protocol::fetched;
 use crate::protocol::messages::{FetchPartition, FetchRequest};
 use crate::registry::soon;
+use crate::support::limits::{FETCH_BYTES, MEMORY_PATIENCE, SMALL_ANSWER_BYTES};
+use crate::support::memory::Lease;
 
 /// Beside its first batch, an answer takes at most this share of the free memory.
 const SHARES: usize = 16;

@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::partitions::{Key, Partitions};
 use crate::broker::Broker;
-use crate::limits::{CONNECTION_SESSIONS, REQUEST_ITEMS};
-use crate::memory::Lease;
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::FetchRequest;
 use crate::registry::random_id;
+use crate::support::limits::{CONNECTION_SESSIONS, REQUEST_ITEMS};
+use crate::support::memory::Lease;
 
 /// The id in an answer without a session.
 const NO_ID: i32 = 0;

@@ -1,0 +1,41 @@
+//! `stonelogd`: Stonelog's replicated log, over the Kafka protocol. `docs/SERVER.md` is the manual.
+//!
+//! **This library promises no Rust API.** It exists for the program and its tests.
+//!
+//! A partition is one log of `stonelog-cluster`. The server has no storage or consensus of its own.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `commands` | the arguments and the subcommands |
+//! | `net` | connections, logins and HTTP |
+//! | `page` | the web page |
+//! | `api`, `status` | answers Kafka's requests; says what is wrong, and what to do |
+//! | `broker` | what all connections share, and the first start after a recovery |
+//! | `settings`, `groups` | the flags of a node; consumer groups and their offsets |
+//! | `topics` | topics, their configs, and the logs of their partitions |
+//! | `registry` | the log that stores groups, topics, ACLs and addresses |
+//! | `security` | passwords, certificates and the rules of ACLs |
+//! | `protocol` | the encodings of requests and answers |
+//! | `support` | limits, addresses and shared memory |
+//!
+//! A module imports only from the rows below it. `tests/layering` checks that.
+
+#![warn(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
+
+mod api;
+mod broker;
+mod commands;
+mod groups;
+mod net;
+mod page;
+mod protocol;
+mod registry;
+mod security;
+mod settings;
+mod status;
+mod support;
+mod topics;
+
+#[doc(hidden)]
+pub use commands::main;
