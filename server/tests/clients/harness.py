@@ -20,6 +20,8 @@ STONELOGD = os.environ["STONELOGD"]
 PATIENCE = int(os.environ.get("PATIENCE", 120))
 QUIET = {"log_level": 2, "error_cb": lambda _: None}
 _reserved = []
+# Otherwise each new group would wait three seconds for more members.
+os.environ.setdefault("STONELOGD_GROUP_INITIAL_REBALANCE_DELAY_MS", "0")
 
 
 def address():
