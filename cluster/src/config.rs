@@ -246,7 +246,7 @@ impl Config {
         let election = u64::try_from(self.election.as_millis()).unwrap_or(u64::MAX);
         let config = openraft::Config {
             cluster_name: "stonelog".to_string(),
-            // `replica::elections` has the timers. What remains are the time limits of requests and the
+            // `replica::consensus::elections` has the timers. What remains are the time limits of requests and the
             // leader's lease, which must hold on a busy machine too.
             enable_tick: false,
             heartbeat_interval: election.saturating_mul(6),
@@ -258,7 +258,7 @@ impl Config {
             log_stage_capacity: Some(1),
             // One entry is in flight at a time.
             api_batch_capacity: 16,
-            // `replica::network` reports a shrunken log only after its node has fenced itself.
+            // `replica::consensus::network` reports a shrunken log only after its node has fenced itself.
             allow_log_reversion: Some(true),
             install_snapshot_timeout: 30_000,
             // Disable openraft's automatic snapshots. Only a `TruncateFront` operation may remove

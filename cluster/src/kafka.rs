@@ -11,21 +11,21 @@ use bytes::Bytes;
 
 use crate::api::log::ReplicatedLog;
 use crate::api::node::Node;
-use crate::api::record::{Part, each_part};
-use crate::api::survey::ask_all;
+use crate::api::reads::record::{Part, each_part};
+use crate::api::reports::survey::ask_all;
 use crate::format::kafka::check::{Checked, check, frame};
-use crate::format::wire::Proposed;
-use crate::replica::store::Store;
+use crate::format::messages::wire::Proposed;
+use crate::replica::storage::store::Store;
 use crate::support::compaction::{Compaction, WHOLE};
 use crate::support::error::Result;
 use crate::support::io::damaged;
 
-pub use crate::api::survey::{CopyReport, NodeReport};
+pub use crate::api::reports::survey::{CopyReport, NodeReport};
 pub use crate::format::kafka::MOST_UNPACKED;
 pub use crate::format::kafka::check::{Invalid, Rules};
 pub use crate::format::kafka::codecs::Codec;
-pub use crate::format::kept::COMPACTION_LEVEL;
-pub use crate::format::placement::PLACEMENT_LEVEL;
+pub use crate::format::parts::kept::COMPACTION_LEVEL;
+pub use crate::format::parts::placement::PLACEMENT_LEVEL;
 
 /// The format level from which a log stores batches as they are.
 pub const LEVEL: u32 = 5;

@@ -78,17 +78,17 @@ mod support;
 
 pub use api::compaction::CompactionStatus;
 pub use api::consumer::Consumer;
-pub use api::follower::Follower;
 pub use api::log::{AppendOptions, MAX_APPEND_BYTES, Position, ReplicatedLog};
 pub use api::messages::Messages;
 pub use api::node::Node;
 pub use api::placement::{Copies, MemberStatus};
-pub use api::record::Record;
-pub use api::status::{FollowerStatus, Health, LogStatus, Role, Status};
+pub use api::reads::follower::Follower;
+pub use api::reads::record::Record;
 #[doc(hidden)]
-pub use api::stored::{Stored, Wanted};
+pub use api::reads::stored::{Stored, Wanted};
+pub use api::reports::status::{FollowerStatus, Health, LogStatus, Role, Status};
+pub use api::reports::whereabouts::Placement;
 pub use api::values::Change;
-pub use api::whereabouts::Placement;
 pub use config::Config;
 pub use support::compaction::Compaction;
 pub use support::error::{Error, Result, Unresolved};

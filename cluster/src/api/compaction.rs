@@ -5,13 +5,13 @@
 use std::sync::PoisonError;
 
 use crate::api::log::ReplicatedLog;
-use crate::format::inquiry::OwnLimits;
-use crate::format::kept::{bytes_of, from_offset};
+use crate::format::messages::inquiry::OwnLimits;
 use crate::format::operation::Operation;
+use crate::format::parts::kept::{bytes_of, from_offset};
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::host::router::unexpected;
 use crate::replica::group::Group;
-use crate::replica::machine::Activity;
+use crate::replica::storage::machine::Activity;
 use crate::support::compaction::Compaction;
 use crate::support::error::{Error, Result};
 use crate::support::retention::Retention;

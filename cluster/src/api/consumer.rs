@@ -1,7 +1,7 @@
 //! Consumers: named positions in a log. The positions are replicated together with the log.
 
 use crate::api::log::ReplicatedLog;
-use crate::format::inquiry::Query;
+use crate::format::messages::inquiry::Query;
 use crate::format::operation::Operation;
 use crate::format::state::Outcome;
 use crate::host::router::unexpected;

@@ -15,16 +15,16 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::format::inquiry::{OwnLimits, Query, Reached};
+use crate::format::messages::inquiry::{OwnLimits, Query, Reached};
+use crate::format::messages::wire::Proposed;
 use crate::format::names::split;
 use crate::format::operation::Operation;
 use crate::format::payloads::Payloads;
 use crate::format::state::{MAX_UNCONFIRMED, Outcome};
-use crate::format::wire::Proposed;
 use crate::host::core::Host;
 use crate::host::router::{Failure, unexpected};
 use crate::replica::group::Group;
-use crate::replica::machine::Progress;
+use crate::replica::storage::machine::Progress;
 use crate::support::error::{Error, Result, Retry, Unresolved};
 use crate::support::retention::Retention;
 

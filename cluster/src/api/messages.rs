@@ -8,11 +8,11 @@ use std::ops::Range;
 
 use crate::api::log::{MAX_APPEND_BYTES, ReplicatedLog};
 use crate::format::codec::{Put, length};
+use crate::format::messages::wire::Proposed;
 use crate::format::operation::Operation;
+use crate::format::parts::senders::{LAST_NUMBER, Sequence};
 use crate::format::payloads::{Payloads, put_record};
-use crate::format::senders::{LAST_NUMBER, Sequence};
 use crate::format::state::Outcome;
-use crate::format::wire::Proposed;
 use crate::host::router::unexpected;
 use crate::support::error::{Error, Result};
 

@@ -7,8 +7,8 @@ use stonelog::disk::{Disk, DiskLock, LockAttempt, retry_interrupted};
 use tokio::time::Instant;
 
 use crate::api::log::ReplicatedLog;
+use crate::api::reports::status::Status;
 use crate::api::serving::Reads;
-use crate::api::status::Status;
 use crate::config::Config;
 use crate::files::identity::Identity;
 use crate::files::ledger::{Fence, Ledger};
@@ -16,17 +16,20 @@ use crate::files::space::Space;
 use crate::format::state::CATALOGUE;
 use crate::heal::nursing::announce_generations;
 use crate::host::core::Host;
+use crate::host::deletion;
+use crate::host::parking;
+use crate::host::placement::dropping;
+use crate::host::placement::placing;
 use crate::host::service::Requests;
 use crate::host::supervisor::{advertise, attend};
-use crate::host::{deletion, dropping, parking, placing};
 use crate::net::gate::{Gate, KEYS};
 use crate::net::peers::Peers;
 use crate::net::server::serve;
 use crate::net::tls::Tls;
 use crate::net::transport::reachable_address;
+use crate::replica::consensus::throttle::Rate;
 use crate::replica::group::Shared;
-use crate::replica::recent::Budget;
-use crate::replica::throttle::Rate;
+use crate::replica::storage::recent::Budget;
 use crate::support::error::{Error, Result};
 use crate::support::io::Io;
 
@@ -108,7 +111,7 @@ impl Node {
         host.spawn(attend(Arc::downgrade(&host)));
         host.spawn(advertise(Arc::downgrade(&host)));
         host.settle().await?;
-        host.spawn(crate::api::status::report(Arc::downgrade(&host)));
+        host.spawn(crate::api::reports::status::report(Arc::downgrade(&host)));
         Ok(node)
     }
 
@@ -157,7 +160,7 @@ impl Node {
 
     /// The state of this node, its logs, and the members of each log. The result may be stale.
     pub fn status(&self) -> Status {
-        crate::api::status::status(&self.host)
+        crate::api::reports::status::status(&self.host)
     }
 
     /// The highest format level that all members can read, as far as this node knows. It rises when

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use crate::api::log::ReplicatedLog;
 use crate::api::node::Node;
-use crate::api::whereabouts::{self, Placement};
-use crate::format::placement::{self, Spread, Wish};
+use crate::api::reports::whereabouts::{self, Placement};
+use crate::format::parts::placement::{self, Spread, Wish};
 use crate::format::state::Catalogue;
 use crate::replica::layout::Layout;
 use crate::support::error::{Error, Result};

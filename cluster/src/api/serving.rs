@@ -9,10 +9,10 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use crate::api::log::ReplicatedLog;
-use crate::api::remote::{ATTEMPT, is_about_records};
-use crate::api::survey::report;
-use crate::format::inquiry::{Inquiry, Query, Wire};
-use crate::format::wire::{Answer, Hello, Reply, Request};
+use crate::api::reads::remote::{ATTEMPT, is_about_records};
+use crate::api::reports::survey::report;
+use crate::format::messages::inquiry::{Inquiry, Query, Wire};
+use crate::format::messages::wire::{Answer, Hello, Reply, Request};
 use crate::host::service::Requests;
 use crate::net::server::Service;
 use crate::support::error::Result;

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use crate::api::log::ReplicatedLog;
+use crate::format::messages::wire::Proposed;
 use crate::format::operation::Operation;
+use crate::format::parts::values::{MOST_BYTES, Pair};
 use crate::format::state::Outcome;
-use crate::format::values::{MOST_BYTES, Pair};
-use crate::format::wire::Proposed;
 use crate::host::router::unexpected;
 use crate::replica::group::Group;
 use crate::support::error::{Error, Result};

@@ -17,8 +17,8 @@ use stonelog::disk::{
 use tokio::sync::Notify;
 
 use crate::format::codec::{Malformed, Put, Reader};
-use crate::format::health::{put_some_vote, some_vote};
 use crate::format::ids::{LogId, Vote, log_id, put_log_id};
+use crate::format::messages::health::{put_some_vote, some_vote};
 use crate::support::io::{damage, damaged, is_refusal};
 
 const MAGIC: &[u8; 8] = b"STONWITN";

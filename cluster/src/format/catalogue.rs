@@ -10,7 +10,7 @@ use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::names::{self, Deletions};
 use crate::format::operation::Operation;
 use crate::format::outcome::Outcome;
-use crate::format::placement::{Placement, Placements, Site, Spread, Wish, ids, put_ids};
+use crate::format::parts::placement::{Placement, Placements, Site, Spread, Wish, ids, put_ids};
 
 /// A node of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

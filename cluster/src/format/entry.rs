@@ -52,7 +52,7 @@ pub(crate) type Payload = EntryPayload<Operations, u64, EmptyNode>;
 pub(crate) struct Entry {
     pub(crate) log_id: LogId,
     /// The offset of the entry's first user record. In an entry without user records, it is the
-    /// offset of the next user record. `replica::store` sets this field when it appends the entry.
+    /// offset of the next user record. `replica::storage::store` sets this field when it appends the entry.
     pub(crate) first_offset: u64,
     pub(crate) payload: Payload,
 }
@@ -82,7 +82,7 @@ impl Entry {
         matches!(&self.payload, EntryPayload::Normal(it) if it.body.len() < 16 && *it == Operations::lost(it.records))
     }
 
-    /// Whether the entry holds survivors of compaction. See `format::kept`.
+    /// Whether the entry holds survivors of compaction. See `format::parts::kept`.
     pub(crate) fn is_keep(&self) -> bool {
         matches!(&self.payload, EntryPayload::Normal(it) if it.body.starts_with(&[1, 0, 0, 0, KEEP]))
     }

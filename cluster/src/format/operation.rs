@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::format::ages::Ages;
 use crate::format::codec::{Malformed, Put, Reader};
-use crate::format::kept::{COMPACTION_LEVEL, Keep, policy, put_policy};
-use crate::format::placement::{PLACEMENT_LEVEL, Spread};
-use crate::format::senders::Sequence;
-use crate::format::values::{Pair, pairs, put_pairs};
+use crate::format::parts::ages::Ages;
+use crate::format::parts::kept::{COMPACTION_LEVEL, Keep, policy, put_policy};
+use crate::format::parts::placement::{PLACEMENT_LEVEL, Spread};
+use crate::format::parts::senders::Sequence;
+use crate::format::parts::values::{Pair, pairs, put_pairs};
 use crate::support::compaction::Compaction;
 use crate::support::retention::{Limits, Retention};
 

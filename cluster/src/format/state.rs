@@ -11,16 +11,16 @@ use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, StoredMembership as Stored};
 
-use crate::format::ages::Ages;
 pub(crate) use crate::format::catalogue::{Catalogue, Member};
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, StoredMembership, log_id, membership, put_log_id, put_membership};
-use crate::format::kept::{Floor, Kept};
 use crate::format::operation::{Cleanup, Operation, put_retention, retention};
 pub(crate) use crate::format::outcome::Outcome;
-use crate::format::senders::{Senders, Sequence};
-use crate::format::values::{self, Pair, Values};
+use crate::format::parts::ages::Ages;
+use crate::format::parts::kept::{Floor, Kept};
+use crate::format::parts::senders::{Senders, Sequence};
+use crate::format::parts::values::{self, Pair, Values};
 use crate::support::retention::Retention;
 
 /// The maximum number of producers that `State` tracks. Above this limit, the least recently used

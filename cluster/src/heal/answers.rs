@@ -13,15 +13,15 @@ use openraft::LogIdOptionExt;
 use openraft::entry::RaftEntry;
 
 use crate::files::ledger::{Fence, Standing};
-use crate::format::health::{Question, Report, Told};
 use crate::format::ids::{LogId, Vote, higher};
-use crate::format::kept::COMPACTION_LEVEL;
+use crate::format::messages::health::{Question, Report, Told};
+use crate::format::parts::kept::COMPACTION_LEVEL;
 use crate::heal::inspect::Found;
 use crate::heal::remains;
 use crate::replica::group::Shared;
-use crate::replica::machine::{load, replay};
-use crate::replica::storage::PIECE_BYTES;
-use crate::replica::store::{Store, intact};
+use crate::replica::storage::machine::{load, replay};
+use crate::replica::storage::raft::PIECE_BYTES;
+use crate::replica::storage::store::{Store, intact};
 use crate::support::io::{Io, is_damage};
 use crate::support::rules::{Rule, broken};
 

@@ -13,12 +13,12 @@ use openraft::LogIdOptionExt;
 use tokio::time::{Instant, sleep};
 
 use crate::format::entry::Entry;
-use crate::format::health::{Question, Told};
+use crate::format::messages::health::{Question, Told};
 use crate::format::state::State;
 use crate::heal::inspect::Found;
 use crate::heal::ward::Ward;
 use crate::replica::group::Shared;
-use crate::replica::store::{Store, intact};
+use crate::replica::storage::store::{Store, intact};
 use crate::support::io::commands;
 
 /// The pause between two rounds. It lets readers finish, and lets one restart mend several entries.

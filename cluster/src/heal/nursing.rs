@@ -11,8 +11,8 @@ use futures_util::future::join_all;
 use openraft::{LogIdOptionExt, ServerState};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::format::health::{Question, Told};
-use crate::format::wire::Request;
+use crate::format::messages::health::{Question, Told};
+use crate::format::messages::wire::Request;
 use crate::heal::inspect::discard_damaged;
 use crate::heal::mender::Remedy;
 use crate::heal::ward::Ward;

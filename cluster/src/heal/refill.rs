@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::LogIdOptionExt;
 
-use crate::format::health::{Question, Told};
 use crate::format::ids::LogId;
+use crate::format::messages::health::{Question, Told};
 use crate::heal::inspect::{Found, Need};
 use crate::heal::mender::{are_within, covers};
 use crate::replica::group::Shared;

@@ -12,8 +12,8 @@ use crate::config::Config;
 use crate::format::entry::Entry;
 use crate::format::ids::LogId;
 use crate::heal::inspect::{Found, directory, options, set_aside_directories};
-use crate::replica::storage::PIECE_BYTES;
-use crate::replica::store::read;
+use crate::replica::storage::raft::PIECE_BYTES;
+use crate::replica::storage::store::read;
 
 /// Returns the first entries of `range`, as they are in a log that contains `anchor`. `error` says
 /// why the node's current files have none. Blocks.

@@ -18,8 +18,8 @@ use crate::heal::inspect::{Found, directory, options};
 use crate::heal::mender::{Remedy, rescue};
 use crate::heal::ward::Ward;
 use crate::replica::group::Shared;
-use crate::replica::machine::load;
-use crate::replica::store::Store;
+use crate::replica::storage::machine::load;
+use crate::replica::storage::store::Store;
 use crate::support::io::is_damage;
 
 /// The bytes per second that a node scrubs, for all its logs together.

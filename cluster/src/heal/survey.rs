@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use crate::format::health::{Question, Told};
 use crate::format::ids::{LogId, Vote};
+use crate::format::messages::health::{Question, Told};
 use crate::heal::answers::report;
 use crate::heal::inspect::Found;
 use crate::heal::verdict::{Own, Reports, Verdict, decide, donor, voters};

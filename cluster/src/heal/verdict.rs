@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::format::health::Report;
 use crate::format::ids::{LogId, Vote, higher};
+use crate::format::messages::health::Report;
 use crate::support::rules::{Rule, broken};
 
 /// The reports of one round, by raft id. They include the fenced node's own.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::format::names;
 use crate::format::operation::Operation;
-use crate::format::placement::MAX_LOGS;
+use crate::format::parts::placement::MAX_LOGS;
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::host::core::{Host, Serving};
 use crate::host::router::unexpected;

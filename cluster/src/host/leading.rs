@@ -10,10 +10,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
+use crate::format::messages::wire::{Answer, Proposed};
 use crate::format::names::split;
-use crate::format::senders::Misfit;
+use crate::format::parts::senders::Misfit;
 use crate::format::state::Outcome;
-use crate::format::wire::{Answer, Proposed};
 use crate::host::core::{ELSEWHERE, Host, Serving};
 use crate::replica::group::Group;
 use crate::support::error::{Error, Result};

@@ -27,10 +27,10 @@ use crate::heal::scrub::scrub;
 use crate::heal::survey::{Held, Way, survey};
 use crate::heal::ward::Ward;
 use crate::host::core::{Host, Serving};
-use crate::host::members::reconcile;
+use crate::host::members::voters::reconcile;
 use crate::host::parking::park;
 use crate::replica::group::Group;
-use crate::replica::store::{Failure, Store};
+use crate::replica::storage::store::{Failure, Store};
 use crate::support::rules::{Rule, broken};
 
 /// The pause before a node asks the other nodes again.
@@ -224,8 +224,11 @@ impl Run<'_> {
     async fn adopt(&self, found: &Found, state: Bytes) -> Result<(), Failure> {
         found.files.close();
         let config = &self.host.shared.config;
-        let files =
-            crate::replica::machine::Files::new(&config.disk, &config.directory.join("state"), self.name);
+        let files = crate::replica::storage::machine::Files::new(
+            &config.disk,
+            &config.directory.join("state"),
+            self.name,
+        );
         self.host.on_files(move || files.snapshot.save(&state)).await.map_err(failure)?;
         self.ward.healed(self.name, "a snapshot was fetched");
         Ok(())

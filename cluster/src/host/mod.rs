@@ -10,21 +10,14 @@
 //! For placed logs: `placing` changes where they should be, `moves` changes their members, and `dropping`
 //! removes the files of those that have left. `leads` knows which node to ask.
 
-pub(crate) mod balance;
 pub(crate) mod catalogue;
 pub(crate) mod core;
 pub(crate) mod deletion;
-pub(crate) mod dropping;
-pub(crate) mod in_sync;
-pub(crate) mod joining;
 pub(crate) mod leading;
-pub(crate) mod leads;
 pub(crate) mod lifecycle;
 pub(crate) mod members;
-pub(crate) mod moves;
-pub(crate) mod paces;
 pub(crate) mod parking;
-pub(crate) mod placing;
+pub(crate) mod placement;
 pub(crate) mod router;
 pub(crate) mod service;
 pub(crate) mod supervisor;

@@ -15,15 +15,16 @@ use futures_util::{FutureExt, StreamExt};
 use openraft::{LogIdOptionExt, ServerState};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::format::pulse::{Mark, Pulse};
-use crate::format::wire::{Reply, Request};
+use crate::format::messages::pulse::{Mark, Pulse};
+use crate::format::messages::wire::{Reply, Request};
 use crate::host::core::{Host, Serving};
-use crate::host::{balance, members};
+use crate::host::members::voters;
+use crate::host::placement::balance;
 use crate::net::peers::Lane;
 use crate::net::pulses::Heard;
+use crate::replica::consensus::rest::{Standstill, standstill};
 use crate::replica::group::Group;
 use crate::replica::proposer::{Room, room};
-use crate::replica::rest::{Standstill, standstill};
 use crate::support::rules::{Rule, broken};
 
 /// The pause between two logs, when many have to wake. All at once would overload the node.
@@ -62,7 +63,7 @@ fn followers_to_park(host: &Host, group: &Group) -> Option<Vec<u64>> {
     let is_durable = group.store.witness.seen().last.index() == metrics.last_log_index;
     let is_done = is_durable
         && metrics.last_applied.index() == metrics.last_log_index
-        && members::can_rest(host, group, &metrics);
+        && voters::can_rest(host, group, &metrics);
     if metrics.state != ServerState::Leader || must_hand_over || !is_done {
         return None;
     }

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::format::messages::wire::{Answer, Proposed, Reply, Request};
 use crate::format::names::split;
 use crate::format::operation::Operation;
 use crate::format::state::Outcome;
-use crate::format::wire::{Answer, Proposed, Reply, Request};
 use crate::host::core::{Host, Serving};
 use crate::net::peers::Lane;
 use crate::replica::group::Group;
-use crate::replica::machine::Progress;
+use crate::replica::storage::machine::Progress;
 use crate::support::error::{Error, Result};
 use crate::support::rules::{Rule, broken};
 use crate::support::runtime::random;

@@ -8,11 +8,11 @@ use std::sync::{Arc, Weak};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::format::health::{Question, Report, Told};
-use crate::format::inquiry::{Inquiry, Wire};
+use crate::format::messages::health::{Question, Report, Told};
+use crate::format::messages::inquiry::{Inquiry, Wire};
+use crate::format::messages::wire::{Answer, Hello, Reply, Request, STOPPING};
 use crate::format::operation::Operation;
 use crate::format::state::CATALOGUE;
-use crate::format::wire::{Answer, Hello, Reply, Request, STOPPING};
 use crate::heal::answers::answer;
 use crate::host::core::{Host, Serving};
 use crate::host::parking;

@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::format::operation::LEVEL;
-use crate::format::placement::Placements;
+use crate::format::parts::placement::Placements;
 use crate::format::state::{CATALOGUE, Catalogue};
 use crate::host::core::{Host, Serving};
 use crate::host::lifecycle::{Pending, Run};
-use crate::replica::store::Failure;
+use crate::replica::storage::store::Failure;
 use crate::support::error::Error;
 
 /// The pause before a failed log starts again.

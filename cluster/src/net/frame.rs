@@ -10,7 +10,7 @@ use std::io::{self, IoSlice};
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::format::wire::CHECKED;
+use crate::format::messages::wire::CHECKED;
 use crate::support::io::damaged;
 
 /// The maximum size of a message in bytes. The limit is high enough for the largest possible Raft
@@ -149,7 +149,7 @@ where
 #[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-    use crate::format::wire::Hello;
+    use crate::format::messages::wire::Hello;
 
     fn with_each_bit_flipped(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
         (0..bytes.len() * 8).map(|bit| {

@@ -17,7 +17,7 @@ use tokio::io::AsyncReadExt;
 use crate::files::identity::Identity;
 use crate::files::sidecar::Sidecar;
 use crate::format::codec::{Malformed, Put, Reader, length};
-use crate::format::wire::{CHECKED, Hello};
+use crate::format::messages::wire::{CHECKED, Hello};
 use crate::net::keys::{Credential, Key, Keys, Seed, is_tls, new_seed};
 use crate::net::socket::Socket;
 use crate::net::transport::Transport;

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::format::wire::{Hello, Reply, Request};
+use crate::format::messages::wire::{Hello, Reply, Request};
 use crate::net::frame::{self, Framing, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
 use crate::net::socket::Socket;
 use crate::support::io::damaged;

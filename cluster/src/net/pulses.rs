@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::format::pulse::{Mark, Pulse};
+use crate::format::messages::pulse::{Mark, Pulse};
 
 /// The last news of a peer.
 #[derive(Debug, Clone, Copy, Default)]

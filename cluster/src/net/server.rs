@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::format::wire::{Hello, NO_CREDENTIAL, PROTOCOL, Reply, Request, UNKNOWN_REQUEST};
+use crate::format::messages::wire::{Hello, NO_CREDENTIAL, PROTOCOL, Reply, Request, UNKNOWN_REQUEST};
 use crate::net::frame::{self, Framing, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
 use crate::net::gate::End;
 use crate::net::keys::Credential;

@@ -24,15 +24,15 @@ use crate::format::entry::{Batch, Entry, Payload};
 use crate::format::ids::{LeaderId, LogId, Membership, Vote, unused_term};
 use crate::format::names;
 use crate::format::operation::{LEVEL, Operation};
+use crate::format::parts::placement::Spread;
 use crate::format::payloads::Payloads;
-use crate::format::placement::Spread;
 use crate::format::state::{CATALOGUE, Catalogue, State};
 use crate::heal::inspect::{Found, Need, Usable, accept_loss, inspect};
 use crate::offline::lock::Stopped;
 use crate::offline::overlay::Overlay;
 use crate::offline::progress::Progress;
 use crate::offline::share::{is_named, lacking, read_catalogue, refusal_to_leave, unless_damaged};
-use crate::replica::store::{Store, intact};
+use crate::replica::storage::store::{Store, intact};
 use crate::support::error::{Error, Result};
 use crate::support::io::{commands, damage, damaged, is_damage};
 

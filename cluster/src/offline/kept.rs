@@ -10,9 +10,9 @@ use stonelog::Log;
 
 use crate::format::entry::Entry;
 use crate::format::ids::LogId;
-use crate::format::kept::Floor;
+use crate::format::parts::kept::Floor;
 use crate::format::state::State;
-use crate::replica::store::saved_base;
+use crate::replica::storage::store::saved_base;
 
 /// The state after all intact entries, and the place where the entries begin. Skips an entry that
 /// it cannot apply, like a damaged one.

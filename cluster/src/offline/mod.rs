@@ -26,14 +26,14 @@ use openraft::entry::RaftEntry;
 use stonelog::disk::Disk;
 use stonelog::{Log, Options};
 
-use crate::api::record::{Record, each_kept, records};
+use crate::api::reads::record::{Record, each_kept, records};
 use crate::files::sidecar::Sidecar;
+use crate::format::compacted::runs::Run;
 use crate::format::entry::Entry;
-use crate::format::kept::{Piece, from_offset};
 use crate::format::names;
-use crate::format::runs::Run;
+use crate::format::parts::kept::{Piece, from_offset};
 use crate::format::state::State;
-use crate::replica::store::read;
+use crate::replica::storage::store::read;
 use crate::support::error::{Error, Result};
 use crate::support::io::damaged;
 

@@ -17,8 +17,8 @@ use crate::files::unfinished;
 use crate::format::names;
 use crate::format::state::{CATALOGUE, Catalogue, State};
 use crate::offline::kept::newest;
-use crate::replica::machine::{Files, load};
-use crate::replica::store::read;
+use crate::replica::storage::machine::{Files, load};
+use crate::replica::storage::store::read;
 use crate::support::io::is_damage;
 
 /// Opens the entries in `path` for reading. Their node may be running.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::format::catalogue::Catalogue;
 use crate::format::operation::Operation;
-use crate::format::placement::{MAX_LOGS, Site, Spread, Wish};
+use crate::format::parts::placement::{MAX_LOGS, Site, Spread, Wish};
 
 /// One member, with the moves that have begun counted as done.
 #[derive(Debug, Clone, Default)]

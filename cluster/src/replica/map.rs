@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::format::inquiry::ByLog;
-use crate::format::placement::{Placement, Placements};
+use crate::format::messages::inquiry::ByLog;
+use crate::format::parts::placement::{Placement, Placements};
 use crate::net::peers::Peers;
 use crate::support::runtime::watch;
 

@@ -18,15 +18,15 @@ use tokio::time::Instant;
 
 use crate::files::space::Space;
 use crate::format::ids::LeaderId;
+use crate::format::messages::wire::{Answer, Proposed};
 use crate::format::operation::Operation;
-use crate::format::values::cost;
-use crate::format::wire::{Answer, Proposed};
+use crate::format::parts::values::cost;
 use crate::net::peers::Peers;
-use crate::replica::admission::{Gathered, Limits, Proposal, gather};
-use crate::replica::expiry::Expired;
-use crate::replica::levels::FormerLevels;
-use crate::replica::machine::{Applied, Raft};
-use crate::replica::rest::Rest;
+use crate::replica::consensus::admission::{Gathered, Limits, Proposal, gather};
+use crate::replica::consensus::levels::FormerLevels;
+use crate::replica::consensus::rest::Rest;
+use crate::replica::retention::expiry::Expired;
+use crate::replica::storage::machine::{Applied, Raft};
 use crate::support::io::Io;
 use crate::support::rules::{Rule, broken};
 

@@ -260,7 +260,7 @@ async fn an_old_copy_of_a_disk_heals_and_a_foreign_cluster_is_refused() {
     all_vote([&first, &second]).await;
     second.shutdown().await.unwrap();
     let copy = tempfile::tempdir().unwrap();
-    super::directory::copy(cluster.directory(2), copy.path());
+    crate::tests::nodes::directory::copy(cluster.directory(2), copy.path());
     let second = cluster.start(2).await;
     second.log("orders").await.unwrap();
     second.shutdown().await.unwrap();

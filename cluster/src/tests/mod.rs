@@ -10,24 +10,16 @@
 )]
 
 mod backups;
-mod blocking;
 mod cluster;
-mod directory;
-mod healing;
-mod hostile;
 mod mending;
+mod nodes;
 mod planning;
 #[path = "../../tests/processes/ports.rs"]
 mod ports;
-mod promises;
-mod reading;
-mod refusals;
 mod repairs;
 mod simulation;
-mod space;
 mod storage;
 pub(crate) mod watch;
-mod watching;
 
 /// Chooses the size of a long search. `STONELOG_FULL=1` selects the full size.
 fn sized<T>(usual: T, full: T) -> T {

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::format::ages::{Ages, Mark};
 use crate::format::codec::Reader;
 use crate::format::ids::{LeaderId, LogId};
 use crate::format::operation::{LEVEL, Operation};
-use crate::format::placement::{Spread, Wish};
+use crate::format::parts::ages::{Ages, Mark};
+use crate::format::parts::placement::{Spread, Wish};
 use crate::format::state::{Catalogue, Outcome, State};
+use crate::host::placement::planner::{Facts, plan};
 use crate::replica::layout::{Layout, admit};
-use crate::replica::planner::{Facts, plan};
 use crate::support::runtime::{random, seed};
 
 fn perform(catalogue: &mut Catalogue, operation: impl Into<Operation>) -> Result<(), String> {

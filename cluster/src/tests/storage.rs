@@ -19,8 +19,8 @@ use crate::format::entry::{Batch, Entry};
 use crate::format::ids::{LeaderId, LogId, Vote};
 use crate::format::operation::Operation;
 use crate::format::types::Types;
-use crate::replica::machine::{Applied, Files, Machine};
-use crate::replica::store::Store;
+use crate::replica::storage::machine::{Applied, Files, Machine};
+use crate::replica::storage::store::Store;
 use crate::support::io::Io;
 use crate::support::runtime::{random, seed};
 

@@ -15,9 +15,9 @@ use super::{
     TRANSACTIONAL,
 };
 use crate::format::codec::{Malformed, length};
+use crate::format::messages::wire::Proposed;
 use crate::format::operation::Operation;
 use crate::format::payloads::Payloads;
-use crate::format::wire::Proposed;
 
 /// An error names at most this many records.
 const MOST_NAMED: usize = 10_000;

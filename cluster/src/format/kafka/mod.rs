@@ -19,8 +19,8 @@ pub(crate) mod tests;
 use bytes::{Buf, Bytes};
 
 use crate::format::codec::{Malformed, Put, length};
+use crate::format::parts::senders::Sequence;
 use crate::format::payloads::Payloads;
-use crate::format::senders::Sequence;
 use codecs::Codec;
 use records::Fields;
 

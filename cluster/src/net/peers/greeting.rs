@@ -6,9 +6,9 @@ use std::io;
 use std::time::Duration;
 
 use super::{Peers, lock};
-use crate::format::health::HEALING;
+use crate::format::messages::health::HEALING;
+use crate::format::messages::wire::{Hello, NO_CREDENTIAL, OLD_COPY, REMOVED};
 use crate::format::state::Catalogue;
-use crate::format::wire::{Hello, NO_CREDENTIAL, OLD_COPY, REMOVED};
 use crate::net::gate::End;
 use crate::net::keys::Credential;
 use crate::net::link::Link;

@@ -22,9 +22,9 @@ use tokio::time::Instant;
 use crate::files::identity::{Acquaintance, Identity};
 use crate::files::ledger::{Ledger, older_copy};
 use crate::files::sidecar::Sidecar;
-use crate::format::health::{Question, Remembered, Told};
+use crate::format::messages::health::{Question, Remembered, Told};
+use crate::format::messages::wire::{Hello, OLD_COPY, PROTOCOL, REMOVED, Reply, Request};
 use crate::format::state::Catalogue;
-use crate::format::wire::{Hello, OLD_COPY, PROTOCOL, REMOVED, Reply, Request};
 use crate::net::gate::Gate;
 use crate::net::link::Link;
 use crate::net::notices::Notices;
@@ -200,7 +200,7 @@ impl Peers {
 
     /// Saves the ledger. Then raises the start count above what the peers have seen, if they refuse
     /// this node as an old copy. The fence is durable by then, so they may let it in.
-    pub(crate) async fn save_ledger(&self) -> io::Result<crate::format::health::Generation> {
+    pub(crate) async fn save_ledger(&self) -> io::Result<crate::format::messages::health::Generation> {
         let (ledger, outrun) = (self.ledger.clone(), self.outrun.load(Ordering::Acquire));
         let generation = self.io.run(move || ledger.save()).await?;
         if outrun > 0 {

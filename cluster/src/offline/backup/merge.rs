@@ -4,7 +4,7 @@
 //! its records. So they come from a backup that is no newer than any backup whose records are taken.
 
 use crate::format::ids::LogId;
-use crate::format::placement::Placement;
+use crate::format::parts::placement::Placement;
 
 /// The copy of a log in one backup.
 #[derive(Debug, Clone, Copy)]
@@ -50,7 +50,7 @@ pub(super) fn not_ahead(positions: &[Held], records: &[&[usize]]) -> Vec<usize> 
 mod tests {
     use super::*;
     use crate::format::ids::LeaderId;
-    use crate::format::placement::Wish;
+    use crate::format::parts::placement::Wish;
 
     fn id(term: u64, index: u64) -> Option<LogId> {
         Some(LogId::new(LeaderId { term, node_id: 1 }, index))

@@ -30,7 +30,7 @@ use crate::format::state::{CATALOGUE, State};
 use crate::offline::kept::is_partial;
 use crate::offline::progress::Progress;
 use crate::offline::share::{is_in_share, open_entries, read_catalogue};
-use crate::replica::store::read;
+use crate::replica::storage::store::read;
 use crate::support::error::{Error, Result};
 use crate::support::io::{damaged, is_damage};
 pub use restoring::{RestoreOptions, restore, restore_shares};

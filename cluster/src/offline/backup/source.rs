@@ -18,7 +18,7 @@ use crate::format::state::{CATALOGUE, State};
 use crate::offline::kept::newest;
 use crate::offline::overlay::Overlay;
 use crate::offline::share::open_entries;
-use crate::replica::store::{intact, read, saved_base};
+use crate::replica::storage::store::{intact, read, saved_base};
 use crate::support::io::damaged;
 
 pub(super) struct Source<'a> {

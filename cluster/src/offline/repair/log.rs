@@ -26,8 +26,8 @@ use crate::format::ids::{LeaderId, LogId, Membership, StoredMembership, Vote, un
 use crate::format::state::State;
 use crate::heal::inspect::{Need, Usable, directory, inspect, options, set_aside_states};
 use crate::offline::alone::restate;
-use crate::replica::machine::{Files, load};
-use crate::replica::store::{intact, read, saved_base, saved_vote, with_marks};
+use crate::replica::storage::machine::{Files, load};
+use crate::replica::storage::store::{intact, read, saved_base, saved_vote, with_marks};
 use crate::support::io::{damaged, is_damage};
 use crate::support::retention::Retention;
 

@@ -27,7 +27,7 @@ use crate::files::recovered::Recovered;
 use crate::files::unfinished;
 use crate::format::names;
 use crate::format::operation::{LEVEL, Operation};
-use crate::format::placement::{Placement, Spread};
+use crate::format::parts::placement::{Placement, Spread};
 use crate::format::state::{CATALOGUE, Catalogue, Member, State};
 use crate::heal::inspect::directory;
 use crate::offline::overlay::Overlay;

@@ -1,7 +1,7 @@
 //! The terms of records, through truncations, damage, repairs and restores.
 
 use super::*;
-use crate::api::stored::{Stored, Wanted};
+use crate::api::reads::stored::{Stored, Wanted};
 
 /// Some day in 2027.
 const NOW: u64 = 1_800_000_000_000;

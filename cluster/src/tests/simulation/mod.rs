@@ -10,40 +10,24 @@
 //! | `faults` | the faults |
 //! | `damage` | the faults that destroy data, and the check that a node is whole |
 //! | `scene` | a cluster without clients, for single faults |
-//! | `scenarios` | single faults, each with its own checks |
-//! | `many_logs` | parking, balance, deletion and retention |
-//! | `members` | removals, and what removed members can read |
-//! | `catching_up` | nodes that meet late messages or outdated states |
-//! | `reserve` | a disk that another program has filled |
-//! | `compaction` | compaction under all faults, and its bad days |
+//! | `cases` | chosen faults with their own checks, and broken rules |
 //! | `model` | the clients of a compacted log, and what judges them |
 //! | `placed` | moves under all faults, and the check that a log is where it should be |
-//! | `stage`, `moves`, `scaling` | a cluster of any size, the bad days of a move, and the planner |
+//! | `stage` | a cluster of any size, for moves |
 //! | `panics` | notices a panic in any task |
 //! | `clients` | the clients |
 //! | `history` | records what the clients saw, and checks it |
 //! | `network` | carries bytes between the nodes |
-//! | `broken_rules` | breaks rules of the cluster, and checks that a run fails |
 
-mod broken_rules;
-mod catching_up;
+mod cases;
 mod clients;
-mod compaction;
 mod damage;
 mod faults;
 mod history;
-mod in_sync;
-mod many_logs;
-mod members;
-mod messages;
 mod model;
-mod moves;
 mod network;
 mod panics;
 mod placed;
-mod reserve;
-mod scaling;
-mod scenarios;
 mod scene;
 mod stage;
 mod world;

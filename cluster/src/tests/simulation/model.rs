@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::history::History;
 use super::world::{LOG, World};
 use super::{between, chance};
-use crate::api::record::{Part, each_part, each_record};
+use crate::api::reads::record::{Part, each_part, each_record};
 use crate::format::kafka::records::{Fields, put_fields, put_varint};
 use crate::format::kafka::{self, Head, MOST_UNPACKED};
 use crate::kafka::{Batch, Codec, Rules};

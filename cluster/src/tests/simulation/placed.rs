@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::world::{LOG, World};
 use super::{PLAN, Plan, between, chance, faults, seeds, simulate_all};
-use crate::format::placement::Placement;
+use crate::format::parts::placement::Placement;
 use crate::support::runtime::random;
 use crate::tests::sized;
 use crate::{Copies, ReplicatedLog};

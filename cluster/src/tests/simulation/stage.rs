@@ -2,11 +2,11 @@
 
 use tokio::time::{Instant, sleep};
 
-use super::many_logs::node;
 use super::scene::{SECOND, record};
 use super::world::{LOG, Tune, World};
 use super::{PLAN, Plan};
 use crate::format::state::CATALOGUE;
+use crate::tests::simulation::cases::many_logs::node;
 use crate::{Copies, ReplicatedLog};
 
 pub(super) struct Stage {

@@ -14,7 +14,7 @@ use super::history::History;
 use super::model::{self, Model};
 use super::network::{Cable, Network};
 use super::{Plan, chance, clients};
-use crate::api::status::Role;
+use crate::api::reports::status::Role;
 use crate::format::state::CATALOGUE;
 use crate::support::runtime::{Tasks, random};
 use crate::tests::sized;

@@ -1,0 +1,5 @@
+//! Reports on this node, on the other nodes, and on where the logs are.
+
+pub(crate) mod status;
+pub(crate) mod survey;
+pub(crate) mod whereabouts;

@@ -1,0 +1,7 @@
+//! The parts of the replicated state, each with the changes that operations make to it.
+
+pub(crate) mod ages;
+pub(crate) mod kept;
+pub(crate) mod placement;
+pub(crate) mod senders;
+pub(crate) mod values;

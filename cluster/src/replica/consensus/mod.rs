@@ -1,0 +1,10 @@
+//! What openraft needs around it: timers, messages, and the rules for what enters an entry.
+
+pub(crate) mod admission;
+pub(crate) mod elections;
+pub(crate) mod founding;
+pub(crate) mod levels;
+pub(crate) mod network;
+pub(crate) mod rest;
+pub(crate) mod throttle;
+pub(crate) mod trust;

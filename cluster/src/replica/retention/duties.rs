@@ -1,0 +1,120 @@
+//! The background tasks of a running log: the witness's sync, and the purge.
+//!
+//! Invariant: no task here blocks its thread. The runtime belongs to the user's program.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::LogIdOptionExt;
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::files::ledger::Ledger;
+use crate::format::state::State;
+use crate::replica::consensus::rest::Rest;
+use crate::replica::storage::machine::{Applied, Progress, Raft};
+use crate::replica::storage::store::Store;
+
+/// The pause between two syncs of the witness.
+const WITNESS_SYNC: Duration = Duration::from_secs(1);
+/// The shortest pause between two writes of the commit position.
+const COMMIT_PAUSE: Duration = Duration::from_millis(20);
+/// The shortest pause between two attempts to purge.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+
+/// A log of named values without records drops its old entries after this many new ones.
+const COMPACT_ENTRIES: u64 = if cfg!(test) { 40 } else { 4096 };
+
+/// It also drops them after this many bytes. Each time, it writes all its values once.
+pub(crate) fn compact_bytes(state: &State) -> u64 {
+    (state.values.bytes() as u64).max(8 << 20)
+}
+
+/// Writes new commit positions to the witness, and syncs it regularly.
+pub(crate) async fn keep_witness(store: Arc<Store>, ledger: Arc<Ledger>, rest: Arc<Rest>) {
+    let mut synced = Instant::now();
+    let mut seen = None;
+    loop {
+        if !store.witness.is_unsynced() && seen == Some(store.witness.seen()) {
+            rest.awake().await;
+        }
+        let has_commit = timeout(WITNESS_SYNC / 4, store.witness.commits.notified()).await.is_ok();
+        let is_due = synced.elapsed() >= WITNESS_SYNC && store.witness.is_unsynced();
+        let now = Some(store.witness.seen());
+        if std::mem::replace(&mut seen, now) != now {
+            ledger.note_write();
+        }
+        if has_commit || is_due {
+            let witness = store.witness.clone();
+            let kept = store
+                .io
+                .run(move || witness.write().and_then(|()| if is_due { witness.sync() } else { Ok(()) }));
+            if let Err(error) = kept.await {
+                tracing::warn!(%error, "the witness could not be saved, so a loss of data may go unnoticed");
+            }
+            if is_due {
+                synced = Instant::now();
+            }
+            sleep(COMMIT_PAUSE).await;
+        }
+    }
+}
+
+/// Purges entries whose records are truncated or copied. An entry can be purged only if a snapshot
+/// covers it. This function therefore requests a snapshot first. While openraft sends a snapshot to
+/// a follower, it purges nothing. So this function retries the purge.
+pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) {
+    let mut progress = applied.progress();
+    let (mut done, mut compacted, mut compacted_bytes) = ((0, 0), store.indexes().start, 0);
+    // A pass can free entries without moving the front.
+    let mark = |now: &Progress| {
+        (now.front(), if now.compacted > 0 { now.first_offset.saturating_add(now.pass) } else { 0 })
+    };
+    // The goal of a compaction must stand still, or a busy log would never reach it.
+    let (mut goal, mut start) = (None, compacted);
+    let mut pause = SHORTEST_PAUSE;
+    loop {
+        let due_bytes = compacted_bytes + compact_bytes(&applied.state());
+        let is_large =
+            |now: &Progress| now.end >= compacted + COMPACT_ENTRIES || store.growth.bytes() >= due_bytes;
+        let is_due = |now: &Progress| now.offsets().is_empty() && (goal.is_some() || is_large(now));
+        let changed = progress.wait_for(|now| mark(now) > done || is_due(now) || now.stopped);
+        let Some(mut now) = changed.await.ok().map(|now| *now).filter(|now| !now.stopped) else { return };
+        if mark(&now) <= done {
+            if goal.is_none() {
+                compacted_bytes = store.growth.bytes();
+            }
+            if applied.state().values.is_empty() {
+                (compacted, goal) = (now.end, None);
+                continue;
+            }
+            now.end = *goal.get_or_insert(now.end);
+        }
+        let (reading, needed) = (store.clone(), applied.state().kept.needed(now.first_offset));
+        let cut = match store.io.run(move || reading.cut(now.front(), now.end)).await {
+            Ok(cut) => cut.min(needed),
+            Err(error) => {
+                tracing::warn!(%error, "old entries could not be deleted, because they cannot be read");
+                tokio::time::sleep(Duration::from_secs(5)).await;
+                continue;
+            }
+        };
+        let Some(last) = cut.checked_sub(1).filter(|_| cut > store.indexes().start) else {
+            (done, compacted, goal) = (mark(&now), now.end.max(store.indexes().start), None);
+            pause = SHORTEST_PAUSE;
+            continue;
+        };
+        // A busy log gets new truncations all the time. Slow down only while nothing is purged.
+        if std::mem::replace(&mut start, store.indexes().start) != start {
+            pause = SHORTEST_PAUSE;
+        }
+        let covered = raft.metrics().borrow_watched().snapshot.index() >= Some(last);
+        let trigger = raft.trigger();
+        let asked = if covered { trigger.purge_log(last).await } else { trigger.snapshot().await };
+        if asked.is_err() {
+            return;
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(Duration::from_secs(5));
+    }
+}

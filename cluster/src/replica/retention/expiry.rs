@@ -1,0 +1,300 @@
+//! Finds the records that exceed the retention limits.
+//!
+//! The leader checks the retention limits every few seconds, and whenever a log with a size limit
+//! has grown by a segment. To delete expired records on all nodes, the leader's proposer task appends
+//! an ordinary `TruncateFront` entry. Invariant: the proposer waits until all existing entries are
+//! applied, and only then reads the consumers' positions and the limits. So it sees every position and
+//! limit that was committed before the truncation.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use crate::config::Config;
+use crate::format::compacted::runs::Run;
+use crate::format::parts::kept::{Kept, Piece, bytes_of, from_offset};
+use crate::format::state::State;
+use crate::replica::compaction::compactor::{Compactor, dirty_bytes};
+use crate::replica::compaction::view::entry_of;
+use crate::replica::retention::duties::compact_bytes;
+use crate::replica::storage::growth::segment_for;
+use crate::replica::storage::machine::{Applied, Progress};
+use crate::replica::storage::store::Store;
+use crate::support::compaction::millis;
+use crate::support::io::{Io, damaged, is_damage};
+use crate::support::retention::{Limits, Retention};
+use crate::support::rules::{Rule, broken};
+use crate::support::runtime::spawn_in;
+
+/// The pause between two retention checks.
+const PAUSE: Duration = if cfg!(test) { Duration::from_millis(100) } else { Duration::from_secs(5) };
+
+/// The records that exceed the limits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Expired {
+    /// All records below this offset have expired because of `max_bytes`, `max_age`, or
+    /// `max_records`.
+    usual: u64,
+    /// Retention can delete expired records below this offset, even if a consumer still needs them.
+    held: u64,
+    /// The log's own limits at the time of the check.
+    under: Option<Retention>,
+}
+
+impl Expired {
+    /// Returns the first offset that retention must keep in `state`.
+    pub(crate) fn end_in(self, state: &State) -> u64 {
+        if state.retention == self.under { self.end(state.consumers.values().copied()) } else { 0 }
+    }
+
+    /// Returns the first offset that retention must keep. `positions` contains the position of each
+    /// consumer.
+    fn end(self, positions: impl IntoIterator<Item = u64>) -> u64 {
+        match positions.into_iter().min() {
+            Some(lowest) => self.usual.min(lowest.max(self.held)),
+            None => self.usual,
+        }
+    }
+}
+
+/// A segment of the leader's log.
+#[derive(Debug, Clone, Copy)]
+struct Segment {
+    /// The Raft index of the segment's last entry, plus 1.
+    end: u64,
+    bytes: u64,
+    /// Whether the segment is sealed. Only sealed segments can be deleted.
+    complete: bool,
+}
+
+/// Returns the index of the first entry to keep. `most` is the log's size limit in bytes. If the
+/// log is larger, its oldest segments expire. Unsealed segments are always kept.
+fn first_within(most: u64, segments: &[Segment]) -> u64 {
+    let mut bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
+    let mut first = 0;
+    for segment in segments {
+        if bytes <= most || !segment.complete {
+            break;
+        }
+        first = segment.end;
+        bytes -= segment.bytes;
+    }
+    first
+}
+
+/// Like [`first_within`], but the segments that stay still have at least `least` bytes.
+fn first_keeping(least: u64, segments: &[Segment]) -> u64 {
+    let mut bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
+    let expired = segments.iter().take_while(|segment| {
+        bytes -= segment.bytes;
+        segment.complete && bytes >= least
+    });
+    expired.last().map_or(0, |segment| segment.end)
+}
+
+/// The offset of the oldest record that has not expired.
+fn first_to_keep(
+    limits: &Limits,
+    store: &Store,
+    config: &Config,
+    kept: &Kept,
+    now: Progress,
+) -> io::Result<u64> {
+    let (clock, pieces) =
+        (Duration::from_nanos(config.disk.now_nanos()), from_offset(&kept.pieces, now.first_offset));
+    let first = if config.keeps_max_bytes { first_keeping } else { first_within };
+    let (mut index, mut offset) = (0, limits.records.map_or(0, |most| now.next_offset.saturating_sub(most)));
+    if let Some(most) = limits.bytes {
+        // The survivors are the oldest records, wherever their entries are.
+        if !pieces.is_empty() {
+            let piece = |piece: &Piece| Segment { end: piece.end, bytes: piece.bytes.into(), complete: true };
+            let stored = ordinary(store, kept).iter().map(|segment| segment.bytes).sum();
+            let bytes = dirty_bytes(store, kept, now.next_offset - now.front()).min(stored);
+            let all = pieces.iter().map(piece).chain([Segment { end: 0, bytes, complete: false }]);
+            offset = offset.max(first(most, &all.collect::<Vec<_>>()));
+        }
+        if offset.max(now.first_offset) >= now.compacted {
+            index = first(most, &ordinary(store, kept));
+        }
+    }
+    if let Some(time) = limits.age.map(|age| clock.saturating_sub(age)) {
+        index = index.max(store.written_since(time)?);
+        offset = offset.max(first_written_since(store, pieces, millis(time))?);
+    }
+    // The records of a damaged entry stay, until the next intact entry expires too.
+    Ok(store.offset_at(index, now)?.max(offset))
+}
+
+/// The segments, without the pieces of compaction.
+fn ordinary(store: &Store, kept: &Kept) -> Vec<Segment> {
+    let segment = |it: stonelog::SegmentInfo| Segment { end: it.end, bytes: it.length, complete: it.sealed };
+    let (mut segments, start): (Vec<_>, _) =
+        (store.segments().into_iter().map(segment).collect(), store.indexes().start);
+    for piece in kept.pieces.iter().chain(&kept.pending).filter(|piece| piece.index >= Some(start)) {
+        let place = segments.partition_point(|segment| Some(segment.end) <= piece.index);
+        segments
+            .get_mut(place)
+            .into_iter()
+            .for_each(|it| it.bytes = it.bytes.saturating_sub(piece.bytes.into()));
+    }
+    segments
+}
+
+/// The offset below which all survivors in `pieces` were first appended before `time`.
+fn first_written_since(store: &Store, pieces: &[Piece], time: u64) -> io::Result<u64> {
+    let mut offset = 0;
+    for piece in pieces.iter().filter(|_| !broken(Rule::SurvivorsExpire)) {
+        if piece.written.1 < time {
+            offset = piece.end;
+            continue;
+        }
+        let entry = match (piece.written.0 < time).then(|| entry_of(store, piece)) {
+            Some(Err(error)) if is_damage(&error) => None,
+            entry => entry.transpose()?.flatten(),
+        };
+        let runs = entry.as_ref().map(Run::all_of).transpose().map_err(damaged)?.unwrap_or_default();
+        return Ok(runs
+            .iter()
+            .take_while(|run| run.written.1 < time)
+            .last()
+            .map_or(offset, |run| run.offsets.end));
+    }
+    Ok(offset)
+}
+
+/// The size to which retention or compaction limits a log.
+fn size_limit(state: &State, config: &Config) -> Option<u64> {
+    let (has_only_values, kept) = (state.next_offset == 0 && !state.values.is_empty(), &state.kept);
+    let retained = state.retention.unwrap_or(config.retention).usual.bytes;
+    let compacted =
+        kept.policy.map(|_| (bytes_of(&kept.pieces) + bytes_of(&kept.pending)).saturating_add(kept.dirty.0));
+    has_only_values.then(|| compact_bytes(state)).or(retained.into_iter().chain(compacted).min())
+}
+
+/// Waits for the next check, and keeps the size of segments in step with the limits.
+async fn pause(config: &Config, applied: &Applied, store: &Store) {
+    let lag =
+        applied.state().kept.policy.map_or(PAUSE, |policy| Duration::from_millis(policy.max_lag_millis));
+    let (end, before) = (Instant::now() + lag.clamp(PAUSE / 10, PAUSE), store.growth.bytes());
+    loop {
+        let segment = size_limit(&applied.state(), config).map_or(u64::MAX, segment_for);
+        store.growth.limit_segments(segment);
+        if store.growth.bytes() - before >= segment || timeout_at(end, store.growth.grown()).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Tells the proposer which records have expired, and starts the compactor. Only the leader does this
+/// work.
+pub(crate) async fn watch(compactor: Compactor, proposer: mpsc::Sender<Expired>) {
+    let Compactor { config, raft, applied, store, .. } = &compactor;
+    let (io, mut pass) = (Io::of(&*config.disk), JoinSet::new());
+    loop {
+        pause(config, applied, store).await;
+        let (under, compacts) = {
+            let state = applied.state();
+            (state.retention, state.kept.policy.is_some())
+        };
+        pass.try_join_next();
+        if compacts && pass.is_empty() {
+            spawn_in(&mut pass, compactor.clone().tend());
+        }
+        let Retention { usual, held } = under.unwrap_or(config.retention);
+        if usual == Limits::default() || raft.as_leader().is_err() {
+            continue;
+        }
+        let (now, kept) = {
+            let state = applied.state();
+            (Progress::of(&state), Box::new(state.kept.clone()))
+        };
+        let (store, config) = (store.clone(), config.clone());
+        let compared = io.run(move || {
+            let usual = first_to_keep(&usual, &store, &config, &kept, now)?;
+            Ok(Expired { usual, held: first_to_keep(&held, &store, &config, &kept, now)?, under })
+        });
+        match compared.await {
+            Ok(expired) if expired.usual > now.first_offset => {
+                if proposer.send(expired).await.is_err() {
+                    return;
+                }
+            }
+            Ok(_) => {}
+            Err(error) => {
+                tracing::warn!(%error, "the search for expired records failed, so they are not removed yet")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consumers_delay_expiry_up_to_the_max_held_limits() {
+        for usual in 0..5 {
+            for held in 0..5 {
+                let expired = Expired { usual, held, under: None };
+                assert_eq!(expired.end([]), usual);
+                for (one, other) in (0..5).flat_map(|one| (0..5).map(move |other| (one, other))) {
+                    let end = expired.end([one, other]);
+                    for record in 0..5 {
+                        let is_held = record >= one || record >= other;
+                        let deleted = record < usual && (!is_held || record < held);
+                        assert_eq!(record < end, deleted, "{expired:?}, consumers at {one} and {other}");
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_check_under_limits_that_have_changed_deletes_nothing() {
+        let (short, mut state) = (Some(Retention::new().max_records(1)), State::default());
+        let expired = Expired { usual: 9, held: 0, under: short };
+        state.retention = short;
+        assert_eq!(expired.end_in(&state), 9);
+        state.retention = Some(Retention::new().max_records(100));
+        assert_eq!(expired.end_in(&state), 0);
+    }
+
+    #[test]
+    fn kafkas_rule_keeps_at_least_the_limit() {
+        let segments = [(10, 64, true), (20, 64, true), (30, 64, false), (40, 1, false)]
+            .map(|(end, bytes, complete)| Segment { end, bytes, complete });
+        let firsts = [0, 65, 66, 129, 130].map(|least| first_keeping(least, &segments));
+        assert_eq!(firsts, [20, 20, 10, 10, 0]);
+    }
+
+    #[test]
+    fn no_more_segments_are_deleted_than_the_limit_needs() {
+        // Each case has four segments of 0 to 2 bytes. `complete` is the number of sealed segments.
+        for case in 0..81_u64 {
+            for complete in 0..=4 {
+                let segment = |place: u64| Segment {
+                    end: (place + 1) * 10,
+                    bytes: case / 3_u64.pow(u32::try_from(place).unwrap()) % 3,
+                    complete: place < complete,
+                };
+                let segments: Vec<Segment> = (0..4).map(segment).collect();
+                for most in 0..=8 {
+                    let left = |first: u64| -> u64 {
+                        segments
+                            .iter()
+                            .filter(|segment| segment.end > first)
+                            .map(|segment| segment.bytes)
+                            .sum()
+                    };
+                    let expected = (0..=complete).map(|count| count * 10).find(|first| left(*first) <= most);
+                    let expected = expected.unwrap_or(complete * 10);
+                    assert_eq!(first_within(most, &segments), expected, "{segments:?}, at most {most}");
+                }
+            }
+        }
+    }
+}

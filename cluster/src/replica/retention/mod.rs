@@ -1,0 +1,4 @@
+//! Finds the records that exceed the retention limits, and deletes their entries.
+
+pub(crate) mod duties;
+pub(crate) mod expiry;

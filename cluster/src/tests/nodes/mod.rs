@@ -1,0 +1,11 @@
+//! Tests of whole nodes in one process, connected over loopback.
+
+mod blocking;
+pub(super) mod directory;
+mod healing;
+mod hostile;
+mod promises;
+mod reading;
+mod refusals;
+mod space;
+mod watching;

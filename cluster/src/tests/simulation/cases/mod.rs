@@ -1,0 +1,13 @@
+//! Simulated runs with chosen faults, by feature.
+
+mod broken_rules;
+mod catching_up;
+mod compaction;
+mod in_sync;
+pub(super) mod many_logs;
+mod members;
+mod messages;
+mod moves;
+mod reserve;
+mod scaling;
+mod scenarios;
