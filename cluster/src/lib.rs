@@ -33,7 +33,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`offline`] | tools for the directory of a node |
-//! | `kafka` | appends the batches of Kafka producers, for `stonelogd` |
+//! | `kafka`, `system`, `sim` | for `stonelogd`: batches of Kafka; tasks and the disk; the simulation |
 //! | `api` | the node, its logs, and their readers |
 //! | `host` | runs the logs of one node, joins a cluster, and finds the leader of each log |
 //! | `heal` | notices lost and damaged data, and fetches it from the other nodes |
@@ -74,7 +74,12 @@ pub mod kafka;
 mod net;
 pub mod offline;
 mod replica;
+#[cfg(any(test, feature = "_sim"))]
+#[doc(hidden)]
+pub mod sim;
 mod support;
+#[doc(hidden)]
+pub mod system;
 
 pub use api::compaction::CompactionStatus;
 pub use api::consumer::Consumer;

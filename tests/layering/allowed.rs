@@ -20,7 +20,7 @@ pub(super) const LAYERS: &[&[&str]] = &[
 /// The layers of `cluster/src`.
 pub(super) const CLUSTER_LAYERS: &[&[&str]] = &[
     &["main"],
-    &["offline", "kafka"],
+    &["offline", "kafka", "system", "sim"],
     &["api"],
     &["host"],
     &["heal"],

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// The connections between the nodes. The nodes are numbered from 1.
 #[derive(Debug, Default)]
-pub(super) struct Network {
+pub struct Network {
     listeners: Mutex<BTreeMap<usize, mpsc::UnboundedSender<Socket>>>,
     state: Mutex<State>,
 }
@@ -49,15 +49,15 @@ impl Network {
         self.state.lock().unwrap()
     }
 
-    pub(super) fn set_latency(&self, latency: Duration) {
+    pub fn set_latency(&self, latency: Duration) {
         self.state().latency = Some(latency);
     }
 
-    pub(super) fn set_distance(&self, delay: Duration) {
+    pub fn set_distance(&self, delay: Duration) {
         self.state().distance = delay;
     }
 
-    pub(super) fn set_rate(&self, bytes_per_second: u64) {
+    pub fn set_rate(&self, bytes_per_second: u64) {
         self.state().rate = Some(bytes_per_second);
     }
 
@@ -75,26 +75,26 @@ impl Network {
         tokio::time::sleep_until(passed).await;
     }
 
-    pub(super) fn set_loss(&self, loss: u64) {
+    pub fn set_loss(&self, loss: u64) {
         self.state().loss = loss;
     }
 
     /// Blocks all messages in one direction: `from` is the sending node, and `to` is the receiving
     /// node.
-    pub(super) fn block(&self, from: usize, to: usize) {
+    pub fn block(&self, from: usize, to: usize) {
         self.state().blocked.insert((from, to));
     }
 
     /// Splits the nodes into two groups, and blocks all messages between the groups. `side` returns
     /// true for the nodes of the first group.
-    pub(super) fn split(&self, nodes: usize, side: impl Fn(usize) -> bool) {
+    pub fn split(&self, nodes: usize, side: impl Fn(usize) -> bool) {
         for from in 1..=nodes {
             (1..=nodes).filter(|to| side(from) != side(*to)).for_each(|to| self.block(from, to));
         }
     }
 
     /// Ends all faults of the network.
-    pub(super) fn heal(&self) {
+    pub fn heal(&self) {
         *self.state() = State::default();
     }
 
@@ -139,15 +139,17 @@ impl Network {
 
 /// The connection of one node to the simulated network.
 #[derive(Debug)]
-pub(super) struct Cable {
-    pub(super) network: Arc<Network>,
-    pub(super) node: usize,
+pub(crate) struct Cable {
+    pub(crate) network: Arc<Network>,
+    pub(crate) node: usize,
 }
 
 impl Transport for Cable {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Socket>> {
         Box::pin(async move {
-            let (from, to) = (self.node, address.parse::<usize>().map_err(io::Error::other)?);
+            // An address is the number of a node, or `127.0.0.NUMBER:PORT`.
+            let number = address.trim_start_matches("127.0.0.").split(':').next().unwrap_or_default();
+            let (from, to) = (self.node, number.parse::<usize>().map_err(io::Error::other)?);
             tokio::time::sleep(self.network.delay()).await;
             while self.network.is_blocked(from, to) || self.network.is_blocked(to, from) {
                 tokio::time::sleep(PAUSE).await;

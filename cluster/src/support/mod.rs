@@ -8,3 +8,6 @@ pub(crate) mod io;
 pub(crate) mod retention;
 pub(crate) mod rules;
 pub(crate) mod runtime;
+pub(crate) mod seed;
+#[cfg(any(test, feature = "_sim"))]
+pub mod watch;

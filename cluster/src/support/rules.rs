@@ -1,12 +1,12 @@
 //! Rules that keep the nodes consistent. Tests break these rules on purpose, to check that the
 //! simulation detects each violation.
 //!
-//! Outside of this crate's tests, [`broken`] is always `false`. So the compiler removes the
+//! Outside of tests, [`broken`] is always `false`. So the compiler removes the
 //! rule-breaking code.
 
 /// A rule that keeps the nodes consistent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rule {
+pub enum Rule {
     /// A node sends its vote only after the vote is on disk.
     VoteSynced,
     /// Before an entry is committed, a majority of the nodes must have it on disk. The leader is
@@ -95,23 +95,25 @@ pub(crate) enum Rule {
     AgesMove,
 }
 
-#[cfg(not(test))]
-pub(crate) const fn broken(_rule: Rule) -> bool {
+/// Whether a test has broken the rule.
+#[cfg(not(any(test, feature = "_sim")))]
+pub const fn broken(_rule: Rule) -> bool {
     false
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "_sim"))]
 thread_local! {
     static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
 }
 
-#[cfg(test)]
-pub(crate) fn broken(rule: Rule) -> bool {
+/// Whether a test has broken the rule.
+#[cfg(any(test, feature = "_sim"))]
+pub fn broken(rule: Rule) -> bool {
     BROKEN.get() == Some(rule)
 }
 
 /// Disables one safety rule in the current thread.
-#[cfg(test)]
-pub(crate) fn break_rule(rule: Option<Rule>) {
+#[cfg(any(test, feature = "_sim"))]
+pub fn break_rule(rule: Option<Rule>) {
     BROKEN.set(rule);
 }

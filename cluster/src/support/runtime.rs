@@ -4,35 +4,41 @@
 //! which node started each task, so a test can kill or pause a whole node. Seeding and task
 //! tracking are active only in tests.
 
-use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
+use std::io::{self, Write};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use openraft::impls::TokioRuntime;
 use openraft::type_config::AsyncRuntime;
 use rand::Rng;
+use stonelog::disk::{Disk, OsDisk};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
-/// Tests use their own watch channel, which wakes its receivers in a fixed order.
-#[cfg(test)]
-pub(crate) use crate::tests::watch;
-#[cfg(not(test))]
-pub(crate) use tokio::sync::watch;
+use crate::support::seed;
+#[cfg(any(test, feature = "_sim"))]
+pub use crate::support::watch;
+#[cfg(not(any(test, feature = "_sim")))]
+pub use tokio::sync::watch;
 
 /// The tasks of one simulated node.
 #[derive(Debug, Default)]
-pub(crate) struct Tasks {
+#[allow(unreachable_pub, reason = "only the simulation exports it")]
+pub struct Tasks {
     running: Mutex<Vec<AbortHandle>>,
     /// While the node is paused, this field collects the wakers of its tasks. While the node runs,
     /// the field is `None`.
     stopped: Mutex<Option<Vec<Waker>>>,
     /// The maximum extra delay per sync, in microseconds.
     slow_disk: AtomicU64,
+    disk: Option<Arc<dyn Disk>>,
+    output: Mutex<String>,
 }
 
 tokio::task_local! {
@@ -44,20 +50,29 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Tasks {
+    /// A process on the machine with this disk.
+    #[cfg(any(test, feature = "_sim"))]
+    pub fn on(disk: Arc<dyn Disk>) -> Arc<Tasks> {
+        Arc::new(Tasks { disk: Some(disk), ..Tasks::default() })
+    }
+
+    /// What the process has printed since the last call.
+    #[cfg(any(test, feature = "_sim"))]
+    pub fn take_output(&self) -> String {
+        std::mem::take(&mut lock(&self.output))
+    }
+
     /// Runs a task that belongs to this node.
-    #[cfg(test)]
-    pub(crate) fn run<F>(self: &Arc<Self>, task: F) -> JoinHandle<F::Output>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
-        let handle = tokio::spawn(self.clone().own(task));
-        self.add(handle.abort_handle());
-        handle
+    #[cfg(any(test, feature = "_sim"))]
+    pub fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        spawn_as(Some(self.clone()), Box::pin(task))
     }
 
     /// Runs `task` as a task of this node. While the node is paused, the task does not run.
-    async fn own<F: Future>(self: Arc<Self>, task: F) -> F::Output {
+    async fn own<T>(self: Arc<Self>, task: BoxFuture<'static, T>) -> T {
         let mut task = pin!(TASKS.scope(self.clone(), task));
         poll_fn(|context| {
             if let Some(waiting) = lock(&self.stopped).as_mut() {
@@ -78,28 +93,28 @@ impl Tasks {
     }
 
     /// Ends every task of this node at once.
-    #[cfg(test)]
-    pub(crate) fn kill(&self) {
+    #[cfg(any(test, feature = "_sim"))]
+    pub fn kill(&self) {
         for task in lock(&self.running).drain(..) {
             task.abort();
         }
     }
 
     /// Adds a delay of up to `time` to each sync on the node's disk.
-    #[cfg(test)]
-    pub(crate) fn slow_disk(&self, time: Duration) {
+    #[cfg(any(test, feature = "_sim"))]
+    pub fn slow_disk(&self, time: Duration) {
         self.slow_disk.store(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Pauses the node, as SIGSTOP does. Time still passes during the pause.
-    #[cfg(test)]
-    pub(crate) fn stop(&self) {
+    #[cfg(any(test, feature = "_sim"))]
+    pub fn stop(&self) {
         lock(&self.stopped).get_or_insert_default();
     }
 
     /// Resumes a paused node.
-    #[cfg(test)]
-    pub(crate) fn go_on(&self) {
+    #[cfg(any(test, feature = "_sim"))]
+    pub fn go_on(&self) {
         lock(&self.stopped).take().into_iter().flatten().for_each(Waker::wake);
     }
 }
@@ -109,42 +124,56 @@ pub(crate) fn sync_micros() -> u64 {
     3000 + TASKS.try_with(|tasks| tasks.slow_disk.load(Ordering::Relaxed)).unwrap_or_default()
 }
 
+fn current() -> Option<Arc<Tasks>> {
+    TASKS.try_with(Arc::clone).ok()
+}
+
 /// Starts a task.
-pub(crate) fn spawn<F>(task: F) -> JoinHandle<F::Output>
-where
-    F: Future + Send + 'static,
-    F::Output: Send + 'static,
-{
-    match TASKS.try_with(Arc::clone) {
-        Err(_) => tokio::spawn(task),
-        Ok(tasks) => {
-            let handle = tokio::spawn(tasks.clone().own(task));
-            tasks.add(handle.abort_handle());
-            handle
-        }
-    }
+pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    // With a box, tokio's code for a task is compiled once for each output, and not for each caller.
+    spawn_as(current(), Box::pin(task))
+}
+
+fn spawn_as<T: Send + 'static>(owner: Option<Arc<Tasks>>, task: BoxFuture<'static, T>) -> JoinHandle<T> {
+    let Some(tasks) = owner else { return tokio::spawn(task) };
+    let handle = tokio::spawn(tasks.clone().own(task).boxed());
+    tasks.add(handle.abort_handle());
+    handle
 }
 
 /// Starts a task that ends when `set` is dropped.
-pub(crate) fn spawn_in(set: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) {
-    match TASKS.try_with(Arc::clone) {
-        Err(_) => drop(set.spawn(task)),
-        Ok(tasks) => tasks.add(set.spawn(tasks.clone().own(task))),
+pub fn spawn_in(set: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) {
+    match current() {
+        None => drop(set.spawn(task.boxed())),
+        Some(tasks) => tasks.add(set.spawn(tasks.clone().own(task.boxed()).boxed())),
     }
 }
 
-thread_local! {
-    /// The state of the random number generator in a simulated run.
-    static SEED: RefCell<Option<u64>> = const { RefCell::new(None) };
+/// Runs `work` on a thread that may block. A simulation has no other thread.
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    if cfg!(feature = "_sim") && seed::is_simulated() {
+        return spawn(async { work() });
+    }
+    tokio::task::spawn_blocking(work)
 }
 
-/// Sets the seed for this thread.
-#[cfg(test)]
-pub(crate) fn seed(seed: u64) {
-    SEED.with(|state| *state.borrow_mut() = Some(seed));
+/// The disk of this machine. It also tells the time of day.
+pub fn disk() -> Arc<dyn Disk> {
+    current().and_then(|tasks| tasks.disk.clone()).unwrap_or_else(|| Arc::new(OsDisk))
 }
 
-/// A random number generator. In a simulation, the numbers come from `SEED`. Otherwise, they come
+/// Writes to standard output.
+pub fn print(text: &str) -> io::Result<()> {
+    let kept = TASKS.try_with(|tasks| lock(&tasks.output).push_str(text));
+    kept.or_else(|_| io::stdout().write_all(text.as_bytes()))
+}
+
+/// Writes to standard error. Nothing could report a failure of that.
+pub fn print_error(text: &str) {
+    let _ = if current().is_some() { print(text) } else { io::stderr().write_all(text.as_bytes()) };
+}
+
+/// A random number generator. In a simulation, the numbers come from the seed. Otherwise, they come
 /// from the system.
 #[derive(Debug)]
 pub(crate) struct Random;
@@ -157,19 +186,7 @@ impl rand::TryRng for Random {
     }
 
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-        let seeded = SEED.with(|state| {
-            state.borrow_mut().as_mut().map(|state| {
-                // SplitMix64.
-                *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-                let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-                let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-                mixed ^ (mixed >> 31)
-            })
-        });
-        match seeded {
-            Some(number) => Ok(number),
-            None => rand::rng().try_next_u64(),
-        }
+        seed::next().map_or_else(|| rand::rng().try_next_u64(), Ok)
     }
 
     fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
@@ -184,7 +201,7 @@ impl rand::TryRng for Random {
 }
 
 /// A random number. In a simulated run, the number comes from the seed.
-pub(crate) fn random() -> u64 {
+pub fn random() -> u64 {
     Random.next_u64()
 }
 
@@ -201,9 +218,9 @@ impl AsyncRuntime for Runtime {
     type Timeout<R, T: Future<Output = R> + Send> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = Random;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    #[cfg(not(test))]
+    #[cfg(not(any(test, feature = "_sim")))]
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
-    #[cfg(test)]
+    #[cfg(any(test, feature = "_sim"))]
     type Watch = watch::InOrder;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: Send + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;

@@ -1,92 +1,68 @@
-//! A watch channel that wakes its waiting receivers in FIFO order.
+//! Tokio's watch channel, made repeatable. Only builds with the simulation have this module.
 //!
-//! Tokio's own watch channel wakes its receivers in a random order. With Tokio's channel, two runs
-//! with the same seed could differ. So the tests of this crate use the channel in this module. See
-//! `runtime::watch`.
+//! Tokio wakes its receivers in a random order, so two runs with the same seed could differ.
+//! Invariant: outside a simulation, each call only passes on to tokio's channel.
+#![allow(missing_docs, reason = "these are the calls of tokio's channel")]
 
-use std::ops::Deref;
-use std::sync::{Arc, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use tokio::sync::Notify;
+use tokio::sync::watch::{self, Ref};
+
+use crate::support::seed::is_simulated;
 
 #[derive(Debug, Default)]
-struct Shared<T> {
-    state: RwLock<State<T>>,
-    changed: Notify,
-}
-
-#[derive(Debug, Default)]
-struct State<T> {
-    value: T,
-    version: u64,
-    senders: usize,
+pub struct Sender<T> {
+    inner: watch::Sender<T>,
+    /// Wakes the receivers in the order in which they began to wait.
+    changes: Arc<Notify>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Sender<T>(Arc<Shared<T>>);
-
-#[derive(Debug)]
-pub(crate) struct Receiver<T> {
-    shared: Arc<Shared<T>>,
-    /// The last version that this receiver has seen.
-    seen: u64,
+pub struct Receiver<T> {
+    inner: watch::Receiver<T>,
+    changes: Arc<Notify>,
 }
 
-/// A reference to the current value. The value stays locked until the reference is dropped.
-#[derive(Debug)]
-pub(crate) struct Ref<'a, T>(RwLockReadGuard<'a, State<T>>);
-
-impl<T> Deref for Ref<'_, T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.0.value
-    }
+pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
+    let sender = Sender::new(value);
+    let receiver = sender.subscribe();
+    (sender, receiver)
 }
 
 impl<T> Sender<T> {
-    pub(crate) fn new(value: T) -> Sender<T> {
-        let state = RwLock::new(State { value, version: 0, senders: 1 });
-        Sender(Arc::new(Shared { state, changed: Notify::new() }))
+    pub fn new(value: T) -> Sender<T> {
+        Sender { inner: watch::Sender::new(value), changes: Arc::default() }
     }
 
-    pub(crate) fn borrow(&self) -> Ref<'_, T> {
-        Ref(self.0.state.read().unwrap())
+    pub fn borrow(&self) -> Ref<'_, T> {
+        self.inner.borrow()
     }
 
-    pub(crate) fn subscribe(&self) -> Receiver<T> {
-        Receiver { shared: self.0.clone(), seen: self.0.state.read().unwrap().version }
+    pub fn subscribe(&self) -> Receiver<T> {
+        Receiver { inner: self.inner.subscribe(), changes: self.changes.clone() }
     }
 
-    pub(crate) fn send_modify(&self, modify: impl FnOnce(&mut T)) {
+    pub fn send_modify(&self, modify: impl FnOnce(&mut T)) {
         self.send_if_modified(|value| {
             modify(value);
             true
         });
     }
 
-    pub(crate) fn send_replace(&self, value: T) -> T {
-        let mut old = None;
-        self.send_modify(|current| old = Some(std::mem::replace(current, value)));
-        old.unwrap()
+    pub fn send_replace(&self, mut value: T) -> T {
+        self.send_modify(|current| std::mem::swap(current, &mut value));
+        value
     }
-}
 
-impl<T: Default> Default for Sender<T> {
-    fn default() -> Sender<T> {
-        Sender::new(T::default())
-    }
-}
-
-impl<T> Sender<T> {
-    fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
-        let mut state = self.0.state.write().unwrap();
-        let is_modified = modify(&mut state.value);
-        state.version += u64::from(is_modified);
-        drop(state);
+    pub fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
+        if !is_simulated() {
+            return self.inner.send_if_modified(modify);
+        }
+        let is_modified = self.inner.send_if_modified(modify);
         if is_modified {
-            self.0.changed.notify_waiters();
+            self.changes.notify_waiters();
         }
         is_modified
     }
@@ -94,50 +70,37 @@ impl<T> Sender<T> {
 
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Sender<T> {
-        self.0.state.write().unwrap().senders += 1;
-        Sender(self.0.clone())
+        Sender { inner: self.inner.clone(), changes: self.changes.clone() }
     }
 }
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
-        self.0.state.write().unwrap().senders -= 1;
-        self.0.changed.notify_waiters();
+        self.changes.notify_waiters();
     }
 }
 
 impl<T> Receiver<T> {
-    pub(crate) fn borrow(&self) -> Ref<'_, T> {
-        Ref(self.shared.state.read().unwrap())
+    pub fn borrow(&self) -> Ref<'_, T> {
+        self.inner.borrow()
     }
 
-    fn borrow_and_update(&mut self) -> Ref<'_, T> {
-        let state = self.shared.state.read().unwrap();
-        self.seen = state.version;
-        Ref(state)
-    }
-
-    pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
-        loop {
-            // Create this future before checking the value. Otherwise, the receiver could miss a
-            // change between the check and the wait.
-            let changed = self.shared.changed.notified();
-            {
-                let state = self.shared.state.read().unwrap();
-                if state.version != self.seen {
-                    self.seen = state.version;
-                    return Ok(());
-                }
-                if state.senders == 0 {
-                    return Err(RecvError(()));
-                }
-            }
-            changed.await;
+    pub async fn changed(&mut self) -> Result<(), RecvError> {
+        if !is_simulated() {
+            return self.inner.changed().await.map_err(|_| RecvError(()));
         }
+        // A simulation has one thread, so nothing can change between the look and the wait.
+        while self.inner.has_changed().is_ok_and(|has_changed| !has_changed) {
+            self.changes.notified().await;
+        }
+        if self.inner.borrow_and_update().has_changed() { Ok(()) } else { Err(RecvError(())) }
     }
 
-    pub(crate) async fn wait_for(&mut self, wanted: impl Fn(&T) -> bool) -> Result<Ref<'_, T>, RecvError> {
-        while !wanted(&self.borrow_and_update()) {
+    pub async fn wait_for(&mut self, mut wanted: impl FnMut(&T) -> bool) -> Result<Ref<'_, T>, RecvError> {
+        if !is_simulated() {
+            return self.inner.wait_for(wanted).await.map_err(|_| RecvError(()));
+        }
+        while !wanted(&self.inner.borrow_and_update()) {
             self.changed().await?;
         }
         Ok(self.borrow())
@@ -146,7 +109,7 @@ impl<T> Receiver<T> {
 
 impl<T> Clone for Receiver<T> {
     fn clone(&self) -> Receiver<T> {
-        Receiver { shared: self.shared.clone(), seen: self.seen }
+        Receiver { inner: self.inner.clone(), changes: self.changes.clone() }
     }
 }
 
@@ -160,14 +123,15 @@ impl Watch for InOrder {
     type Ref<'a, T: Send + 'a> = Ref<'a, T>;
 
     fn channel<T: Send + Sync>(value: T) -> (Sender<T>, Receiver<T>) {
-        let sender = Sender::new(value);
-        let receiver = sender.subscribe();
-        (sender, receiver)
+        channel(value)
     }
 }
 
 impl<T: Send + Sync> WatchSender<InOrder, T> for Sender<T> {
     fn send(&self, value: T) -> Result<(), SendError<T>> {
+        if self.inner.is_closed() {
+            return Err(SendError(value));
+        }
         self.send_replace(value);
         Ok(())
     }
@@ -186,8 +150,8 @@ impl<T: Send + Sync> WatchSender<InOrder, T> for Sender<T> {
 }
 
 impl<T: Send + Sync> WatchReceiver<InOrder, T> for Receiver<T> {
-    async fn changed(&mut self) -> Result<(), RecvError> {
-        Receiver::changed(self).await
+    fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
+        Receiver::changed(self)
     }
 
     fn borrow_watched(&self) -> Ref<'_, T> {
@@ -195,6 +159,6 @@ impl<T: Send + Sync> WatchReceiver<InOrder, T> for Receiver<T> {
     }
 
     fn borrow_and_update(&mut self) -> Ref<'_, T> {
-        Receiver::borrow_and_update(self)
+        self.inner.borrow_and_update()
     }
 }

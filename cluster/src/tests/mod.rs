@@ -19,7 +19,6 @@ mod ports;
 mod repairs;
 mod simulation;
 mod storage;
-pub(crate) mod watch;
 
 /// Chooses the size of a long search. `STONELOG_FULL=1` selects the full size.
 fn sized<T>(usual: T, full: T) -> T {

@@ -10,7 +10,8 @@ use crate::format::parts::placement::{Spread, Wish};
 use crate::format::state::{Catalogue, Outcome, State};
 use crate::host::placement::planner::{Facts, plan};
 use crate::replica::layout::{Layout, admit};
-use crate::support::runtime::{random, seed};
+use crate::support::runtime::random;
+use crate::support::seed::seed;
 
 fn perform(catalogue: &mut Catalogue, operation: impl Into<Operation>) -> Result<(), String> {
     let mut operation = operation.into();

@@ -22,7 +22,8 @@ use crate::format::types::Types;
 use crate::replica::storage::machine::{Applied, Files, Machine};
 use crate::replica::storage::store::Store;
 use crate::support::io::Io;
-use crate::support::runtime::{random, seed};
+use crate::support::runtime::random;
+use crate::support::seed::seed;
 
 /// Opens the log in `directory`, just as a real node does.
 pub(super) fn open(disk: Arc<dyn Disk>, directory: &Path) -> std::io::Result<(Arc<Store>, Machine)> {

@@ -12,6 +12,7 @@ use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::registry::{Address, soon};
 use crate::security::rights::Operation;
+use crate::support::system::spawn_blocking;
 
 /// The types of endpoints.
 const BROKERS: i8 = 1;
@@ -107,7 +108,7 @@ pub async fn describe_log_dirs(
         topics.iter().flat_map(|it| it.partitions.iter().map(|index| (it.topic.as_str(), *index))).collect()
     });
     let topics = sizes(caller, wanted.as_ref()).await;
-    let space = tokio::task::spawn_blocking(move || space(&path)).await;
+    let space = spawn_blocking(move || space(&path)).await;
     let (total_bytes, usable_bytes) = space.ok().flatten().unwrap_or((-1, -1));
     let result = DescribeLogDirsResult {
         error_code: code_of(&topics),

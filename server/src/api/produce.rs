@@ -157,7 +157,7 @@ pub async fn init_producer_id(caller: &Caller<'_>, request: InitProducerIdReques
         Some("") => invalid("the transactional id is empty"),
         Some(_) => Err(Refusal::no_transactions()),
         // Among 2^63 ids, random ones need no coordination.
-        None => random_id(),
+        None => Ok(random_id()),
     };
     let allowed = request.transactional_id.is_none().then(|| caller.rights.require_some_writing());
     match allowed.unwrap_or(Ok(())).and(id) {

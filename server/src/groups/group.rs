@@ -5,9 +5,10 @@
 //! coordinator never hands out another one in the same generation.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::consumers;
 use crate::protocol::codes::{self, Code};

@@ -14,14 +14,16 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use stonelog_cluster::{Change, Error};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::protocol::codes::{self, Code};
 use crate::registry::{Registry, random_id, unreadable};
 use crate::support::limits::{GROUPS, GROUPS_BYTES, NAME_BYTES};
+pub use crate::support::system::now_millis;
+use crate::support::system::spawn;
 use crate::topics::Topics;
 use group::{Claim, Group, Join, Joined, Profile, Synced};
 pub use offsets::Offset;
@@ -31,12 +33,6 @@ const SESSION_MILLIS: std::ops::RangeInclusive<i32> = 1000..=30 * 60 * 1000;
 const MOST_PROTOCOLS: usize = 32;
 /// The coordinator looks for new partitions once in this many ticks.
 const WATCH_TICKS: u64 = 20;
-
-pub fn now_millis() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |time| time.as_millis().try_into().unwrap_or(i64::MAX))
-}
 
 /// The groups, as this node has them in one term.
 #[derive(Default)]
@@ -120,7 +116,7 @@ impl Coordinator {
         let storing = self.registry.log.change(change.as_leader(term));
         let (coordinator, name, generation) = (self.clone(), name.to_string(), group.generation);
         // The other members wait for this, even if the client that caused it is gone.
-        tokio::spawn(async move {
+        spawn(async move {
             let outcome = storing.await.map(drop).map_err(unstored);
             let mut seat = coordinator.seat();
             if seat.term == Some(term) {
@@ -248,8 +244,7 @@ impl Seat {
 
     /// A new member id. The ids of one instance sort by age.
     fn fresh_id(&mut self, profile: &Profile) -> Result<String, Code> {
-        let (term, random) =
-            (self.term.unwrap_or(0), random_id().map_err(|_| codes::COORDINATOR_NOT_AVAILABLE)?);
+        let (term, random) = (self.term.unwrap_or(0), random_id());
         self.ids += 1;
         Ok(format!(
             "{}-{term:08x}{:010x}-{random:x}",

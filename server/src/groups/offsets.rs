@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use stonelog_cluster::Change;
+use tokio::time::Instant;
 
 use super::group::Claim;
 use super::stored::{Committed, group_key, offset_key, offsets_prefix, split_offset_key};

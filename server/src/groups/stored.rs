@@ -2,7 +2,7 @@
 //!
 //! Invariant: no group's offsets begin with the prefix of another group, whatever their ids are.
 
-use std::time::Instant;
+use tokio::time::Instant;
 
 use super::group::{Group, Member, Phase, Profile};
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};

@@ -1,8 +1,9 @@
 //! Tests the rules of one group, with a clock that the test moves.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::oneshot::{self, Receiver};
+use tokio::time::Instant;
 
 use super::group::{Claim, Group, Join, Joined, Phase, Profile, Synced};
 use super::stored::{Committed, decode_group, encode_group, offset_key, offsets_prefix};

@@ -18,6 +18,7 @@ use crate::registry::permissions;
 use crate::security::acl::Client;
 use crate::security::rights::{Operation, Resource, Rights};
 use crate::status::{self, Length, Shown};
+use crate::support::system::spawn_blocking;
 
 /// `/health` waits this long for the state of the node, and the other pages for the node's start.
 const HEALTH_TIME: Duration = Duration::from_secs(1);
@@ -207,7 +208,7 @@ pub async fn health(port: &Port, call: &Call) -> Response {
     };
     let asked = timeout(HEALTH_TIME, async {
         let turn = TURNS.acquire().await;
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             let _turn = turn;
             status::health(&broker, is_strict)
         })

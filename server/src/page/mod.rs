@@ -20,13 +20,13 @@ use serde_json::{Value, json};
 use stonelog_cluster::Node;
 use stonelog_cluster::kafka::survey;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::broker::Broker;
 use crate::groups::stored::GROUP;
 use crate::security::rights::{Operation, Resource, Rights};
 use crate::status::snapshot::{Snapshot, Stores};
+use crate::support::system::spawn_blocking;
 use crate::topics::topic::log_prefix;
 use history::History;
 use query::Query;

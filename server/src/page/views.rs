@@ -5,9 +5,9 @@
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
-use std::time::Instant;
 
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::history::History;
 use crate::api::configs::of_topic;

@@ -8,14 +8,15 @@ pub mod permissions;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use ring::rand::{SecureRandom, SystemRandom};
 use stonelog_cluster::{Change, Node, ReplicatedLog};
+use tokio::time::Instant;
 
 use crate::protocol::codec::Malformed;
 use crate::protocol::codes::{Answer, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
 use crate::support::listeners::Listeners;
+use crate::support::system::random;
 
 pub const NAME: &str = "stonelogd";
 const BROKER: &str = "broker/";
@@ -33,12 +34,8 @@ pub async fn soon<T, E: Into<Refusal>>(call: impl Future<Output = Result<T, E>>)
 }
 
 /// A random number that is not negative.
-pub fn random_id() -> Answer<i64> {
-    let mut bytes = [0; 8];
-    SystemRandom::new()
-        .fill(&mut bytes)
-        .map_err(|_| Refusal::new(STORAGE_ERROR, "the system has no random numbers"))?;
-    Ok(i64::from_be_bytes(bytes) & i64::MAX)
+pub fn random_id() -> i64 {
+    random().cast_signed() & i64::MAX
 }
 
 pub fn unreadable(name: &str, Malformed(why): Malformed) -> Refusal {

@@ -96,7 +96,7 @@ impl Permissions {
             if new == *old.rules {
                 return Ok(old.rules);
             }
-            let number = Some(random_id()?.to_be_bytes().to_vec());
+            let number = Some(random_id().to_be_bytes().to_vec());
             let change = Change::default().only_if(EDITION_KEY, old.number).set(EDITION_KEY, number.clone());
             if Box::pin(self.registry.log.change(change.set(RULES_KEY, stored(&new)?))).await? {
                 // The client's next request here must see the change.

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Instant;
 
 use stonelog_cluster::kafka::{CopyReport, NodeReport};
 use stonelog_cluster::{MemberStatus, Node, Status};
+use tokio::time::Instant;
 
 use super::partitions::{Evidence, Partition};
 use crate::groups::stored::{GROUP, decode_group};

@@ -3,4 +3,5 @@
 pub mod limits;
 pub mod listeners;
 pub mod memory;
+pub mod system;
 pub mod version;

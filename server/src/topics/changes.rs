@@ -98,8 +98,8 @@ impl Topics {
             return vec![Err(refusal); new.len()];
         }
         let defaults = self.defaults();
-        let create = |plan: &mut Plan, name: &str, (new, id): &(&NewTopic, Answer<i64>)| {
-            let (NewTopic { configs, shape, .. }, id) = (new, id.clone()?);
+        let create = |plan: &mut Plan, name: &str, &(new, id): &(&NewTopic, i64)| {
+            let NewTopic { configs, shape, .. } = new;
             match plan.old.get(name) {
                 Some(own) if own.topic.id == id => return Ok(own.clone()),
                 // Scripts look for Kafka's words.

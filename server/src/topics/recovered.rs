@@ -108,7 +108,7 @@ impl Topics {
                 may_be_outdated,
                 witness: self.witness(intact).await?,
             };
-            let id = ids.get(name).copied().map_or_else(random_id, Ok)?;
+            let id = ids.get(name).copied().unwrap_or_else(random_id);
             let empty = Topic { id, phase: Phase::Settled, partitions: 0, wanted: 0, kept: Kept::ALL };
             let factor = placements.of_topic(name).get(&0).map(|first| first.factor);
             let layout = Layout::of_factor(factor.filter(|factor| *factor < u32::MAX));

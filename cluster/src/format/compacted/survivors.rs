@@ -13,11 +13,17 @@ use crate::format::kafka::Head;
 use crate::format::kafka::records::put_fields;
 use crate::format::parts::kept::{Keep, Piece, THIS_PASS};
 use crate::format::payloads::Payloads;
+use crate::support::seed::small_in_tests;
 
 /// A run takes no more records at this size, before compression.
-const RUN_BYTES: usize = if cfg!(test) { 256 } else { 64 << 10 };
+fn run_bytes() -> usize {
+    small_in_tests(256, 64 << 10)
+}
+
 /// A batch of this size stays as it is, if all its records survive.
-const WHOLE_BYTES: usize = RUN_BYTES / 8;
+fn whole_bytes() -> usize {
+    run_bytes() / 8
+}
 /// A piece takes no more runs at this size, after decompression.
 const MOST_UNPACKED: usize = 8 << 20;
 /// Retention removes a run when its last record expires. The first is at most this share older.
@@ -96,7 +102,7 @@ impl Open {
     }
 
     fn has_room(&self, source: &Run, item: &Item<'_>) -> bool {
-        self.data.len() + self.deltas.len() + item.bytes.len() <= RUN_BYTES
+        self.data.len() + self.deltas.len() + item.bytes.len() <= run_bytes()
             && item.offset - self.offsets.start < u64::from(i32::MAX.cast_unsigned())
             && (!item.is_tombstone
                 || self.summary.tombstone.is_none()
@@ -169,7 +175,7 @@ impl Survivors {
         })?;
         let form = match (source.head()?, &source.body) {
             _ if !stays.contains(&true) => return Ok(()),
-            (Some(_), _) if !stays.contains(&false) && source.bytes() >= WHOLE_BYTES => {
+            (Some(_), _) if !stays.contains(&false) && source.bytes() >= whole_bytes() => {
                 self.close()?;
                 self.push(Packed { unpacked: opened.len(), run: source, summary });
                 return Ok(());
@@ -217,7 +223,7 @@ impl Survivors {
     /// Moves finished runs of about `bytes` into `keep`. Returns its payloads, and whether the entry
     /// should compress them.
     pub(crate) fn take(&mut self, bytes: usize, keep: &mut Keep) -> (Payloads, bool) {
-        let (mut lengths, mut data) = (Vec::new(), Vec::with_capacity(self.bytes.min(bytes) + RUN_BYTES));
+        let (mut lengths, mut data) = (Vec::new(), Vec::with_capacity(self.bytes.min(bytes) + run_bytes()));
         let (mut piece, mut unpacked, mut compress) = (Piece::default(), 0, false);
         while data.len() < bytes && unpacked < MOST_UNPACKED {
             let Some(Packed { run, unpacked: size, summary }) = self.ready.pop_front() else { break };

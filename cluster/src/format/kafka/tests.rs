@@ -183,7 +183,7 @@ fn stored_entries_and_states_of_level_5_stay_readable() {
 
 #[test]
 fn no_damage_causes_a_panic_and_all_that_is_taken_can_be_read() {
-    crate::support::runtime::seed(1);
+    crate::support::seed::seed(1);
     let random = |below: usize| crate::support::runtime::random() as usize % below;
     let (valid, mut taken) = (Codec::ALL.map(|codec| batch(codec, Some((7, 3)), &TWO)), 0);
     for round in 0..6000 {

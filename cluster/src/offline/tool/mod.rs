@@ -20,6 +20,7 @@ pub use crate::offline::backup::{Mode, RestoreOptions};
 use crate::offline::backup::{backups, copy_back, save};
 use crate::offline::progress::Progress;
 use crate::support::error::{Error, Result};
+use crate::support::runtime::print;
 pub use options::{RepairOptions, RepairReport, next_offset, sources};
 pub use repairing::{EXIT_CODES, USAGE, repair, repair_command};
 pub use text::{Plain, Terms};
@@ -53,7 +54,7 @@ pub fn restore(disk: &Arc<dyn Disk>, options: &RestoreOptions, terms: &dyn Terms
     let restored = restored.map_err(|error| readable(error, terms))?;
     if options.from.len() > 1 || options.is_dry_run || !restored.lost.is_empty() {
         // A closed pipe must not hide that the directory is restored.
-        let _ = write!(io::stdout(), "{}", text::restored(options, &restored, disk.now_millis(), terms));
+        let _ = print(&text::restored(options, &restored, disk.now_millis(), terms));
     }
     Ok(())
 }
@@ -93,7 +94,7 @@ pub fn history(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
 pub fn start_alone(disk: &Arc<dyn Disk>, directory: &Path, lost: &[String], terms: &dyn Terms) -> Done {
     let positions = Progress::show(|progress| alone::run(disk, directory, lost, progress));
     let positions = positions.map_err(|error| readable(error, terms))?;
-    Ok(io::stdout().write_all(text::alone(&positions, terms).as_bytes())?)
+    Ok(print(&text::alone(&positions, terms))?)
 }
 
 /// Returns `Some` if the node's directory was restored, repaired with a loss, or made a new cluster.

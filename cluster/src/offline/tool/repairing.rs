@@ -19,6 +19,8 @@ use crate::offline::repair::journal::Journal;
 use crate::offline::repair::report::Report;
 use crate::support::error::Error;
 use crate::support::io::shell;
+use crate::support::runtime::{print, print_error};
+use crate::support::seed::is_simulated;
 
 /// For the help text.
 pub const EXIT_CODES: &str = "\
@@ -53,8 +55,7 @@ pub fn repair(disk: &Arc<dyn Disk>, options: &RepairOptions) -> Result<RepairRep
     Ok(RepairReport { is_damaged: code == DAMAGE, is_changed: code == CORRECTED, ..command.report })
 }
 
-/// Runs [`repair`] as a command, and returns its exit code. Ctrl-C ends the process.
-pub fn repair_command(disk: &Arc<dyn Disk>, options: &RepairOptions, terms: &dyn Terms) -> u8 {
+fn end_at_ctrl_c() {
     std::thread::spawn(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
         if runtime.and_then(|runtime| runtime.block_on(tokio::signal::ctrl_c())).is_ok() {
@@ -62,12 +63,19 @@ pub fn repair_command(disk: &Arc<dyn Disk>, options: &RepairOptions, terms: &dyn
             std::process::exit(CANCELLED);
         }
     });
+}
+
+/// Runs [`repair`] as a command, and returns its exit code. Ctrl-C ends the process.
+pub fn repair_command(disk: &Arc<dyn Disk>, options: &RepairOptions, terms: &dyn Terms) -> u8 {
+    if !is_simulated() {
+        end_at_ctrl_c();
+    }
     let mut command = Command { disk, options, terms, report: RepairReport::default() };
     let ended = Progress::show(|progress| command.run(progress));
     // A closed pipe must not hide what has happened to the directory.
-    let _ = write!(io::stdout(), "{}", command.report);
+    let _ = print(&command.report.text);
     ended.unwrap_or_else(|error| {
-        let _ = write!(io::stderr(), "{}", text::wrap("", &format!("{}: {error}", terms.program())));
+        print_error(&text::wrap("", &format!("{}: {error}", terms.program())));
         FAILED
     })
 }

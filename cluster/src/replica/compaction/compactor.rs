@@ -23,12 +23,16 @@ use crate::replica::storage::store::Store;
 use crate::support::compaction::{Compaction, WHOLE};
 use crate::support::io::is_damage;
 use crate::support::rules::{Rule, broken};
+use crate::support::seed::small_in_tests;
 
 /// A pass leaves the records of this many milliseconds alone, so that a reader at the end of the log
 /// sees every one. It spares no more than a segment of them.
 const HEAD_MILLIS: u64 = if cfg!(test) { 200 } else { 5000 };
 /// The size of a piece while a few appends wait behind it. See [`piece_bytes`].
-const PIECE_BYTES: u64 = if cfg!(test) { 256 } else { 256 << 10 };
+fn usual_piece_bytes() -> u64 {
+    small_in_tests(256, 256 << 10)
+}
+
 /// A large log has larger pieces, because the state lists them all.
 const USUAL_PIECES: u64 = 16 << 10;
 const LARGEST_PIECE: u64 = 8 << 20;
@@ -232,9 +236,9 @@ impl Compactor {
 /// faster than the producers, or their records would outgrow the survivors many times.
 fn piece_bytes(appended: Option<u64>) -> u64 {
     match appended {
-        None => PIECE_BYTES,
-        Some(0) => 4 * PIECE_BYTES,
-        Some(bytes) => bytes.saturating_mul(2).clamp(PIECE_BYTES, 16 * PIECE_BYTES),
+        None => usual_piece_bytes(),
+        Some(0) => 4 * usual_piece_bytes(),
+        Some(bytes) => bytes.saturating_mul(2).clamp(usual_piece_bytes(), 16 * usual_piece_bytes()),
     }
 }
 

@@ -14,6 +14,7 @@ use crate::format::state::State;
 use crate::replica::consensus::rest::Rest;
 use crate::replica::storage::machine::{Applied, Progress, Raft};
 use crate::replica::storage::store::Store;
+use crate::support::seed::small_in_tests;
 
 /// The pause between two syncs of the witness.
 const WITNESS_SYNC: Duration = Duration::from_secs(1);
@@ -23,7 +24,9 @@ const COMMIT_PAUSE: Duration = Duration::from_millis(20);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// A log of named values without records drops its old entries after this many new ones.
-const COMPACT_ENTRIES: u64 = if cfg!(test) { 40 } else { 4096 };
+fn compact_entries() -> u64 {
+    small_in_tests(40, 4096)
+}
 
 /// It also drops them after this many bytes. Each time, it writes all its values once.
 pub(crate) fn compact_bytes(state: &State) -> u64 {
@@ -76,7 +79,7 @@ pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) 
     loop {
         let due_bytes = compacted_bytes + compact_bytes(&applied.state());
         let is_large =
-            |now: &Progress| now.end >= compacted + COMPACT_ENTRIES || store.growth.bytes() >= due_bytes;
+            |now: &Progress| now.end >= compacted + compact_entries() || store.growth.bytes() >= due_bytes;
         let is_due = |now: &Progress| now.offsets().is_empty() && (goal.is_some() || is_large(now));
         let changed = progress.wait_for(|now| mark(now) > done || is_due(now) || now.stopped);
         let Some(mut now) = changed.await.ok().map(|now| *now).filter(|now| !now.stopped) else { return };

@@ -26,6 +26,7 @@ use crate::replica::storage::store::Store;
 use crate::support::io::{Io, damaged, is_damage};
 use crate::support::rules::{Rule, broken};
 use crate::support::runtime::watch;
+use crate::support::seed::small_in_tests;
 
 type SnapshotOf = openraft::type_config::alias::SnapshotOf<Types, Bytes>;
 type SnapshotMetaOf = openraft::type_config::alias::SnapshotMetaOf<Types>;
@@ -33,7 +34,10 @@ type SnapshotMetaOf = openraft::type_config::alias::SnapshotMetaOf<Types>;
 /// A log saves a checkpoint after this many entries, or after `CHECKPOINT_BYTES` bytes. At startup,
 /// a log replays all entries after the checkpoint. Tests use a small number to get many
 /// checkpoints.
-const CHECKPOINT_ENTRIES: u64 = if cfg!(test) { 50 } else { 50_000 };
+fn checkpoint_entries() -> u64 {
+    small_in_tests(50, 50_000)
+}
+
 const CHECKPOINT_BYTES: usize = 256 << 20;
 /// To build a snapshot, the node reads entries in chunks of about this many bytes.
 const PIECE_BYTES: usize = 4 << 20;
@@ -247,7 +251,7 @@ impl Machine {
     /// Saves a checkpoint if there are enough new entries. The checkpoint is postponed until all
     /// applied entries are on disk.
     async fn checkpoint(&mut self) {
-        if self.since < CHECKPOINT_ENTRIES && self.since_bytes < CHECKPOINT_BYTES {
+        if self.since < checkpoint_entries() && self.since_bytes < CHECKPOINT_BYTES {
             return;
         }
         let closer = self.closer();

@@ -16,7 +16,8 @@ use crate::format::parts::senders::Sequence;
 use crate::format::payloads::{Payloads, put_record};
 use crate::format::state::{Outcome, State};
 use crate::net::frame;
-use crate::support::runtime::{random, seed};
+use crate::support::runtime::random;
+use crate::support::seed::seed;
 use crate::tests::cluster::Cluster;
 
 fn operations() -> Vec<Operation> {

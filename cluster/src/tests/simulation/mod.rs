@@ -14,10 +14,8 @@
 //! | `model` | the clients of a compacted log, and what judges them |
 //! | `placed` | moves under all faults, and the check that a log is where it should be |
 //! | `stage` | a cluster of any size, for moves |
-//! | `panics` | notices a panic in any task |
 //! | `clients` | the clients |
 //! | `history` | records what the clients saw, and checks it |
-//! | `network` | carries bytes between the nodes |
 
 mod cases;
 mod clients;
@@ -25,8 +23,6 @@ mod damage;
 mod faults;
 mod history;
 mod model;
-mod network;
-mod panics;
 mod placed;
 mod scene;
 mod stage;
@@ -40,7 +36,8 @@ use tokio::time::{sleep, timeout};
 
 use self::faults::Fault;
 use self::world::World;
-use crate::support::runtime::{random, seed};
+use crate::sim::try_seeded;
+use crate::support::runtime::random;
 
 /// After the faults end, the cluster must serve all records within this simulated time.
 const RECOVERY: Duration = Duration::from_secs(120);
@@ -152,14 +149,6 @@ async fn finish(mut world: World) -> Result<Report, String> {
     let (acknowledged, digest) = (world.history.acknowledged() + world.model.len(), world.history.digest());
     (1..=world.plan.nodes).for_each(|id| world.crash(id, false));
     Ok(Report { acknowledged, faults: world.faults, damages: world.damages, has_stopped, digest })
-}
-
-/// Runs a future with a simulated clock, and with random numbers from a seed. Fails if any task
-/// panics.
-fn try_seeded<T>(number: u64, test: impl Future<Output = T>) -> Result<T, String> {
-    seed(number);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    panics::forbid(|| runtime.unwrap().block_on(test))
 }
 
 fn seeded<T>(number: u64, test: impl Future<Output = T>) -> T {

@@ -76,7 +76,7 @@ impl Sessions {
         let mut session = Session { id: NO_ID, partitions, epoch: 1, has_topic_ids, lease };
         let order = session.partitions.replace(&request.topics);
         if request.session_epoch == OPENING && session.pay() {
-            session.id = random_id().ok().and_then(|id| (id >> 32).try_into().ok()).unwrap_or(NO_ID);
+            session.id = (random_id() >> 32).try_into().unwrap_or(NO_ID);
         }
         Ok((session, Some(order)))
     }

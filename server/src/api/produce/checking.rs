@@ -3,8 +3,6 @@
 //! A batch first gets little memory, and more only if it needs it. Invariant: no memory is held for a
 //! whole request. So a request waits for no other one, and others go on between its batches.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -14,6 +12,7 @@ use stonelog_cluster::{Error, ReplicatedLog};
 use crate::broker::{Broker, Share};
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::protocol::messages::BatchIndexAndErrorMessage;
+use crate::support::system::{now_millis, spawn, spawn_blocking};
 use crate::topics::configs::BatchRules;
 
 /// Reading more at a time would keep Raft's tasks from their thread.
@@ -103,7 +102,7 @@ impl Checker<'_> {
         loop {
             let share = self.broker.inflated.take(3 * most_unpacked).await;
             let (bytes, rules) = (bytes.clone(), Rules { most_unpacked, ..rules.clone() });
-            let checked = tokio::task::spawn_blocking(move || (Batch::check(&bytes, &rules), share)).await;
+            let checked = spawn_blocking(move || (Batch::check(&bytes, &rules), share)).await;
             match checked.map_err(|_| Error::Closed)? {
                 (outcome, _) if needs_more(&outcome) && most_unpacked < MOST_UNPACKED => {
                     most_unpacked = MOST_UNPACKED;
@@ -147,15 +146,14 @@ impl Checked {
         let sent = self.0.send(log, resumes).map(|outcome| outcome.map_err(Refusal::from));
         let Some(share) = self.1 else { return sent.boxed() };
         // The next batch of the request may need this share, so it must not wait for the answer.
-        let task = tokio::spawn(sent.inspect(move |_| drop(share)));
+        let task = spawn(sent.inspect(move |_| drop(share)));
         let unknown = |_| Err(Refusal::new(codes::REQUEST_TIMED_OUT, "the server is stopping"));
         task.map(move |outcome| outcome.unwrap_or_else(unknown)).boxed()
     }
 }
 
 fn rules_of(topic: BatchRules) -> Rules {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let now = i64::try_from(now).unwrap_or(i64::MAX);
+    let now = now_millis();
     let earliest = topic.timestamp_before_max_ms.map_or(i64::MIN, |most| now.saturating_sub(most));
     let latest = topic.timestamp_after_max_ms.map_or(i64::MAX, |most| now.saturating_add(most));
     Rules {

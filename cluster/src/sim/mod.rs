@@ -1,0 +1,61 @@
+//! The simulated world of this crate's tests, and of those of `stonelogd`. Nothing here is promised.
+//!
+//! Invariant: a run has one thread, and takes every random number from its seed.
+#![allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::cast_possible_truncation,
+    reason = "only tests use this, and they fail by panic"
+)]
+
+pub(crate) mod network;
+mod panics;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use stonelog::disk::Disk;
+use stonelog::{DamagePolicy, Options};
+
+use crate::api::reads::record::{Record, each_kept, records};
+use crate::config::Config;
+use crate::format::compacted::runs::Run;
+use crate::replica::storage::store::read;
+pub use crate::support::rules::break_rule;
+pub use crate::support::runtime::Tasks;
+pub use network::Network;
+
+/// Runs a future with a simulated clock, and with random numbers from a seed. Fails if any task
+/// panics.
+pub fn try_seeded<T>(number: u64, test: impl Future<Output = T>) -> Result<T, String> {
+    crate::support::seed::seed(number);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    panics::forbid(|| runtime.unwrap().block_on(test))
+}
+
+/// Connects a node to `network`, as the machine with this number.
+pub fn connected(config: Config, network: Arc<Network>, machine: usize) -> Config {
+    Config { transport: Some(Arc::new(network::Cable { network, node: machine })), ..config }
+}
+
+/// The records and survivors in each entry that can be read in the directory of a log, by its index.
+pub fn intact_entries(disk: Arc<dyn Disk>, log: &Path) -> BTreeMap<u64, Vec<Record>> {
+    let Ok(log) = Options::new().disk(disk).on_damage(DamagePolicy::Serve).open_read_only(log) else {
+        return BTreeMap::new();
+    };
+    let of_entry = |index| {
+        let entry = read(&log, index).ok()?;
+        let mut all = records(&entry).unwrap_or_default();
+        for run in Run::all_of(&entry).unwrap_or_default() {
+            let take = |record| {
+                all.push(record);
+                true
+            };
+            each_kept(run, 0, take).ok()?;
+        }
+        Some((index, all))
+    };
+    log.offsets().filter_map(of_entry).collect()
+}
