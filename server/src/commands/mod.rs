@@ -52,6 +52,14 @@ enum Command {
         #[command(flatten)]
         remote: remote::Target,
     },
+    /// Deletes logs that have no topic, with their records. `status` lists them
+    DeleteLogs {
+        /// The names of the logs, for example orders-0
+        #[arg(required = true, value_name = "LOG")]
+        logs: Vec<String>,
+        #[command(flatten)]
+        remote: remote::Target,
+    },
     /// Adds a user, or changes a password. Reads the password from standard input
     AddUser {
         /// The user's name
@@ -86,6 +94,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, String> {
         Some(Command::Remove { id, cancel: false, remote }) => remote.remove(id).await,
         Some(Command::Remove { id, cancel: true, remote }) => remote.cancel_removal(id).await,
         Some(Command::SetFactor { topic, factor, remote }) => remote.set_factor(&topic, factor).await,
+        Some(Command::DeleteLogs { logs, remote }) => remote.delete_logs(&logs).await,
         Some(Command::AddUser { name, users }) => security::users::add(&users, &name, &password()?),
         Some(Command::Repair(repair)) => return Ok(repair.run().into()),
         Some(Command::Offline(command)) => command.run().map_err(|error| error.to_string()),

@@ -16,6 +16,8 @@ use crate::security::rights::LACKS;
 use crate::security::tls;
 use crate::topics::topic::check_name;
 
+/// How every release begins its answer for an unknown path.
+const NO_SUCH_ROUTE: &str = "try /health";
 const MOST_BYTES: u64 = 16 << 20;
 /// After the moves, `remove` asks this often while the other logs change their members. The node answers
 /// every ten seconds.
@@ -26,7 +28,7 @@ const REMOVAL_ATTEMPTS: usize = 30;
 pub struct Remote {
     #[command(flatten)]
     target: Target,
-    /// Also fails if a node is unhealthy, or has a damaged, fenced or leaderless partition
+    /// Also fails if a node is unhealthy, ignores the ACLs, or has a partition in trouble
     #[arg(long)]
     strict: bool,
     /// Lists every log and every group, each on one line
@@ -63,6 +65,17 @@ fn print(text: &str) -> Result<(), String> {
     std::io::stdout().write_all(text.as_bytes()).map_err(|error| format!("cannot print: {error}"))
 }
 
+/// Whether a node's text lists a log in trouble. The oldest releases ignore `strict` in `/health`.
+fn names_trouble(status: &str) -> bool {
+    let mut lines = status.lines().map(|line| line.split(' ').collect::<Vec<_>>());
+    lines.any(|words| {
+        matches!(
+            words[..],
+            ["", "", _, "has", "no", "leader"] | ["", "", _, "is", _, _, "entries", "to", "heal"]
+        )
+    })
+}
+
 impl Remote {
     /// Shows each node. Fails if one of them does not answer.
     pub async fn status(&self) -> Result<(), String> {
@@ -78,6 +91,15 @@ impl Remote {
                 return Err(why);
             }
         };
+        // An older release lacks this page. Then each node gives its own advice.
+        let problems = match target.call(&target.server, &format!("GET /problems{query}"), 5).await {
+            Err(why) if !why.contains(NO_SUCH_ROUTE) => Some(Err(why)),
+            answer => answer.ok().map(Ok),
+        };
+        let page = match problems {
+            Some(Ok(_)) => format!("GET /status?own{}", query.replace('?', "&")),
+            _ => page,
+        };
         let (mut silent, mut unhealthy) = (0, 0);
         for member in members.lines() {
             let [id, address, peer] = member.split(' ').collect::<Vec<_>>()[..] else { continue };
@@ -89,8 +111,9 @@ impl Remote {
                 return status.map(drop);
             }
             silent += usize::from(status.is_err());
-            if self.strict && status.is_ok() {
-                unhealthy += usize::from(target.call(address, "GET /health?strict", 5).await.is_err());
+            if let (true, Ok(status)) = (self.strict, &status) {
+                let fails = target.call(address, "GET /health?strict", 5).await.is_err();
+                unhealthy += usize::from(fails || names_trouble(status));
             }
             let status = status.unwrap_or_else(|why| format!("  no answer: {why}\n"));
             print(&format!("node {id}: clients {address}, peers {peer}\n{status}"))?;
@@ -99,7 +122,15 @@ impl Remote {
         if let Ok(placement) = target.call(&target.server, &format!("GET /placement{query}"), 5).await {
             print(&placement)?;
         }
+        let problems = problems.unwrap_or(Ok(String::new()));
+        print(problems.as_deref().unwrap_or_default())?;
         match (silent, unhealthy, members.lines().count()) {
+            (0, 0, _) if self.strict => {
+                match problems?.lines().find_map(|line| line.strip_prefix("FAILURE: ")) {
+                    Some(failure) => Err(failure.escape_debug().to_string()),
+                    None => Ok(()),
+                }
+            }
             (0, 0, _) => Ok(()),
             (0, _, all) => Err(format!("{unhealthy} of {all} nodes are unhealthy")),
             (_, _, all) => Err(format!("{silent} of {all} nodes did not answer")),
@@ -137,6 +168,21 @@ impl Target {
     pub async fn set_factor(&self, topic: &str, factor: u32) -> Result<(), String> {
         check_name(topic).map_err(|refusal| refusal.message)?;
         print(&self.call(&self.server, &format!("PUT /topics/{topic}/factor/{factor}"), 300).await?)
+    }
+
+    pub async fn delete_logs(&self, logs: &[String]) -> Result<(), String> {
+        if let Some(wrong) = logs.iter().find(|log| check_name(log).is_err()) {
+            return Err(format!("{wrong:?} is not the name of a log. Nothing was deleted"));
+        }
+        for log in logs {
+            match self.call(&self.server, &format!("DELETE /logs/{log}"), 30).await {
+                Err(why) if why.contains(NO_SUCH_ROUTE) => {
+                    return Err(format!("{} cannot delete logs. Upgrade it", self.server));
+                }
+                answer => print(&answer.map_err(|why| format!("{log}: {why}"))?)?,
+            }
+        }
+        Ok(())
     }
 
     async fn call(&self, address: &str, request: &str, seconds: u64) -> Result<String, String> {

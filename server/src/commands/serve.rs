@@ -72,7 +72,7 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     );
     tokio::select! {
         () = acceptor.during(broker.keep_house()) => {}
-        () = crate::page::remember(&broker) => {}
+        () = crate::page::remember(&port.page, &broker) => {}
         () = stop => tracing::info!("stonelogd hands its partitions over, and stops"),
     }
     port.stage.send_modify(|stage| stage.is_stopping = true);

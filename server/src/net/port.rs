@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::door;
 use super::shared::{Port, Stage};
+use crate::page::Page;
 use crate::settings::Settings;
 use crate::support::limits::SPARE_CONNECTIONS;
 use crate::support::listeners::Listeners;
@@ -78,7 +79,7 @@ impl Acceptor {
             users: settings.users.clone(),
             admins: settings.admins.clone(),
             hosts: settings.listeners.iter().map(|it| it.host.clone()).collect(),
-            data: std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone()),
+            page: Arc::new(Page::new()),
             metrics,
             stage: watch::Sender::default(),
         };

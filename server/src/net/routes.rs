@@ -17,6 +17,8 @@ use crate::registry::Address;
 use crate::registry::permissions;
 use crate::security::acl::Client;
 use crate::security::rights::{Operation, Resource, Rights};
+use crate::status::problems::{Viewer, find};
+use crate::status::snapshot::{Snapshot, Stores};
 use crate::status::{self, Length, Shown};
 use crate::support::system::spawn_blocking;
 
@@ -35,16 +37,18 @@ enum Route {
     Metrics,
     Status,
     Placement,
+    Problems,
     Remove,
     CancelRemoval,
     SetFactor,
+    DeleteLog,
 }
 
 /// This route needs no login, so it is answered first.
 pub const HEALTH: &str = "GET /health";
 
 /// Each route, with the operation on the cluster that it needs. `*` stands for one part of a path.
-const ROUTES: [(&str, Route, Option<Operation>); 9] = [
+const ROUTES: [(&str, Route, Option<Operation>); 11] = [
     // The page shows each user their own part.
     ("GET /", Route::Page, None),
     ("GET /page/*", Route::Page, None),
@@ -53,6 +57,8 @@ const ROUTES: [(&str, Route, Option<Operation>); 9] = [
     ("GET /metrics", Route::Metrics, Some(Operation::Describe)),
     ("GET /status", Route::Status, Some(Operation::Describe)),
     ("GET /placement", Route::Placement, Some(Operation::Describe)),
+    ("GET /problems", Route::Problems, Some(Operation::Describe)),
+    ("DELETE /logs/*", Route::DeleteLog, Some(Operation::Alter)),
     ("DELETE /members/*", Route::Remove, Some(Operation::Alter)),
     ("DELETE /members/*/removal", Route::CancelRemoval, Some(Operation::Alter)),
     ("PUT /topics/*/factor/*", Route::SetFactor, Some(Operation::Alter)),
@@ -130,14 +136,22 @@ pub async fn answer(port: &Port, call: &Call, client: &Arc<Client>) -> Response 
             Route::Page => visit(port, call, &rights).await,
             Route::Members => reply(members(&*ready(port).await?, &port.listener)),
             Route::Metrics => reply(Ok(metrics(port, &shown()))),
-            Route::Status => reply(describe(port, &shown(), length).await),
+            Route::Status if call.has("own") => reply(describe(port, &shown(), length).await),
+            Route::Status => {
+                let shown = shown();
+                let (own, all) =
+                    tokio::join!(describe(port, &shown, length), problems(port, &rights, length));
+                reply(Ok(own? + &all?))
+            }
+            Route::Problems => reply(problems(port, &rights, length).await),
             Route::Placement => {
-                let node = &ready(port).await?.node;
-                reply(Ok(status::of_cluster(node, &node.status().down, &shown(), length)))
+                ready(port).await?;
+                reply(Ok(status::of_cluster(&*snapshot(port).await?, &shown(), length)))
             }
             Route::Remove | Route::CancelRemoval => {
                 remove(&*ready(port).await?, call, *route, &shown()).await
             }
+            Route::DeleteLog => delete_log(&*ready(port).await?, call.part(2), &rights).await,
             Route::SetFactor => set_factor(&*ready(port).await?, call, &rights).await,
         })
     };
@@ -148,6 +162,7 @@ pub async fn answer(port: &Port, call: &Call, client: &Arc<Client>) -> Response 
 async fn visit(port: &Port, call: &Call, rights: &Rights) -> Response {
     let stage = port.stage.borrow().clone();
     let visit = Visit {
+        page: &port.page,
         path: &call.path,
         query: &call.query,
         broker: stage.broker.clone().ok_or_else(|| not_ready(&stage)),
@@ -178,11 +193,26 @@ async fn set_factor(broker: &Broker, call: &Call, rights: &Rights) -> Response {
         Ok(copies) => reply(Ok(format!(
             "Each partition of {name} gets {copies} copies. `stonelogd status` shows the moves.\n"
         ))),
-        Err(Refusal { code: codes::UNKNOWN_TOPIC_OR_PARTITION, message }) => text(NOT_FOUND, &message),
-        Err(Refusal { code: codes::INVALID_REPLICATION_FACTOR | codes::POLICY_VIOLATION, message }) => {
-            text("400 Bad Request", &message)
-        }
-        Err(Refusal { message, .. }) => reply(Err(format!("{message}. Repeat this call"))),
+        Err(refusal) => refused(refusal),
+    }
+}
+
+fn refused(Refusal { code, message }: Refusal) -> Response {
+    match code {
+        codes::UNKNOWN_TOPIC_OR_PARTITION => text(NOT_FOUND, &message),
+        codes::INVALID_REPLICATION_FACTOR | codes::POLICY_VIOLATION => text("400 Bad Request", &message),
+        _ => reply(Err(format!("{message}. Repeat this call"))),
+    }
+}
+
+/// No rule covers a log without a topic, so only an administrator may see or delete one.
+async fn delete_log(broker: &Broker, name: &str, rights: &Rights) -> Response {
+    if !rights.is_admin() {
+        return text(FORBIDDEN, "only a user of --admins may delete a log");
+    }
+    match broker.topics.delete_orphan(name).await {
+        Ok(()) => reply(Ok(format!("Log {name} is deleted.\n"))),
+        Err(refusal) => refused(refusal),
     }
 }
 
@@ -228,16 +258,31 @@ fn metrics(port: &Port, shown: &Shown) -> String {
 }
 
 /// A node whose registry is damaged never gets ready, and must still say what helps.
+async fn snapshot(port: &Port) -> Result<Arc<Snapshot>, String> {
+    let stores = ready(port).await.map(|broker| Stores::of(&broker));
+    let node = port.stage.borrow().node.clone();
+    let node = node.ok_or_else(|| not_ready(&port.stage.borrow()))?;
+    port.page.snapshot(node, stores, Duration::ZERO).await
+}
+
+async fn problems(port: &Port, rights: &Rights, length: Length) -> Result<String, String> {
+    let now = snapshot(port).await?;
+    let own =
+        port.stage.borrow().broker.as_ref().map(|it| it.registry.listeners.get(&port.listener).address());
+    let viewer = Viewer { rights, address: own.as_deref().unwrap_or("HOST:PORT"), length };
+    Ok(status::of_problems(&find(&now, &viewer), length))
+}
+
 async fn describe(port: &Port, shown: &Shown, length: Length) -> Result<String, String> {
     let broker = ready(port).await;
     let node = port.stage.borrow().node.clone();
     let node = node.ok_or_else(|| not_ready(&port.stage.borrow()))?;
     let status = shown.only(status::judged(&node));
     let rest = match broker {
-        Ok(broker) => status::of_checks(&broker) + &status::of_groups(&broker, &status, shown, length).await,
+        Ok(broker) => status::of_groups(&broker, &status, shown, length).await,
         Err(_) => "  is not ready for clients\n".to_string(),
     };
-    Ok(status::of_node(&node, &status, &port.data, length) + &rest)
+    Ok(status::of_node(&node, &status, length) + &rest)
 }
 
 /// One line for each member: its id, its address for clients or `-`, and its address for peers. A

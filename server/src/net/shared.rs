@@ -2,7 +2,6 @@
 //!
 //! Invariant: it exists before the node does, and after the node has stopped.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -10,6 +9,7 @@ use stonelog_cluster::Node;
 use tokio::sync::watch;
 
 use crate::broker::Broker;
+use crate::page::Page;
 use crate::security::admins::Admins;
 use crate::security::renewal::Certificates;
 use crate::security::users::UsersFile;
@@ -33,7 +33,7 @@ pub struct Port {
     pub admins: Option<Arc<Admins>>,
     /// The names that clients are told to use.
     pub hosts: Vec<String>,
-    pub data: PathBuf,
+    pub page: Arc<Page>,
     pub metrics: PrometheusHandle,
     pub stage: watch::Sender<Stage>,
 }

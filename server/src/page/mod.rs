@@ -1,8 +1,8 @@
 //! The web page that shows the cluster. It only reads.
 //!
-//! `snapshot` gathers the state of all nodes, `partitions` and `problems` judge it, `history` keeps the
-//! last minutes, and `views` picks what one viewer may see. `records` and `content` show records. The
-//! browser's part is in `assets`, and is served as it is.
+//! `status` gathers and judges the state of all nodes. Here, `history` keeps the last minutes, and `views`
+//! picks what one viewer may see. `records` and `content` show records. The browser's part is in
+//! `assets`, and is served as it is.
 //!
 //! Invariant: viewers share one snapshot and a few turns, so more viewers cost no more memory or
 //! messages. A forbidden name gets the same answer as a missing one.
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use stonelog_cluster::Node;
 use stonelog_cluster::kafka::survey;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::broker::Broker;
 use crate::groups::stored::GROUP;
@@ -50,14 +50,50 @@ const SCRIPT: &str = concat!(
     include_str!("assets/main.js"),
 );
 
-static LATEST: tokio::sync::Mutex<Option<Arc<Snapshot>>> = tokio::sync::Mutex::const_new(None);
-static HISTORY: Mutex<History> = Mutex::new(History::new());
-/// A read may hold a few decompressed batches.
-static READS: Semaphore = Semaphore::const_new(2);
-static VIEWS: Semaphore = Semaphore::const_new(2);
+/// What all viewers of one node share.
+pub struct Page {
+    latest: Arc<tokio::sync::Mutex<Option<Arc<Snapshot>>>>,
+    history: Mutex<History>,
+    /// A read may hold a few decompressed batches.
+    reads: Semaphore,
+    views: Semaphore,
+}
+
+impl Page {
+    pub fn new() -> Page {
+        let [reads, views] = [2; 2].map(Semaphore::new);
+        Page { latest: Arc::default(), history: Mutex::new(History::new()), reads, views }
+    }
+
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A snapshot that was taken within `age` before this call, or later.
+    pub async fn snapshot(
+        self: &Arc<Page>,
+        node: Arc<Node>,
+        stores: Result<Stores, String>,
+        age: Duration,
+    ) -> Result<Arc<Snapshot>, String> {
+        let (asked, mut latest) = (Instant::now(), self.latest.clone().lock_owned().await);
+        if let Some(fresh) = latest.take().filter(|snapshot| snapshot.taken + age > asked) {
+            return Ok(latest.insert(fresh).clone());
+        }
+        let (reports, page) = (survey(&node).await, self.clone());
+        // The lock goes along, so that a disk that hangs holds only one thread.
+        let taken = spawn_blocking(move || {
+            let snapshot = Snapshot::take(&node, stores, Some(reports));
+            page.history().note(&snapshot);
+            latest.insert(Arc::new(snapshot)).clone()
+        });
+        taken.await.map_err(|_| "this node is stopping".to_string())
+    }
+}
 
 /// A request for `/` or `/page/NAME`, from a client that has logged in.
 pub struct Visit<'a> {
+    pub page: &'a Arc<Page>,
     pub path: &'a str,
     pub query: &'a str,
     /// The error says why the node is not ready.
@@ -107,10 +143,6 @@ impl Failure {
     }
 }
 
-fn history() -> MutexGuard<'static, History> {
-    HISTORY.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// `None` if the path is not one of the page.
 pub async fn answer(visit: Visit<'_>) -> Option<Response> {
     let file =
@@ -128,31 +160,17 @@ pub async fn answer(visit: Visit<'_>) -> Option<Response> {
     Some(answered.map_or_else(Failure::response, |value| Response::json("200 OK", &value)))
 }
 
-fn stores(broker: &Broker) -> Stores {
-    Stores { registry: broker.registry.clone(), topics: broker.topics.clone() }
-}
-
 async fn latest(visit: &Visit<'_>) -> Result<Arc<Snapshot>, Failure> {
-    let stores = visit.broker.as_deref().map(stores).map_err(String::clone);
+    let stores = visit.broker.as_deref().map(Stores::of).map_err(String::clone);
     let starting = || Failure::Unavailable(stores.as_ref().err().cloned().unwrap_or_default());
-    let (node, mut latest) = (visit.node.clone().ok_or_else(starting)?, LATEST.lock().await);
-    if let Some(fresh) = latest.take().filter(|it| it.taken.elapsed() < FRESH) {
-        return Ok(latest.insert(fresh).clone());
-    }
-    let reports = survey(&node).await;
-    // The lock goes along, so that a disk that hangs holds only one thread.
-    let taken = spawn_blocking(move || {
-        let snapshot = Snapshot::take(&node, stores, Some(reports));
-        history().note(&snapshot);
-        latest.insert(Arc::new(snapshot)).clone()
-    });
-    taken.await.map_err(|_| Failure::Unavailable("this node is stopping".to_string()))
+    let node = visit.node.clone().ok_or_else(starting)?;
+    visit.page.snapshot(node, stores, FRESH).await.map_err(Failure::Unavailable)
 }
 
 async fn describe(visit: &Visit<'_>) -> Result<Value, Failure> {
-    let (query, _turn) = (Query(visit.query), VIEWS.acquire().await);
+    let (query, _turn) = (Query(visit.query), visit.page.views.acquire().await);
     let now = latest(visit).await?;
-    let (broker, history) = (visit.broker.as_deref().ok(), &history());
+    let (broker, history) = (visit.broker.as_deref().ok(), &visit.page.history());
     let view = View { now: &now, history, rights: visit.rights, broker, listener: visit.listener };
     match visit.path {
         "/page/overview" => Ok(view.overview(&Filter {
@@ -192,7 +210,7 @@ async fn read(visit: &Visit<'_>) -> Result<Value, Failure> {
         let log = log?;
         // A partition that does not answer must not hold a turn.
         log.offsets().await?;
-        let _turn = READS.acquire().await;
+        let _turn = visit.page.reads.acquire().await;
         records::read(&log, start).await
     };
     read.await.map_err(|error| Failure::Unavailable(crate::settings::in_flags(&error.to_string())))
@@ -200,16 +218,16 @@ async fn read(visit: &Visit<'_>) -> Result<Value, Failure> {
 
 /// Keeps the history while nobody looks, so that the plots show at once. This asks no other node, so it
 /// covers only the topics of which this node has all partitions. Never returns.
-pub async fn remember(broker: &Broker) {
+pub async fn remember(page: &Page, broker: &Broker) {
     let has_groups = || broker.registry.log.values(GROUP).is_ok_and(|groups| !groups.is_empty());
     loop {
         sleep(SAMPLE).await;
-        let mut latest = LATEST.lock().await;
+        let mut latest = page.latest.lock().await;
         latest.take_if(|it| it.taken.elapsed() >= SAMPLE / 2);
-        if latest.is_none() && history().is_due() && has_groups() {
-            let (node, stores) = (broker.node.clone(), Ok(stores(broker)));
+        if latest.is_none() && page.history().is_due() && has_groups() {
+            let (node, stores) = (broker.node.clone(), Ok(Stores::of(broker)));
             if let Ok(snapshot) = spawn_blocking(move || Snapshot::take(&node, stores, None)).await {
-                history().note(&snapshot);
+                page.history().note(&snapshot);
             }
         }
     }

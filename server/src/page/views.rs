@@ -16,8 +16,9 @@ use crate::groups::consumers;
 use crate::groups::stored::{decode_group, group_key};
 use crate::protocol::codes::Answer;
 use crate::security::rights::{Operation, Resource, Rights};
+use crate::status::Length;
 use crate::status::partitions::{Partition, State};
-use crate::status::problems;
+use crate::status::problems::{self, Viewer};
 use crate::status::snapshot::{Group, Member, Snapshot, Topic};
 use crate::topics::configs::Defaults;
 
@@ -120,8 +121,9 @@ impl<'a> View<'a> {
             |id: u64| brokers.iter().find(|it| u64::try_from(it.id) == Ok(id)).map(ToString::to_string);
         let nodes = self.now.members.iter().map(|member| self.node_row(member, address(member.id), all));
         let own = address(self.now.status.id).unwrap_or("HOST:PORT".to_string());
+        let viewer = Viewer { rights: self.rights, address: &own, length: Length::Brief };
         json!({
-            "problems": problems::find(self.now, all, &own, self.rights.is_admin()),
+            "problems": problems::find(self.now, &viewer),
             "nodes": Value::from_iter(nodes),
             "map": self.map(wanted, filter),
         })

@@ -111,11 +111,12 @@ impl Registry {
         Ok(self.log.values(BROKER)?.into_iter().filter_map(address).collect())
     }
 
-    /// The nodes that check no permissions, although others do.
-    pub fn unchecked(&self) -> Answer<Vec<u64>> {
+    /// The nodes that check no permissions, although others do or the cluster `has_rules`.
+    pub fn unchecked(&self, has_rules: bool) -> Answer<Vec<u64>> {
         let checking = self.log.values(CHECKS)?;
-        let lacks =
-            |id: &u64| !checking.is_empty() && checking.iter().all(|it| it.0 != format!("{CHECKS}{id}"));
+        let lacks = |id: &u64| {
+            (has_rules || !checking.is_empty()) && checking.iter().all(|it| it.0 != format!("{CHECKS}{id}"))
+        };
         Ok(self.brokers()?.iter().filter_map(|it| it.id.try_into().ok()).filter(lacks).collect())
     }
 

@@ -1,8 +1,12 @@
 //! Describes a running node in text, for `/health`, `/status`, `/placement` and `/metrics`.
 //!
+//! `snapshot` gathers the state of all nodes, `partitions` and `problems` judge it, and the other files
+//! print it.
+//!
 //! Invariant: text from clients is escaped, because it ends up in terminals. `/health` is open to
 //! strangers, so its text names no topic.
 
+mod advice;
 mod groups;
 mod length;
 pub mod partitions;
@@ -14,15 +18,16 @@ pub mod snapshot;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::path::Path;
 
 use stonelog_cluster::{CompactionStatus, FollowerStatus, Health, LogStatus, Node, Role, Status};
 
 use crate::broker::Broker;
 use crate::registry;
+use crate::support::version::version;
+pub use advice::of_problems;
 pub use groups::of_groups;
 pub use length::Length;
-pub use placement::{lacks_majority, of_cluster};
+pub use placement::of_cluster;
 pub use shown::Shown;
 
 /// The state of the node, in which each placed log is judged by its own nodes. A copy that is still
@@ -34,7 +39,7 @@ pub fn judged(node: &Node) -> Status {
     status.logs.retain_mut(|log| {
         let Some(placement) = placements.get(log.name.as_str()) else { return true };
         log.joining.clear();
-        log.leader.take_if(|_| placement::lacks_majority(placement, down));
+        log.leader.take_if(|_| partitions::lacks_majority(placement, down));
         !placement.adding.contains(&own) || log.health == Health::Damaged
     });
     status
@@ -164,77 +169,23 @@ fn of_members(status: &Status) -> String {
     }
     if !status.without_key.is_empty() {
         let old = nodes(&status.without_key);
-        text += &format!("  the port for peers is open to strangers. Upgrade {old}, with --users\n");
+        text += &format!("  the port for peers is open to strangers, because of {old}\n");
     }
     text
 }
 
-/// A client could go to such a node for what the others refuse.
-pub fn of_checks(broker: &Broker) -> String {
-    match broker.registry.unchecked().unwrap_or_default() {
-        ids if ids.is_empty() => String::new(),
-        ids => format!("  ACLs DO NOT APPLY on {}. Set --admins on each node\n", nodes(&ids)),
-    }
-}
-
-/// The path as one word of a shell command.
-pub fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    match text.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
-}
-
-/// No other node can heal such a copy.
-fn has_damaged_sole_copy(node: &Node, status: &Status) -> bool {
-    let is_damaged = |name: &str| status.logs.iter().any(|it| it.name == name && it.health != Health::Intact);
-    node.placements().iter().any(|it| it.nodes == [status.id] && !it.is_moving && is_damaged(&it.log))
-}
-
-/// What the operator should do next, if anything.
-fn advice(node: &Node, status: &Status, data: &Path) -> Option<String> {
-    let (data, down) = (quoted(data), nodes(&status.down));
-    let has = |health| all_logs(status).any(|log| log.health == health);
-    let is_intact = all_logs(status).all(|log| log.health == Health::Intact);
-    Some(if !status.has_majority {
-        format!(
-            "Start {down}. If the majority is lost for good, stop all nodes. Then run on one:\n    \
-             stonelogd start-alone --data {data}"
-        )
-    } else if status.disk_full {
-        "Free space on the disk, delete a topic, or lower its retention.".to_string()
-    } else if !status.down.is_empty() {
-        format!("Start {down}. For a node that is lost, use `stonelogd replace` or `stonelogd remove`.")
-    } else if !is_intact && (status.peers.is_empty() || has_damaged_sole_copy(node, status)) {
-        format!("Stop the node. Then run:\n    stonelogd repair --data {data}")
-    } else if has(Health::Damaged) || has(Health::Fenced) {
-        format!(
-            "Wait while this node asks the others. If none has a copy, stop all nodes. Then run on one:\n    \
-             stonelogd repair --data {data} --start-alone"
-        )
-    } else {
-        return None;
-    })
-}
-
-/// The logs that are in trouble, what helps, and the logs that this node leads.
-pub fn of_node(node: &Node, status: &Status, data: &Path, length: Length) -> String {
+/// The logs that are in trouble, and the logs that this node leads.
+pub fn of_node(node: &Node, status: &Status, length: Length) -> String {
     let mut text = format!(
         "  {} logs, {} repairs since the start{}\n",
         status.logs.len(),
         all_logs(status).map(|log| log.healed).sum::<u64>(),
         if status.disk_full { ", THE DISK IS FULL" } else { "" }
     );
+    text += &length.line(2, &format!("version {}, in a cluster of level {}", version(), node.level()));
     text += &of_members(status);
     let mut troubled: Vec<&LogStatus> = all_logs(status).collect();
     troubled.sort_by_key(|log| log.health == Health::Intact);
     text += &length.list(2, troubled.into_iter().filter_map(|log| trouble(status, log)).collect());
-    if let Some(advice) = advice(node, status, data) {
-        // A command must stay on one line.
-        let (words, command) = advice.split_once('\n').map_or((&*advice, None), |it| (it.0, Some(it.1)));
-        text += &length.line(2, words);
-        text.extend(command.map(|command| format!("{command}\n")));
-    }
     text + &all_led(status, length)
 }

@@ -8,8 +8,6 @@ use serde::Serialize;
 use stonelog_cluster::kafka::{CopyReport, NodeReport};
 use stonelog_cluster::{Health, Placement, Status};
 
-use crate::status::lacks_majority;
-
 /// The state of one copy. The later ones are worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -60,6 +58,7 @@ pub struct Partition {
     /// The size of one copy.
     pub bytes: Option<u64>,
     pub idle_millis: Option<u64>,
+    pub lacks_majority: bool,
     pub lacks_copies: bool,
     /// Why its compaction cannot go on.
     pub blocked: Option<String>,
@@ -79,6 +78,20 @@ impl Partition {
         let is_odd = self.leader.is_none() || self.lacks_copies || self.blocked.is_some();
         is_odd || self.copies.iter().any(|copy| copy.state != State::Good)
     }
+}
+
+/// The nodes that vote in a log, unless a move is just ending.
+fn voters(placement: &Placement) -> Vec<u64> {
+    let staying = placement.nodes.iter().filter(|id| !placement.adding.contains(id));
+    staying.chain(&placement.removing).copied().collect()
+}
+
+pub fn lacks_majority(placement: &Placement, down: &[u64]) -> bool {
+    let voters = voters(placement);
+    let silent = voters.iter().filter(|id| down.contains(id)).count();
+    // A node that was replaced has taken its vote with it.
+    let is_lost = placement.leader.is_none() && voters.len() * 2 <= placement.nodes.len();
+    is_lost || (silent > 0 && silent * 2 >= voters.len())
 }
 
 /// All that is known about the logs, by their names.
@@ -114,14 +127,17 @@ impl<'a> Evidence<'a> {
         }
     }
 
+    fn lacks_majority(&self, log: &str) -> bool {
+        self.placements.get(log).map_or(!self.has_majority, |it| lacks_majority(it, self.down))
+    }
+
     fn leader(&self, log: &str, holders: &[u64]) -> Option<u64> {
-        let Evidence { down, has_majority, .. } = self;
         // A leader does not notice that it has lost its followers while its log is idle.
-        if self.placements.get(log).map_or(!has_majority, |it| lacks_majority(it, down)) {
+        if self.lacks_majority(log) {
             return None;
         }
         let claims = holders.iter().filter_map(|id| Some((self.copies.get(&(log, *id))?.led_term?, *id)));
-        let is_unasked = |id: &u64| !self.reports.contains_key(id) && !down.contains(id);
+        let is_unasked = |id: &u64| !self.reports.contains_key(id) && !self.down.contains(id);
         claims.max().map(|(_, id)| id).or(self.followed.get(log).copied().filter(is_unasked))
     }
 
@@ -163,6 +179,7 @@ impl<'a> Evidence<'a> {
             offsets: best.and_then(|copy| copy.offsets),
             bytes: best.and_then(|copy| copy.bytes),
             idle_millis: led.and_then(|copy| copy.idle_millis),
+            lacks_majority: self.lacks_majority(log),
             lacks_copies: placement.is_some_and(|it| it.lacks_copies),
             blocked: led.and_then(|copy| copy.blocked.clone()),
             copies,

@@ -2,25 +2,10 @@
 //!
 //! Invariant: each placed log appears once, under the worst thing that is true of it.
 
-use std::collections::BTreeSet;
+use stonelog_cluster::{MemberStatus, Placement};
 
-use stonelog_cluster::{MemberStatus, Node, Placement};
-
+use super::snapshot::Snapshot;
 use super::{Length, Shown, nodes};
-
-/// The nodes that vote in a log, unless a move is just ending.
-fn voters(placement: &Placement) -> Vec<u64> {
-    let staying = placement.nodes.iter().filter(|id| !placement.adding.contains(id));
-    staying.chain(&placement.removing).copied().collect()
-}
-
-pub fn lacks_majority(placement: &Placement, down: &[u64]) -> bool {
-    let voters = voters(placement);
-    let silent = voters.iter().filter(|id| down.contains(id)).count();
-    // A node that was replaced has taken its vote with it.
-    let is_lost = placement.leader.is_none() && voters.len() * 2 <= placement.nodes.len();
-    is_lost || (silent > 0 && silent * 2 >= voters.len())
-}
 
 fn of_member(member: &MemberStatus, placements: &[Placement], down: &[u64]) -> String {
     let MemberStatus { id, logs, placed_logs, most_logs, .. } = member;
@@ -62,34 +47,21 @@ fn section(title: &str, logs: &[&Placement], length: Length) -> String {
     }
 }
 
-/// What to do about the logs without a majority.
-fn advice(stopped: &[&Placement], down: &[u64]) -> Option<String> {
-    let needed: BTreeSet<u64> =
-        stopped.iter().flat_map(|log| voters(log)).filter(|id| down.contains(id)).collect();
-    let lost = "see \"Several nodes\" in SERVER-RECOVERY.md.";
-    (!stopped.is_empty()).then(|| match needed.is_empty() {
-        true => format!("The other logs go on. If these have lost their nodes for good, {lost}"),
-        false => {
-            let needed = nodes(&Vec::from_iter(needed));
-            format!("Start {needed}. The other logs go on. If the nodes are lost for good, {lost}")
-        }
-    })
-}
-
 /// This is empty while every node has every log, and no node has a rack.
-pub fn of_cluster(node: &Node, down: &[u64], shown: &Shown, length: Length) -> String {
-    let (members, mut placements) = (node.members(), node.placements());
+pub fn of_cluster(now: &Snapshot, shown: &Shown, length: Length) -> String {
+    let members: Vec<&MemberStatus> = now.members.iter().filter_map(|member| member.share.as_ref()).collect();
+    let (mut placements, down) = (now.placements.clone(), &now.status.down);
     placements.retain(|placement| shown.has_log(&placement.log));
     if placements.is_empty() && members.iter().all(|it| it.rack.is_none() && !it.is_leaving) {
         return String::new();
     }
     let mut text = format!("placed logs: {}. Each other log is on every node\n", placements.len());
     text.extend(members.iter().map(|member| length.line(2, &of_member(member, &placements, down))));
-    let (stopped, rest): (Vec<_>, Vec<_>) = placements.iter().partition(|log| lacks_majority(log, down));
+    let (stopped, rest): (Vec<_>, Vec<_>) =
+        placements.iter().partition(|log| now.without_majority.contains(&log.log));
     let (moving, rest): (Vec<_>, Vec<_>) = rest.into_iter().partition(|log| log.is_moving);
     let (lacking, rest): (Vec<_>, Vec<_>) = rest.into_iter().partition(|log| log.lacks_copies);
     text += &section("logs WITHOUT A MAJORITY, which take no records", &stopped, length);
-    text.extend(advice(&stopped, down).map(|advice| length.line(2, &advice)));
     text += &section("moving logs", &moving, length);
     text += &section("logs with too few copies", &lacking, length);
     text + &section("logs in place", &rest, length)

@@ -1,51 +1,70 @@
-//! Answers "is anything wrong?", and says what helps. All is pure.
+//! Says what is wrong with the cluster, and what helps. `status` and the page only show it. All is pure.
 //!
 //! Invariant: only the topics that the viewer may see are named or counted. A command that can lose
 //! data comes after the harmless step, and says when it is right.
 
+use std::fmt;
 use std::path::Path;
 
 use serde::Serialize;
+use stonelog::internals::names::shell;
 
 use super::partitions::{Partition, State};
-use super::snapshot::{Member, Snapshot, Topic};
-use crate::status::{nodes, quoted};
-
-/// A problem names this many of its partitions.
-const EXAMPLES: usize = 6;
+use super::snapshot::{Member, Snapshot};
+use super::{Length, nodes};
+use crate::security::rights::Rights;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Severity {
+pub enum Severity {
     Failure,
     Warning,
     Note,
 }
 
 #[derive(Serialize)]
-struct Step {
-    words: String,
-    command: Option<String>,
+pub struct Step {
+    pub words: String,
+    pub command: Option<String>,
 }
 
-/// A partition, or one of the cluster's own logs.
+/// A partition, or a log that is none.
 #[derive(Clone, Copy, Serialize)]
-struct Place<'a> {
+pub struct Place<'a> {
     name: &'a str,
     partition: Option<usize>,
     #[serde(skip)]
     state: &'a Partition,
 }
 
+impl fmt::Display for Place<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
+        out.write_str(self.name)?;
+        self.partition.map_or(Ok(()), |index| write!(out, "-{index}"))
+    }
+}
+
 #[derive(Serialize)]
 pub struct Problem<'a> {
-    severity: Severity,
-    title: String,
-    cause: Option<String>,
-    places: Vec<Place<'a>>,
-    more: usize,
-    steps: Vec<Step>,
+    pub severity: Severity,
+    pub title: String,
+    pub cause: Option<String>,
+    pub places: Vec<Place<'a>>,
+    /// The number of places that are left out.
+    pub more: usize,
+    pub steps: Vec<Step>,
 }
+
+/// Who asks.
+pub struct Viewer<'a> {
+    pub rights: &'a Rights,
+    /// The address for clients of this node.
+    pub address: &'a str,
+    pub length: Length,
+}
+
+/// A brief problem names this many of its places.
+const EXAMPLES: usize = 6;
 
 impl<'a> Problem<'a> {
     fn new(severity: Severity, title: String) -> Problem<'a> {
@@ -53,16 +72,14 @@ impl<'a> Problem<'a> {
     }
 
     /// The title is the number of `places`, and then the words for one or for many.
-    fn at(severity: Severity, mut places: Vec<Place<'a>>, [one, many]: [&str; 2], end: &str) -> Option<Self> {
+    fn at(severity: Severity, places: Vec<Place<'a>>, [one, many]: [&str; 2], end: &str) -> Option<Self> {
         let kind = if places.iter().all(|it| it.partition.is_some()) { "partition" } else { "log" };
         let title = match places.len() {
             0 => return None,
             1 => format!("1 {kind} {one} {end}"),
             count => format!("{count} {kind}s {many} {end}"),
         };
-        let more = places.len().saturating_sub(EXAMPLES);
-        places.truncate(EXAMPLES);
-        Some(Problem { places, more, ..Problem::new(severity, title) })
+        Some(Problem { places, ..Problem::new(severity, title) })
     }
 
     fn say(mut self, words: impl Into<String>) -> Self {
@@ -90,24 +107,33 @@ struct Examiner<'a> {
     server: String,
 }
 
-/// The worst problem comes first. `address` is the one for clients of this node.
-pub fn find<'a>(now: &'a Snapshot, topics: &[&'a Topic], address: &str, is_admin: bool) -> Vec<Problem<'a>> {
-    let internal = now.internal.iter().map(|(name, state)| Place { name, partition: None, state });
-    let partitions = topics.iter().flat_map(|topic| {
+/// The worst problem comes first.
+pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
+    let is_admin = viewer.rights.is_admin();
+    let log = |(name, state): &'a (String, Partition)| Place { name, partition: None, state };
+    let partitions = now.topics.iter().filter(|topic| viewer.rights.sees(&topic.name)).flat_map(|topic| {
         let place = |(index, state)| Place { name: &topic.name, partition: Some(index), state };
         topic.partitions.iter().enumerate().map(place)
     });
-    let places = internal.chain(partitions).filter(|place| place.state.needs_a_look()).collect();
-    let is_plain = address.chars().all(|it| it.is_ascii_alphanumeric() || ".:-".contains(it));
-    let server = format!("--server {}", if is_plain { address.into() } else { quoted(Path::new(address)) });
-    let examiner = Examiner { now, places, server };
+    let others = now.others.iter().filter(|_| is_admin).map(log);
+    let places = now.internal.iter().map(log).chain(partitions).chain(others.clone());
+    let places = places.filter(|place| place.state.needs_a_look()).collect();
+    let examiner = Examiner { now, places, server: format!("--server {}", shell(Path::new(viewer.address))) };
     let mut all: Vec<Problem<'a>> = examiner.of_majority().into_iter().collect();
     all.extend(now.members.iter().flat_map(|member| examiner.of_copies(member)).flatten());
     all.extend(now.members.iter().filter_map(|member| examiner.of_member(member)));
     all.extend(examiner.of_partitions().into_iter().chain(examiner.of_this_node()).flatten());
-    // Only the cause of a partition's trouble is sure to name no other topic.
-    let is_general = |it: &&mut Problem<'a>| it.places.first().is_none_or(|it| it.partition.is_none());
-    all.iter_mut().filter(|it| !is_admin && is_general(it)).for_each(|it| it.cause = None);
+    all.extend(examiner.of_orphans(others.filter(|place| now.orphans.contains(place.name)).collect()));
+    for problem in &mut all {
+        // Only the cause of a partition's trouble is sure to name no other topic.
+        if !is_admin && problem.places.first().is_none_or(|place| place.partition.is_none()) {
+            problem.cause = None;
+        }
+        if viewer.length == Length::Brief {
+            problem.more = problem.places.len().saturating_sub(EXAMPLES);
+            problem.places.truncate(EXAMPLES);
+        }
+    }
     all.sort_by_key(|problem| problem.severity);
     all
 }
@@ -115,7 +141,7 @@ pub fn find<'a>(now: &'a Snapshot, topics: &[&'a Topic], address: &str, is_admin
 /// The option that names the data directory of a node.
 fn data(member: Option<&Member>) -> String {
     let report = member.and_then(|member| member.report.as_ref());
-    format!("--data {}", quoted(Path::new(report.map_or("DIR", |report| &report.directory))))
+    format!("--data {}", shell(Path::new(report.map_or("DIR", |report| &report.directory))))
 }
 
 impl<'a> Examiner<'a> {
@@ -130,7 +156,10 @@ impl<'a> Examiner<'a> {
             Problem::new(Severity::Failure, format!("Node {} reaches no majority", status.id))
                 .say(format!("Start {}, or repair the network.", nodes(&status.down)))
                 .run(
-                    "If the majority is lost for good, stop all nodes. Then run on this one:",
+                    format!(
+                        "If the majority is lost for good, stop all nodes. Then run on node {}:",
+                        status.id
+                    ),
                     format!("stonelogd start-alone {data}"),
                 )
         })
@@ -144,7 +173,9 @@ impl<'a> Examiner<'a> {
         Some(match &member.report {
             _ if status.down.contains(&id) && !status.has_majority => return None,
             _ if status.down.contains(&id) => problem(Severity::Warning, "is down")
-                .say("Start it. If it has lost its disk, start it once with `stonelogd replace`.")
+                .say(format!(
+                    "Start node {id}. If it has lost its disk, start it once with `stonelogd replace`."
+                ))
                 .run("If it is gone for good, remove it:", format!("stonelogd remove {id} {server}")),
             None => problem(Severity::Warning, "does not report its state")
                 .run("It is busy, or runs an older version. Ask it:", format!("stonelogd status {server}")),
@@ -167,7 +198,12 @@ impl<'a> Examiner<'a> {
     fn of_copies(&self, member: &Member) -> [Option<Problem<'a>>; 5] {
         let (id, data) = (member.id, data(Some(member)));
         let find = |severity, state: State, is_sole: bool, what: &str| {
-            let is_so = |it: &Partition| it.on(id).is_some_and(|copy| copy.state == state);
+            // A sole copy has nobody to ask, so its fence never ends.
+            let judged = |partition: &Partition| match partition.on(id)?.state {
+                State::Fenced if partition.copies.len() == 1 => Some(State::Damaged),
+                state => Some(state),
+            };
+            let is_so = |partition: &Partition| judged(partition) == Some(state);
             let places =
                 self.all(|it| is_so(it) && (state != State::Damaged || is_sole == (it.copies.len() == 1)));
             let problem = Problem::at(severity, places, IS, &format!("{what} on node {id}"))?;
@@ -175,7 +211,7 @@ impl<'a> Examiner<'a> {
         };
         let wait = |problem: Problem<'a>| {
             problem.say("Wait while the node asks the others.").run(
-                "If none has a copy, stop all nodes. Then run on this one:",
+                format!("If none has a copy, stop all nodes. Then run on node {id}:"),
                 format!("stonelogd repair {data} --start-alone"),
             )
         };
@@ -202,11 +238,8 @@ impl<'a> Examiner<'a> {
         let (status, list) = (&self.now.status, format!("stonelogd status --all {}", self.server));
         // One problem says it for all.
         let stopped = self.all(|it| it.leader.is_none() && status.has_majority);
-        let lacks_majority = |it: &Partition| {
-            it.copies.iter().filter(|copy| copy.state == State::Down).count() * 2 >= it.copies.len()
-        };
         let is_needed =
-            |id: &u64| stopped.iter().any(|it| it.state.on(*id).is_some() && lacks_majority(it.state));
+            |id: &u64| stopped.iter().any(|it| it.state.on(*id).is_some() && it.state.lacks_majority);
         let needed: Vec<u64> = status.down.iter().copied().filter(is_needed).collect();
         let start = match needed.is_empty() {
             true => "An election takes a moment. If this lasts, ask the nodes why:".to_string(),
@@ -230,6 +263,13 @@ impl<'a> Examiner<'a> {
         ]
     }
 
+    fn of_orphans(&self, logs: Vec<Place<'a>>) -> Option<Problem<'a>> {
+        Some(Problem::at(Severity::Note, logs, HAS, "no topic")?.run(
+            "If no program needs them, name the logs to delete:",
+            format!("stonelogd delete-logs LOG... {}", self.server),
+        ))
+    }
+
     fn of_this_node(&self) -> [Option<Problem<'a>>; 3] {
         let Snapshot { status, unread, unchecked, .. } = self.now;
         let unready = |why: &String| {
@@ -243,8 +283,9 @@ impl<'a> Examiner<'a> {
                 .say(format!("Upgrade {}, with `--users`.", nodes(&status.without_key)))
         };
         let lax = || {
-            Problem::new(Severity::Warning, format!("ACLs do not apply on {}", nodes(unchecked)))
-                .say("Set `--admins` on each node.")
+            let severity = if self.now.has_rules { Severity::Failure } else { Severity::Warning };
+            Problem::new(severity, format!("ACLs DO NOT APPLY on {}", nodes(unchecked)))
+                .say("Every user may do everything there. Set `--admins` on each node.")
         };
         let (is_open, is_lax) = (!status.without_key.is_empty(), !unchecked.is_empty());
         [unread.as_ref().map(unready), is_open.then(open), is_lax.then(lax)]

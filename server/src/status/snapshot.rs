@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use stonelog_cluster::kafka::{CopyReport, NodeReport};
-use stonelog_cluster::{MemberStatus, Node, Status};
+use stonelog_cluster::{MemberStatus, Node, Placement, Status};
 use tokio::time::Instant;
 
 use super::partitions::{Evidence, Partition};
+use crate::broker::Broker;
 use crate::groups::stored::{GROUP, decode_group};
 use crate::groups::{Committed, OFFSET, parse_offset_key};
 use crate::protocol::codes::Answer;
+use crate::registry::permissions::RULES_KEY;
 use crate::registry::{self, Registry};
 use crate::topics::Topics;
 use crate::topics::topic::log_prefix;
@@ -22,6 +24,12 @@ use crate::topics::topic::log_prefix;
 pub struct Stores {
     pub registry: Registry,
     pub topics: Arc<Topics>,
+}
+
+impl Stores {
+    pub fn of(broker: &Broker) -> Stores {
+        Stores { registry: broker.registry.clone(), topics: broker.topics.clone() }
+    }
 }
 
 pub struct Member {
@@ -73,13 +81,21 @@ pub struct Snapshot {
     pub status: Status,
     pub members: Vec<Member>,
     /// The catalogue and the registry, each with its name for people.
-    pub internal: Vec<(&'static str, Partition)>,
+    pub internal: Vec<(String, Partition)>,
+    /// The logs that are no partitions of a usable topic.
+    pub others: Vec<(String, Partition)>,
+    /// The names of those that look like partitions, but have no topic at all.
+    pub orphans: BTreeSet<String>,
+    pub placements: Vec<Placement>,
+    /// The names of the placed logs that lack a majority.
+    pub without_majority: BTreeSet<String>,
     pub topics: Vec<Topic>,
     pub groups: BTreeMap<String, Group>,
     /// Why the topics and the groups are missing.
     pub unread: Option<String>,
-    /// The nodes that check no permissions, although others do.
+    /// The nodes that check no permissions, although others do or ACLs are stored.
     pub unchecked: Vec<u64>,
+    pub has_rules: bool,
 }
 
 impl Snapshot {
@@ -98,14 +114,32 @@ impl Snapshot {
         let ids = Vec::from_iter(ids.collect::<BTreeSet<u64>>());
         let evidence = Evidence::new(&status, &ids, &placements, &reports);
         let internal = [("the catalogue", status.catalogue.name.as_str()), ("the registry", registry::NAME)];
-        let internal = internal.map(|(name, log)| (name, evidence.judge(log))).into();
-        let unchecked = stores.iter().flat_map(|it| it.registry.unchecked().unwrap_or_default()).collect();
+        let internal = internal.map(|(name, log)| (name.to_string(), evidence.judge(log))).into();
+        let has_rules =
+            stores.iter().any(|it| it.registry.log.value(RULES_KEY).is_ok_and(|rules| rules.is_some()));
+        let unchecked =
+            stores.iter().flat_map(|it| it.registry.unchecked(has_rules).unwrap_or_default()).collect();
+        let placed = placements.iter().map(|placement| placement.log.as_str());
+        let mut logs: BTreeSet<&str> =
+            status.logs.iter().map(|log| log.name.as_str()).chain(placed.clone()).collect();
+        let orphans = stores
+            .iter()
+            .flat_map(|it| it.topics.orphans(logs.iter().copied()).unwrap_or_default())
+            .collect();
+        let without_majority =
+            placed.filter(|log| evidence.judge(log).lacks_majority).map(String::from).collect();
         let read = stores.and_then(|stores| {
             let topics = topics(&stores.topics, &evidence).map_err(|refusal| refusal.message)?;
             Ok((groups(&stores.registry, &topics).map_err(|refusal| refusal.message)?, topics))
         });
         let unread = read.as_ref().err().cloned();
         let (groups, topics) = read.unwrap_or_default();
+        for topic in &topics {
+            let prefix = log_prefix(&topic.name);
+            (0..topic.partitions.len()).for_each(|index| _ = logs.remove(&*format!("{prefix}{index}")));
+        }
+        logs.remove(registry::NAME);
+        let others = logs.into_iter().map(|log| (log.to_string(), evidence.judge(log))).collect();
         let member = |id: u64| Member {
             id,
             share: shares.iter().find(|share| share.id == id).cloned(),
@@ -113,7 +147,21 @@ impl Snapshot {
         };
         let members = ids.into_iter().map(member).collect();
         status.logs = Vec::new();
-        Snapshot { taken: Instant::now(), status, members, internal, topics, groups, unread, unchecked }
+        Snapshot {
+            taken: Instant::now(),
+            status,
+            members,
+            internal,
+            others,
+            orphans,
+            placements,
+            without_majority,
+            topics,
+            groups,
+            unread,
+            unchecked,
+            has_rules,
+        }
     }
 }
 

@@ -9,6 +9,7 @@ pub mod changes;
 pub mod configs;
 pub mod ids;
 pub mod layout;
+mod orphans;
 pub mod placement;
 pub mod recovered;
 mod room;

@@ -183,9 +183,20 @@ class Nodes(Guarded):
         def warns():
             return "ACLs DO NOT APPLY on node 2" in command(self.node, ADMIN, "status").stdout
 
-        lax.start(), lax.wait(), until("status warns", warns), lax.stop()
+        lax.start(), lax.wait(), until("status warns", warns)
+        until("all is well without rules", lambda: command(self.node, ADMIN, "status", "--strict").returncode == 0)
+        self.grant(rule("bob", READ, TOPIC, "t"))
+        until("strict fails", lambda: "ACLs DO NOT" in command(self.node, ADMIN, "status", "--strict").stderr)
+        until("the node is healthy", lambda: lax.get("/health?strict")), lax.stop()
         lax.flags += ["--admins", ADMIN]
         lax.start(), lax.wait(), until("the warning ends", lambda: not warns())
+
+    def test_status_and_the_page_name_a_single_node_that_ignores_its_rules(self):
+        self.start(), self.grant(rule("bob", READ, TOPIC, "t")), self.node.stop()
+        self.node.flags = []
+        self.node.start(), self.node.wait()
+        for path in "/status", "/page/overview":
+            until(f"{path} warns", lambda: "ACLs DO NOT APPLY on node 1" in (self.node.get(path) or ""))
 
     def test_too_many_rules_are_refused_and_the_others_stay(self):
         self.start(), self.cluster.create("t0")

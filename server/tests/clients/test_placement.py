@@ -98,7 +98,7 @@ class FiveNodes(Placing):
         self.assertEqual(second.stop(signal.SIGTERM), 0)
         shutil.rmtree(f"{second.data}/logs/sole-0")
         second.start()
-        advice = f"Stop the node. Then run:\n    stonelogd repair --data {second.data}\n"
+        advice = f"Stop node 2. Then run there:\n    stonelogd repair --data {second.data}\n"
         until("status names the repair", lambda: advice in second.get("/status"))
         deleted = self.admin.ask("DeleteTopics", 5, TopicNames=["sole"])["Responses"]
         until("the topic is gone", lambda: not on_disk(second, "sole") and second.get("/health?strict"))
@@ -120,7 +120,7 @@ class FiveNodes(Placing):
         status = until(
             "status names the log", lambda: stopped in (it := self.command(first, "status").stdout) and it
         )
-        self.assertRegex(status, r"Start nodes 3, 4\. The other logs go on(.|\n)*too few copies")
+        self.assertRegex(status, r"too few copies(.|\n)*Start nodes 3, 4\. The other partitions go on")
         self.assertEqual(
             [line for line in status.splitlines() if len(line) > 100 and "no answer" not in line], []
         )

@@ -38,6 +38,8 @@ UNSUPPORTED_VERSION = 35
 ROUTES = {
     "GET /health": 200,
     "GET /": 200,
+    "GET /problems": 403,
+    "DELETE /logs/*": 403,
     "GET /page/*": 404,
     "GET /members": 200,
     "GET /metrics": 403,

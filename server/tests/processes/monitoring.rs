@@ -137,3 +137,62 @@ fn the_first_line_names_the_page_and_only_programs_may_use_any_host_name() {
         assert_eq!(&answer[9..12], code, "{path} {host} {headers}");
     }
 }
+
+#[test]
+fn status_lists_the_logs_without_a_topic_and_a_command_deletes_only_those() {
+    let mut servers = Server::cluster(1, &[]);
+    first_record(&servers);
+    let server = &mut servers[0];
+    server.terminate();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let config = stonelog_cluster::Config::new(server.path("data")).timeout(crate::server::PATIENCE);
+        let node = stonelog_cluster::Node::start(config).await.unwrap();
+        for name in ["gone-0", "gone-1", "orders-1", "journal"] {
+            node.log(name).await.unwrap().append(b"old").await.unwrap();
+        }
+        node.shutdown().await.unwrap();
+    });
+    server.start();
+    let text = status_with(server, "NOTE: 3 logs have no topic: gone-0, gone-1, orders-1\n");
+    assert!(text.contains(&format!("  version {} (", env!("CARGO_PKG_VERSION"))), "{text}");
+    for (log, why) in [
+        ("orders-0", "stays"),
+        ("stonelogd", "stays"),
+        ("journal", "stays"),
+        ("gone-2", "no such log"),
+        ("../a", "not the name"),
+    ] {
+        let error = String::from_utf8(server.command(&["delete-logs", log]).stderr).unwrap();
+        assert!(error.contains(why), "{log}: {error}");
+    }
+    assert!(server.command(&["delete-logs", "gone-0", "orders-1"]).status.success());
+    status_with(server, "NOTE: 1 log has no topic: gone-1\n");
+    until("the files are gone", || (!server.path("data/logs/gone-0").exists()).then_some(()));
+    assert!(["orders-0", "gone-1", "journal"].iter().all(|log| server.path("data/logs").join(log).exists()));
+}
+
+/// The node here answers as f9fe43e2 does, whose `/health` ignores `strict`.
+#[test]
+fn strict_status_fails_for_a_damaged_log_of_an_older_release() {
+    use std::io::{BufRead, BufReader, Write};
+    for (trouble, is_good) in
+        [("", true), ("  a-0 is damaged, 0 entries to heal\n", false), ("  a-0 has no leader\n", false)]
+    {
+        let old = Server::new(1, &[]);
+        let (listener, address) = (std::net::TcpListener::bind(&old.address).unwrap(), old.address.clone());
+        std::thread::spawn(move || {
+            for mut socket in listener.incoming().flatten() {
+                let lines = BufReader::new(&socket).lines().map(Result::unwrap);
+                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                let (code, body) = match head[0].split([' ', '?']).nth(1).unwrap() {
+                    "/members" => (200, format!("1 {address} {address}\n")),
+                    "/status" => (200, format!("  2 logs, 0 repairs since the start\n{trouble}")),
+                    "/health" => (200, "ok\n".to_string()),
+                    _ => (404, "try /health, /metrics, /members or /status\n".to_string()),
+                };
+                write!(socket, "HTTP/1.1 {code} -\r\n\r\n{body}").unwrap();
+            }
+        });
+        assert_eq!([status(&old, &[]).0, status(&old, &["--strict"]).0], [true, is_good], "{trouble}");
+    }
+}

@@ -102,8 +102,9 @@ pub(crate) async fn report(host: &Host) -> NodeReport {
             ..CopyReport::of(log)
         }
     };
+    let directory = &host.shared.config.directory;
     NodeReport {
-        directory: host.shared.config.directory.display().to_string(),
+        directory: std::path::absolute(directory).as_ref().unwrap_or(directory).display().to_string(),
         has_majority: status.has_majority,
         is_disk_full: status.disk_full,
         // A disk that does not know its free space claims nearly all numbers.
