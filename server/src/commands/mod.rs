@@ -102,9 +102,13 @@ async fn run(arguments: Arguments) -> Result<ExitCode, String> {
     done.map(|()| ExitCode::SUCCESS)
 }
 
-#[tokio::main]
-pub async fn main(commit: Option<&'static str>) -> ExitCode {
+pub fn main(commit: Option<&'static str>) -> ExitCode {
     set_commit(commit);
+    parse_and_run()
+}
+
+#[tokio::main]
+async fn parse_and_run() -> ExitCode {
     let arguments = match Arguments::try_parse() {
         Err(error) if error.use_stderr() && std::env::args_os().nth(1).is_some_and(|it| it == "repair") => {
             let _ = error.print();
