@@ -13,6 +13,7 @@ use crate::api::log::ReplicatedLog;
 use crate::api::node::Node;
 use crate::api::reads::record::{Part, each_part};
 use crate::api::reports::survey::ask_all;
+use crate::config::Config;
 use crate::format::kafka::check::{Checked, check, frame};
 use crate::format::messages::wire::Proposed;
 use crate::replica::storage::store::Store;
@@ -26,6 +27,7 @@ pub use crate::format::kafka::check::{Invalid, Rules};
 pub use crate::format::kafka::codecs::Codec;
 pub use crate::format::parts::kept::COMPACTION_LEVEL;
 pub use crate::format::parts::placement::PLACEMENT_LEVEL;
+pub use crate::net::tls::{ChainCheck, trim_pem};
 
 /// The format level from which a log stores batches as they are.
 pub const LEVEL: u32 = 5;
@@ -41,6 +43,12 @@ pub fn options_of(compaction: &Compaction) -> ([u64; 3], f64) {
 /// The reports of all nodes that answer, by their ids. A node with an older protocol is never asked.
 pub async fn survey(node: &Node) -> BTreeMap<u64, NodeReport> {
     ask_all(&node.host).await
+}
+
+/// Call this after [`Config::tls`]. Then each peer must also pass `check`.
+pub fn check_peer_chains(mut config: Config, check: impl ChainCheck) -> Config {
+    config.tls = config.tls.map(|tls| tls.with_check(check));
+    config
 }
 
 /// What the head of a batch says.

@@ -148,6 +148,7 @@ fn repair(disk: &Arc<dyn Disk>, words: &[&str]) -> u8 {
 }
 
 fn dump(disk: Arc<dyn Disk>, directory: &str, log: &str) -> Done {
+    tool::check_local(directory.as_ref())?;
     let mut output = BufWriter::new(io::stdout().lock());
     for dumped in offline::dump(disk, directory, log)? {
         let dumped = dumped?;

@@ -15,6 +15,9 @@ use crate::files::sidecar::Sidecar;
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::support::io::{damaged, is_damage};
 
+/// In the place of a log's name, this says that each log may lack its newest entries.
+pub const BEHIND: &str = "_behind";
+
 /// The names of the logs whose state may be outdated, each with the names of its doubtful values.
 #[derive(Debug, Default)]
 pub(crate) struct Recovered(pub(crate) BTreeMap<String, Vec<String>>);
@@ -44,6 +47,15 @@ impl Recovered {
             known.dedup();
         }
         file(disk, directory).save(&all.encode())
+    }
+
+    /// Like [`Recovered::add`], after a restore or `start_alone`.
+    pub(crate) fn add_behind(
+        disk: &Arc<dyn Disk>,
+        directory: &Path,
+        logs: impl IntoIterator<Item = (String, Vec<String>)>,
+    ) -> io::Result<()> {
+        Recovered::add(disk, directory, logs.into_iter().chain([(BEHIND.to_string(), Vec::new())]))
     }
 
     pub(crate) fn remove(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<()> {

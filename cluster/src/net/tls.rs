@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::net::TcpStream;
@@ -9,13 +10,21 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig, crypto::CryptoProvider, crypto::ring};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::net::socket::Socket;
 
 /// The certificates of one node. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Tls(Arc<RwLock<Ends>>);
+pub(crate) struct Tls {
+    ends: Arc<RwLock<Ends>>,
+    /// It stays when the certificates are replaced.
+    check: Option<Arc<dyn ChainCheck>>,
+}
+
+/// Gets the address and the valid chain of a peer, and says whether that peer may be a node.
+pub trait ChainCheck: Fn(SocketAddr, &[CertificateDer<'_>]) -> bool + Send + Sync + 'static {}
+impl<F: Fn(SocketAddr, &[CertificateDer<'_>]) -> bool + Send + Sync + 'static> ChainCheck for F {}
 
 #[derive(Clone)]
 struct Ends {
@@ -28,6 +37,14 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
+/// Removes what editors and copying add around the lines of a PEM file: blanks and byte order marks.
+/// Also separates files that were joined without a line break.
+pub fn trim_pem(pem: &[u8]) -> Vec<u8> {
+    let text =
+        String::from_utf8_lossy(pem).replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN");
+    text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect::<String>().into_bytes()
+}
+
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Tls")
@@ -38,6 +55,7 @@ impl Tls {
     /// All arguments are in PEM format. `authority` is the CA certificate of the cluster.
     /// `certificate` is this node's certificate chain, and `key` is its private key.
     pub(crate) fn new(authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<Tls, String> {
+        let [authority, certificate, key] = &[authority, certificate, key].map(trim_pem);
         let mut roots = RootCertStore::empty();
         for root in CertificateDer::pem_slice_iter(authority) {
             let root = root.map_err(|error| format!("the authority's certificate: {error}"))?;
@@ -67,25 +85,39 @@ impl Tls {
             .with_client_auth_cert(chain, key)
             .map_err(|error| wrong(&error))?;
         let ends = Ends { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() };
-        Ok(Tls(Arc::new(RwLock::new(ends))))
+        Ok(Tls { ends: Arc::new(RwLock::new(ends)), check: None })
+    }
+
+    pub(crate) fn with_check(self, check: impl ChainCheck) -> Tls {
+        Tls { check: Some(Arc::new(check)), ..self }
+    }
+
+    fn checked(&self, stream: TlsStream<TcpStream>) -> io::Result<Socket> {
+        let (socket, session) = stream.get_ref();
+        match &self.check {
+            Some(check) if !check(socket.peer_addr()?, session.peer_certificates().unwrap_or_default()) => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, "its certificate is that of a client"))
+            }
+            _ => Ok(Box::new(stream)),
+        }
     }
 
     fn ends(&self) -> Ends {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.ends.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// A copy that [`Tls::replace`] changes separately.
     pub(crate) fn detached(&self) -> Tls {
-        Tls(Arc::new(RwLock::new(self.ends())))
+        Tls { ends: Arc::new(RwLock::new(self.ends())), check: self.check.clone() }
     }
 
     /// Makes new connections use the certificates of `new`.
     pub(crate) fn replace(&self, new: &Tls) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = new.ends();
+        *self.ends.write().unwrap_or_else(PoisonError::into_inner) = new.ends();
     }
 
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<Socket> {
-        Ok(Box::new(self.ends().acceptor.accept(stream).await?))
+        self.checked(self.ends().acceptor.accept(stream).await?.into())
     }
 
     /// Connects as a client. The certificate of the other node must be valid for the host in
@@ -94,6 +126,6 @@ impl Tls {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_string();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        Ok(Box::new(self.ends().connector.connect(name, stream).await?))
+        self.checked(self.ends().connector.connect(name, stream).await?.into())
     }
 }

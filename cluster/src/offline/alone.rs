@@ -196,7 +196,7 @@ pub(super) fn run_locked(
         (Config::new(directory).disk(disk.clone()), unfinished::start_alone(disk, directory));
     marker.save(&[]).map_err(&failed)?;
     let change = || {
-        Recovered::add(disk, directory, cut)?;
+        Recovered::add_behind(disk, directory, cut)?;
         for (done, log) in all.iter().enumerate() {
             progress.begin("changing", log, done, all.len());
             take_over(&config, log, &identity, old)?;

@@ -253,7 +253,7 @@ impl Merge<'_> {
             }
         }
         let doubtful = plan.older.iter().chain(plan.catalogue.logs.keys().filter(|key| is_named(lost, key)));
-        Recovered::add(disk, to, doubtful.map(|key| (names::split(key).0.to_string(), Vec::new())))?;
+        Recovered::add_behind(disk, to, doubtful.map(|key| (names::split(key).0.to_string(), Vec::new())))?;
         // Under its old identity, the node would drop the logs that it never held.
         if self.sources.len() > 1 || !plan.catalogue.placements.is_empty() || !plan.lost.is_empty() {
             unfinished::start_alone(disk, to).save(&[])?;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use stonelog::disk::Disk;
 
 use crate::api::node::Node;
+pub use crate::files::recovered::BEHIND;
 use crate::files::recovered::Recovered;
 use crate::offline::alone::{self, Position};
 pub use crate::offline::backup::{Mode, RestoreOptions};
@@ -21,7 +22,7 @@ use crate::offline::backup::{backups, copy_back, save};
 use crate::offline::progress::Progress;
 use crate::support::error::{Error, Result};
 use crate::support::runtime::print;
-pub use options::{RepairOptions, RepairReport, next_offset, sources};
+pub use options::{RepairOptions, RepairReport, check_local, next_offset, sources};
 pub use repairing::{EXIT_CODES, USAGE, repair, repair_command};
 pub use text::{Plain, Terms};
 
@@ -39,6 +40,7 @@ fn readable(error: Error, terms: &dyn Terms) -> Error {
 /// # Errors
 /// See there.
 pub fn backup(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, mode: Mode, terms: &dyn Terms) -> Done {
+    [directory, to].into_iter().try_for_each(check_local)?;
     let saved = Progress::show(|progress| save(disk, directory, to, mode, progress));
     Ok(saved.map_err(|error| readable(error, terms))?)
 }
@@ -49,6 +51,8 @@ pub fn backup(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, mode: Mode, ter
 /// # Errors
 /// See there.
 pub fn restore(disk: &Arc<dyn Disk>, options: &RestoreOptions, terms: &dyn Terms) -> Done {
+    options.from.iter().try_for_each(|(backups, _)| check_local(backups))?;
+    check_local(&options.to)?;
     let rewind = |name: &str, value: &[u8], is_new: &dyn Fn(&str) -> bool| terms.rewind(name, value, is_new);
     let restored = Progress::show(|progress| copy_back(disk, options, &rewind, progress));
     let restored = restored.map_err(|error| readable(error, terms))?;
@@ -64,6 +68,7 @@ pub fn restore(disk: &Arc<dyn Disk>, options: &RestoreOptions, terms: &dyn Terms
 /// # Errors
 /// See [`alone::positions`].
 pub fn positions(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
+    check_local(directory)?;
     let mut output = io::stdout().lock();
     for Position { log, term, entry, next_offset, .. } in alone::positions(disk, directory)? {
         writeln!(output, "{log}: term {term}, entry {entry}, next offset {next_offset}")?;
@@ -79,6 +84,7 @@ pub fn positions(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
 /// # Errors
 /// See [`offline::backups`](crate::offline::backups()).
 pub fn history(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
+    check_local(directory)?;
     let mut output = io::stdout().lock();
     for (number, millis) in backups(disk, directory)? {
         writeln!(output, "{number}: {}", text::age(millis, disk.now_millis()))?;
@@ -92,6 +98,7 @@ pub fn history(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
 /// # Errors
 /// See there.
 pub fn start_alone(disk: &Arc<dyn Disk>, directory: &Path, lost: &[String], terms: &dyn Terms) -> Done {
+    check_local(directory)?;
     let positions = Progress::show(|progress| alone::run(disk, directory, lost, progress));
     let positions = positions.map_err(|error| readable(error, terms))?;
     Ok(print(&text::alone(&positions, terms))?)
@@ -99,6 +106,7 @@ pub fn start_alone(disk: &Arc<dyn Disk>, directory: &Path, lost: &[String], term
 
 /// Returns `Some` if the node's directory was restored, repaired with a loss, or made a new cluster.
 /// The map has the logs whose limits and values may be outdated, each with the names of those values.
+/// After a restore or `start_alone`, it also has [`BEHIND`].
 ///
 /// # Errors
 /// Returns [`Error::Io`] if the note cannot be read.

@@ -54,6 +54,25 @@ impl fmt::Display for RepairReport {
     }
 }
 
+/// Refuses a URL. The system would take `s3://bucket` for a folder in the local folder `s3:`.
+///
+/// # Errors
+/// Says what to do.
+pub fn check_local(path: &Path) -> Result<(), String> {
+    // One letter is a drive of Windows.
+    let is_scheme = |text: &str| {
+        (text.len() > 1 && text.starts_with(|first: char| first.is_ascii_alphabetic()))
+            && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-.".contains(letter))
+    };
+    match path.to_string_lossy().split_once("://") {
+        Some((scheme, _)) if is_scheme(scheme) => Err(format!(
+            "{} is a URL, but only a local path works here. Mount the storage, or copy the files",
+            path.display()
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Parses the backups of `restore`. A number chooses a backup in the directory before it.
 pub fn sources(words: impl IntoIterator<Item = PathBuf>) -> Vec<(PathBuf, Option<u64>)> {
     let mut sources: Vec<(PathBuf, Option<u64>)> = Vec::new();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
 
-use super::options::{RepairOptions, RepairReport};
+use super::options::{RepairOptions, RepairReport, check_local};
 use super::text::{self, Plain, Terms};
 use crate::files::unfinished::{self, Phase};
 use crate::offline::alone;
@@ -71,7 +71,9 @@ pub fn repair_command(disk: &Arc<dyn Disk>, options: &RepairOptions, terms: &dyn
         end_at_ctrl_c();
     }
     let mut command = Command { disk, options, terms, report: RepairReport::default() };
-    let ended = Progress::show(|progress| command.run(progress));
+    let local = options.search.iter().chain([&options.directory]).try_for_each(|path| check_local(path));
+    let ended =
+        local.map_err(io::Error::other).and_then(|()| Progress::show(|progress| command.run(progress)));
     // A closed pipe must not hide what has happened to the directory.
     let _ = print(&command.report.text);
     ended.unwrap_or_else(|error| {

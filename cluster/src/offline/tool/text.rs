@@ -49,6 +49,11 @@ pub trait Terms {
         None
     }
 
+    /// What the operator should check, because the newest changes may be missing.
+    fn after_start_alone(&self) -> Option<String> {
+        None
+    }
+
     /// What it means that the lost entries of a log with records may have changed its state.
     fn after_doubt(&self) -> &str {
         "The lost entries may also have changed values, consumers or limits. So retention is off for this \
@@ -236,6 +241,7 @@ pub(super) fn alone(positions: &[Position], terms: &dyn Terms) -> String {
             );
         }
     }
+    text.extend(terms.after_start_alone().map(|advice| format!("\n{}", wrap("", &advice))));
     text + "\nStart this node with its usual configuration and no peers. Start the other nodes with empty\n\
             directories, and with this node as their peer.\n"
 }
