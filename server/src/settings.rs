@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog_cluster::Config;
+use stonelog_cluster::offline::tool::check_local;
 
 use crate::security::admins::Admins;
+use crate::security::authorities::MUST_DIFFER;
 use crate::security::renewal::{Certificates, Files};
-use crate::security::tls::{self, read};
-use crate::security::users::UsersFile;
+use crate::security::text::read;
+use crate::security::users::live::UsersFile;
 use crate::support::limits::{NODE_PARTITIONS, PARTITIONS, RECENT_BYTES};
 use crate::support::listeners::{Listeners, advertised, resolve, security_protocol, split};
 use crate::topics::configs::Kept;
@@ -158,6 +160,7 @@ fn within<T: PartialOrd + std::fmt::Display>(flag: &str, value: T, low: T, high:
 
 /// Refuses a directory that has other files than those of a node.
 fn check_directory(data: &Path) -> Result<(), String> {
+    check_local(data)?;
     let entries = std::fs::read_dir(data);
     if entries.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotADirectory) {
         let file = data.ancestors().find(|path| path.exists()).unwrap_or(data);
@@ -193,6 +196,7 @@ impl Flags {
             toml::from_str(&read(path)?).map_err(|error| format!("{}: {error}", path.display()))?;
         let Flags { data, tls_cert, tls_key, client_ca, peer_ca, users, .. } = &mut file;
         for relative in [data, tls_cert, tls_key, client_ca, peer_ca, users].into_iter().flatten() {
+            check_local(relative).map_err(|why| format!("{}: {why}", path.display()))?;
             *relative = path.parent().unwrap_or(Path::new("")).join(&relative);
         }
         Ok(self.or(file))
@@ -229,6 +233,7 @@ impl Flags {
         let most = if flags.default_replication_factor.is_some() { PARTITIONS } else { NODE_PARTITIONS };
         let level = flags.log_level.as_deref().unwrap_or("info");
         let node = flags.placed(flags.node(listeners.first.bound, &listeners.first.host)?.id(id))?;
+        let node = tls.iter().try_fold(node, |node, tls| tls.secure_peers(node))?;
         let admins = flags.admins()?;
         Ok(Settings {
             node: with_secrets(node, users.clone(), admins.clone()),
@@ -309,7 +314,9 @@ impl Flags {
     }
 
     fn tls(&self, listeners: &Listeners) -> Result<Option<Arc<Certificates>>, String> {
-        tls::check_authorities(self.client_ca.as_deref(), self.peer_ca.as_deref())?;
+        if self.client_ca.is_some() && self.client_ca == self.peer_ca {
+            return Err(MUST_DIFFER.to_string());
+        }
         let (chain, key) = match (self.tls_cert.clone(), self.tls_key.clone()) {
             (Some(chain), Some(key)) => (chain, key),
             (None, None) if self.client_ca.is_none() && self.peer_ca.is_none() => return Ok(None),
@@ -359,11 +366,6 @@ impl Flags {
         {
             config = config.advertise(advertised("peer-advertise", &address).map(|_| &address)?);
         }
-        match (&self.peer_ca, &self.tls_cert, &self.tls_key) {
-            (Some(authority), Some(chain), Some(key)) => config
-                .tls(read(authority)?, read(chain)?, read(key)?)
-                .map_err(|error| format!("--peer-ca: {error}")),
-            _ => Ok(if may_be_open { config.insecure() } else { config }),
-        }
+        Ok(if may_be_open && self.peer_ca.is_none() { config.insecure() } else { config })
     }
 }

@@ -3,10 +3,11 @@
 use super::{Caller, distinct};
 use crate::groups::consumers;
 use crate::groups::group::{Claim, Group, Join, Phase, Profile};
+use crate::protocol::codec::{Decoded, Reader, Writer};
 use crate::protocol::codes::{self, Answer, Code, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::registry::Address;
-use crate::security::rights::{Operation, Resource};
+use crate::security::rights::{Operation, Resource, Rights};
 
 /// The types of keys that have a coordinator.
 const GROUP: i8 = 0;
@@ -14,6 +15,8 @@ const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 /// Groups of the protocol of KIP-848 would have the type `consumer`.
 const CLASSIC: &str = "classic";
+/// The newest known version of a consumer's metadata and assignment.
+const CONSUMER_VERSION: i16 = 3;
 
 pub(super) fn code<T>(outcome: &Result<T, Code>) -> Code {
     outcome.as_ref().err().copied().unwrap_or(codes::NONE)
@@ -198,21 +201,69 @@ pub async fn describe(caller: &Caller<'_>, request: DescribeGroupsRequest) -> De
         if request.include_authorized_operations && group.error_code == codes::NONE {
             group.authorized_operations = caller.rights.operations(Resource::Group(&group_id));
         }
-        if group.protocol_type == consumers::KIND && !caller.rights.is_admin() {
-            group.members.iter_mut().for_each(|member| hide_topics(caller, member));
+        if group.protocol_type == consumers::KIND && !caller.rights.sees_all_topics() {
+            group.members.iter_mut().for_each(|member| hide_topics(&caller.rights, member));
         }
         groups.push(DescribedGroup { group_id, ..group });
     }
     DescribeGroupsResponse { groups, ..Default::default() }
 }
 
-/// The bytes of a consumer name its topics in several places, so a forbidden one takes them all away.
-fn hide_topics(caller: &Caller<'_>, member: &mut DescribedGroupMember) {
+/// Leaves only what is known to name no forbidden topic. An assignor's own data can name any: the
+/// sticky one lists what the member owned before.
+fn hide_topics(rights: &Rights, member: &mut DescribedGroupMember) {
     let subscribed = consumers::subscription(&member.member_metadata).into_iter().flatten();
     let assigned = consumers::assignment(&member.member_assignment).into_iter().flatten();
-    if !subscribed.chain(assigned.map(|(topic, _)| topic)).all(|topic| caller.rights.sees(&topic)) {
+    if !subscribed.chain(assigned.map(|(topic, _)| topic)).all(|topic| rights.sees(&topic)) {
         (member.member_metadata, member.member_assignment) = Default::default();
     }
+    member.member_metadata = visible_metadata(rights, &member.member_metadata).unwrap_or_default();
+    member.member_assignment = visible_assignment(rights, &member.member_assignment).unwrap_or_default();
+}
+
+fn visible_metadata(rights: &Rights, metadata: &[u8]) -> Decoded<Vec<u8>> {
+    let (mut input, mut out) = (Reader::new(metadata), Writer::default());
+    let version = input.i16()?.min(CONSUMER_VERSION);
+    out.i16(version).array(&input.array(Reader::string)?, |out, topic| out.string(topic));
+    skip_user_data(&mut input, &mut out)?;
+    if version >= 1 {
+        copy_visible_partitions(rights, &mut input, &mut out)?;
+    }
+    if version >= 2 {
+        let generation = input.i32()?;
+        out.i32(generation);
+    }
+    if version >= 3 {
+        match input.nullable_string()? {
+            Some(rack) => out.string(&rack),
+            None => out.i16(-1),
+        };
+    }
+    Ok(out.0)
+}
+
+fn visible_assignment(rights: &Rights, assignment: &[u8]) -> Decoded<Vec<u8>> {
+    let (mut input, mut out) = (Reader::new(assignment), Writer::default());
+    out.i16(input.i16()?.min(CONSUMER_VERSION));
+    copy_visible_partitions(rights, &mut input, &mut out)?;
+    skip_user_data(&mut input, &mut out)?;
+    Ok(out.0)
+}
+
+/// Null stays null, and all else becomes empty.
+fn skip_user_data(input: &mut Reader<'_>, out: &mut Writer) -> Decoded<()> {
+    let length = input.i32()?;
+    out.i32(length.clamp(-1, 0));
+    input.nullable(length.into()).map(drop)
+}
+
+fn copy_visible_partitions(rights: &Rights, input: &mut Reader<'_>, out: &mut Writer) -> Decoded<()> {
+    let mut topics = input.array(|input| Ok((input.string()?, input.array(Reader::i32)?)))?;
+    topics.retain(|(topic, _)| rights.sees(topic));
+    out.array(&topics, |out, (topic, indexes)| {
+        out.string(topic).array(indexes, |out, index| out.i32(*index))
+    });
+    Ok(())
 }
 
 /// During a rebalance, the protocol is about to change, so it is left out.

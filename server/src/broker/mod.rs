@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use crate::groups::Coordinator;
 use crate::registry::Registry;
 use crate::registry::permissions::Permissions;
+use crate::registry::salt_secret::SaltSecret;
 use crate::settings::Settings;
 use crate::support::limits::{ANSWERS_BYTES, SESSIONS_BYTES, SHARED_BYTES};
 use crate::support::memory::Memory;
@@ -70,6 +71,7 @@ pub struct Broker {
     pub topics: Arc<Topics>,
     pub groups: Arc<Coordinator>,
     pub permissions: Permissions,
+    pub salt_secret: SaltSecret,
     pub metrics: PrometheusHandle,
     pub requests: Budget,
     pub inflated: Budget,
@@ -93,6 +95,7 @@ impl Broker {
         let [requests, inflated] = [SHARED_BYTES; 2].map(Budget::new);
         Broker {
             permissions: Permissions::new(registry.clone(), settings.admins.clone()),
+            salt_secret: SaltSecret::new(registry.clone()),
             settings,
             node,
             cluster_id,

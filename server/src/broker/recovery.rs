@@ -19,6 +19,10 @@ use crate::registry::permissions::RULES_KEY;
 use crate::topics::TOPIC;
 use crate::topics::recovered::Doubtful;
 
+/// After a restore or `start-alone`, nothing shows which changes are missing.
+pub const OLDER_ACLS: &str =
+    "ACLs may be older than they were, so a revoked rule can be back. Check them with `kafka-acls --list`";
+
 /// What a value of the registry means to the operator. `None` if it comes back by itself.
 pub fn describe(name: &str) -> Option<String> {
     match parse_offset_key(name) {
@@ -39,8 +43,15 @@ pub async fn before_serving(broker: &Broker) {
     for what in doubtful.get(registry::NAME).into_iter().flatten().filter_map(|name| describe(name)) {
         tracing::warn!(what, "after the repair, this may be older than it was");
     }
+    let mut must_warn = doubtful.contains_key(tool::BEHIND);
     let why = loop {
-        let Err(refusal) = reconcile(broker, &doubtful).await else {
+        let reconciled = reconcile(broker, &doubtful).await;
+        // The rules show only after the registry has caught up.
+        if must_warn && (broker.permissions.are_on() || broker.permissions.has_rules()) {
+            tracing::warn!("after the recovery, the {OLDER_ACLS}");
+            must_warn = false;
+        }
+        let Err(refusal) = reconciled else {
             let Err(error) = tool::forget_recovered(&broker.node) else { return };
             break error.to_string();
         };

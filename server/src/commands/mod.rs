@@ -3,6 +3,7 @@
 //! Invariant: released flags, subcommands and exit codes keep their meaning.
 
 mod offline;
+mod readiness;
 mod remote;
 mod serve;
 
@@ -12,7 +13,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::security;
+use crate::security::users::edit;
 use crate::settings::Flags;
 use crate::support::version::{set_commit, version};
 use remote::Remote;
@@ -68,6 +69,20 @@ enum Command {
         #[arg(long, env = "STONELOGD_USERS", value_name = "FILE")]
         users: PathBuf,
     },
+    /// Removes a user. Each node that reads this file then ends the user's connections
+    RemoveUser {
+        /// The user's name
+        name: String,
+        /// The file of users
+        #[arg(long, env = "STONELOGD_USERS", value_name = "FILE")]
+        users: PathBuf,
+    },
+    /// Prints the names of the users
+    ListUsers {
+        /// The file of users
+        #[arg(long, env = "STONELOGD_USERS", value_name = "FILE")]
+        users: PathBuf,
+    },
     /// Checks the directory of a stopped node, and repairs it. Without --apply, only shows the plan
     Repair(offline::Repair),
     #[command(flatten)]
@@ -95,7 +110,9 @@ async fn run(arguments: Arguments) -> Result<ExitCode, String> {
         Some(Command::Remove { id, cancel: true, remote }) => remote.cancel_removal(id).await,
         Some(Command::SetFactor { topic, factor, remote }) => remote.set_factor(&topic, factor).await,
         Some(Command::DeleteLogs { logs, remote }) => remote.delete_logs(&logs).await,
-        Some(Command::AddUser { name, users }) => security::users::add(&users, &name, &password()?),
+        Some(Command::AddUser { name, users }) => edit::add(&users, &name, &password()?),
+        Some(Command::RemoveUser { name, users }) => edit::remove(&users, &name),
+        Some(Command::ListUsers { users }) => edit::list(&users),
         Some(Command::Repair(repair)) => return Ok(repair.run().into()),
         Some(Command::Offline(command)) => command.run().map_err(|error| error.to_string()),
     };

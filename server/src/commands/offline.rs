@@ -10,7 +10,7 @@ use stonelog::disk::{Disk, OsDisk};
 use stonelog_cluster::offline::RepairOptions;
 use stonelog_cluster::offline::tool::{self, Done, Mode, RestoreOptions, Terms};
 
-use crate::broker::recovery::describe;
+use crate::broker::recovery::{OLDER_ACLS, describe};
 use crate::groups::{Committed, parse_offset_key};
 use crate::registry;
 use crate::topics::recovered::split_log;
@@ -166,6 +166,10 @@ impl Terms for Kafka {
         let old =
             Committed::decode(value).ok().filter(|_| is_new(&format!("{}{partition}", log_prefix(topic))))?;
         Some(Committed { offset: 0, epoch: -1, ..old }.encode())
+    }
+
+    fn after_start_alone(&self) -> Option<String> {
+        Some(format!("If you use --admins, the {OLDER_ACLS}."))
     }
 
     fn after_doubt(&self) -> &str {

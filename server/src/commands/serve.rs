@@ -64,15 +64,10 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     };
     let node = broker.node.clone();
     port.stage.send_modify(|stage| stage.broker = Some(broker.clone()));
-    tracing::info!(
-        id = broker.settings.id,
-        clients = broker.settings.listeners.iter().map(Listener::address).collect::<Vec<_>>().join(","),
-        peers = node.address(),
-        "stonelogd is ready"
-    );
     tokio::select! {
         () = acceptor.during(broker.keep_house()) => {}
         () = crate::page::remember(&port.page, &broker) => {}
+        () = finish_start(&broker) => {}
         () = stop => tracing::info!("stonelogd hands its partitions over, and stops"),
     }
     port.stage.send_modify(|stage| stage.is_stopping = true);
@@ -85,6 +80,31 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     acceptor.drain().await;
     drop(broker);
     acceptor.during(shut_down(node)).await
+}
+
+/// The steps of a start that wait for logs or for other nodes, while clients are served. Never returns.
+async fn finish_start(broker: &Broker) {
+    let report = async {
+        super::readiness::wait(&broker.node).await;
+        let mut has_warned = broker.permissions.warn_if_ignored();
+        tracing::info!(
+            id = broker.settings.id,
+            clients = broker.settings.listeners.iter().map(Listener::address).collect::<Vec<_>>().join(","),
+            peers = broker.node.address(),
+            "stonelogd is ready"
+        );
+        // Another node can store the first rule at any time.
+        while !has_warned && !broker.permissions.are_on() {
+            sleep(RELOAD).await;
+            has_warned = broker.permissions.warn_if_ignored();
+        }
+    };
+    let share_secret = async {
+        if broker.settings.users.is_some() {
+            broker.salt_secret.stored().await;
+        }
+    };
+    tokio::join!(report, share_secret, std::future::pending::<()>());
 }
 
 fn page_address(settings: &Settings) -> String {
@@ -121,7 +141,7 @@ async fn reload(port: Arc<Port>, mut hangups: Hangups) {
     loop {
         let port = port.clone();
         let round = tokio::task::spawn_blocking(move || {
-            port.users.iter().for_each(|users| drop(users.current()));
+            port.users.iter().for_each(|users| users.sweep());
             if let Some(renewal) = &mut renewal {
                 let node = port.stage.borrow().node.clone();
                 renewal.round(node.as_deref(), is_forced);

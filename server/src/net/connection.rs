@@ -41,13 +41,13 @@ pub struct Origin {
     pub listener: Arc<str>,
 }
 
-/// `start` is the beginning of the first request, if it has been read.
+/// `start` is the beginning of the first request, if it has been read. No request is read after `end`.
 pub async fn serve(
     broker: &Broker,
     socket: Socket,
     start: Option<[u8; 4]>,
     origin: Origin,
-    mut stopping: watch::Receiver<()>,
+    end: impl Future<Output = ()>,
 ) -> Result<(), Hangup> {
     let from = origin.from;
     let (reading, writing) = tokio::io::split(socket);
@@ -56,9 +56,10 @@ pub async fn serve(
     let mut reading = BufReader::with_capacity(SMALL_BYTES, reading);
     let read = async {
         let ended = tokio::select! {
-            ended = read_requests(broker, &mut reading, start, origin, &queue) => ended,
+            biased;
+            () = end => Ok(()),
             () = queue.closed() => Ok(()),
-            _ = stopping.changed() => Ok(()),
+            ended = read_requests(broker, &mut reading, start, origin, &queue) => ended,
         };
         drop((queue, is_reading));
         ended

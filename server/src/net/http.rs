@@ -1,9 +1,9 @@
 //! Speaks HTTP on the port for clients. No Kafka request begins with four capital letters.
 //!
 //! Invariant: only `/health` is open to a stranger, or to another site in a browser. With users, all else
-//! needs a password.
+//! needs a password, and with `--client-ca` a certificate.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use base64::Engine;
@@ -26,11 +26,19 @@ const HEADERS: &str = "Content-Security-Policy: default-src 'none'; script-src '
     Cross-Origin-Resource-Policy: same-origin\r\nReferrer-Policy: no-referrer\r\nCache-Control: no-store\r\n\
     X-Content-Type-Options: nosniff\r\nConnection: close\r\n";
 
+pub const NO_CERTIFICATE: &str = "the client has shown no certificate, but needs one from --client-ca";
+
+/// How far a connection gets before any password is checked. All but the first get only `/health`.
+pub enum Access {
+    As(Client),
+    NoCertificate,
+    AboveLimit,
+}
+
 /// The parts of a request that matter.
 struct Asked {
     call: Call,
-    /// The user and the password, with a colon between them.
-    login: Option<String>,
+    authorization: Option<String>,
     /// The name under which the caller knows this machine.
     host: Option<String>,
     is_from_other_site: bool,
@@ -44,14 +52,14 @@ impl Asked {
         let header = |name: &str| {
             request.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.value)
         };
-        let login = header("authorization").and_then(|it| BASE64.decode(it.strip_prefix(b"Basic ")?).ok());
-        let (path, query) = request.path?.split_once('?').unwrap_or((request.path?, ""));
+        let text = |name| header(name).map(|value| String::from_utf8_lossy(value).into_owned());
+        let (host, path, query) = split_target(request.path?);
         let is_foreign = header("sec-fetch-site").is_some_and(|it| it == b"cross-site" || it == b"same-site");
         let is_link = header("sec-fetch-mode") == Some(b"navigate") && !path.starts_with("/page/");
         Some(Asked {
             call: Call { method: request.method?.into(), path: path.into(), query: query.into() },
-            login: login.and_then(|login| String::from_utf8(login).ok()),
-            host: header("host").map(|host| String::from_utf8_lossy(host).into_owned()),
+            authorization: text("authorization"),
+            host: host.map(String::from).or_else(|| text("host")),
             is_from_other_site: header("origin").is_some() || (is_foreign && !is_link),
             is_from_browser: header("accept-language").is_some() && header("sec-fetch-mode").is_none(),
         })
@@ -64,6 +72,26 @@ impl Asked {
             && (self.is_from_browser || self.call.is_for_page())
             && self.host.as_ref().is_some_and(|host| !is_own(host, &port.hosts))
     }
+}
+
+/// The host, the path and the query. A proxy sends a whole URL, whose host overrides the header.
+fn split_target(target: &str) -> (Option<&str>, &str, &str) {
+    let (place, query) = target.split_once('?').unwrap_or((target, ""));
+    match place.split_once("://") {
+        Some((scheme, rest)) if ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known)) => {
+            let (host, path) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
+            (Some(host), path, query)
+        }
+        _ => (None, place, query),
+    }
+}
+
+/// The user and the password in the header `Authorization`.
+fn basic_login(authorization: &str) -> Option<(String, String)> {
+    let (_, encoded) =
+        authorization.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
+    let login = String::from_utf8(BASE64.decode(encoded.trim()).ok()?).ok()?;
+    login.split_once(':').map(|(name, password)| (name.to_string(), password.to_string()))
 }
 
 /// Whether no stranger can own the name in this `Host` header.
@@ -86,17 +114,17 @@ pub async fn turn_node_away(mut socket: Socket) -> Result<(), Hangup> {
     Err(Hangup("this is a node. --peers takes the addresses for peers".to_string()))
 }
 
-/// Answers one request, which begins with `start`. `client` is what its certificate says. A connection
-/// above the limit has none, and gets only `/health`.
+/// Answers one request, which begins with `start`.
 pub async fn serve(
     port: &Port,
     mut socket: Socket,
     start: [u8; 4],
-    client: Option<Client>,
+    from: SocketAddr,
+    access: Access,
 ) -> Result<(), Hangup> {
     let Response { status, content_type, body } = match timeout(STRANGER_TIME, read(&mut socket, start)).await
     {
-        Ok(Some(asked)) => answer(port, asked, client).await,
+        Ok(Some(asked)) => answer(port, asked, from, access).await,
         _ => text("400 Bad Request", "the request is malformed, too long or too slow"),
     };
     let challenge =
@@ -127,20 +155,34 @@ async fn read(socket: &mut Socket, start: [u8; 4]) -> Option<Asked> {
 }
 
 /// As in Kafka, the user of a password counts, and not that of the certificate.
-async fn log_in(port: &Port, login: Option<String>, client: Client) -> Option<Client> {
+async fn log_in(
+    port: &Port,
+    authorization: Option<String>,
+    from: SocketAddr,
+    client: Client,
+) -> Option<Client> {
     let Some(users) = &port.users else { return Some(client) };
+    // A browser first asks without a password. That is no failure.
+    let login = basic_login(&authorization?);
     let check = move |users: &Users| {
-        let (name, password) = login.as_deref()?.split_once(':')?;
-        users.has_password(name, password.as_bytes()).then(|| Client::new(Some(name), client.host))
+        let (name, password) = login.ok_or("the header Authorization has no Basic login")?;
+        users.check_password(&name, password.as_bytes()).map(|()| Client::new(Some(&name), client.host))
     };
-    users.with(check).await.flatten()
+    users.check(check).await.inspect_err(|why| port.note_failed_login(from, "HTTP", why)).ok()
 }
 
-async fn answer(port: &Port, asked: Asked, client: Option<Client>) -> Response {
+async fn answer(port: &Port, asked: Asked, from: SocketAddr, access: Access) -> Response {
     if asked.call.is(HEALTH) {
         return routes::health(port, &asked.call).await;
     }
-    let Some(client) = client else { return text(UNAVAILABLE, "this node has too many connections") };
+    let client = match access {
+        Access::As(client) => client,
+        Access::AboveLimit => return text(UNAVAILABLE, "this node has too many connections"),
+        Access::NoCertificate => {
+            port.note_failed_login(from, "HTTP", NO_CERTIFICATE);
+            return text(FORBIDDEN, NO_CERTIFICATE);
+        }
+    };
     // A page in a browser can reach a server on loopback.
     if asked.is_from_other_site {
         return text(FORBIDDEN, "web pages may not call this server");
@@ -151,7 +193,7 @@ async fn answer(port: &Port, asked: Asked, client: Option<Client>) -> Response {
             "this host name is unknown. Use localhost, an IP address, or that of --advertise",
         );
     }
-    match log_in(port, asked.login, client).await {
+    match log_in(port, asked.authorization, from, client).await {
         Some(client) => routes::answer(port, &asked.call, &Arc::new(client)).await,
         None => text("401 Unauthorized", "wrong user or password"),
     }

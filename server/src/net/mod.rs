@@ -1,12 +1,12 @@
-//! The connections of clients. `port` accepts them. `door` handles TLS and SASL, `connection` the
+//! The connections of clients. `port` accepts them. `handshake` handles TLS and SASL, `connection` the
 //! Kafka requests after that, and `http` and `routes` the pages. `frames` reads and writes within time limits.
 //! `line` orders the requests of a connection. `shared` has what all of them use.
 //!
 //! Invariant: nothing reaches the module `api` before the client has authenticated.
 
 mod connection;
-mod door;
 pub mod frames;
+mod handshake;
 mod http;
 mod line;
 pub mod port;

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::door;
+use super::handshake;
 use super::shared::{Port, Stage};
 use crate::page::Page;
 use crate::settings::Settings;
@@ -81,6 +81,7 @@ impl Acceptor {
             hosts: settings.listeners.iter().map(|it| it.host.clone()).collect(),
             page: Arc::new(Page::new()),
             metrics,
+            log_limit: Arc::default(),
             stage: watch::Sender::default(),
         };
         let ports = settings.listeners.iter().map(|it| Port { listener: it.name.clone(), ..port.clone() });
@@ -111,18 +112,18 @@ impl Acceptor {
         };
         let was_full = std::mem::replace(&mut self.is_full, self.connections.len() >= self.most);
         match accepted {
-            Ok((port, stream, _)) if self.is_full => {
+            Ok((port, stream, from)) if self.is_full => {
                 metrics::counter!("stonelogd_refused_connections_total").increment(1);
                 if !was_full {
                     let most = self.most;
                     tracing::warn!(most, "connections are refused. Raise --max-connections and `ulimit -n`");
                 }
                 if self.spare.len() < SPARE_CONNECTIONS {
-                    self.spare.spawn(door::serve_health(port, stream));
+                    self.spare.spawn(handshake::serve_health(port, stream, from));
                 }
             }
             Ok((port, stream, from)) => {
-                self.connections.spawn(door::serve(port, stream, from, self.stopping.subscribe()));
+                self.connections.spawn(handshake::serve(port, stream, from, self.stopping.subscribe()));
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection was not accepted");

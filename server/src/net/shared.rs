@@ -2,6 +2,7 @@
 //!
 //! Invariant: it exists before the node does, and after the node has stopped.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -11,8 +12,9 @@ use tokio::sync::watch;
 use crate::broker::Broker;
 use crate::page::Page;
 use crate::security::admins::Admins;
+use crate::security::log_limit::LogLimit;
 use crate::security::renewal::Certificates;
-use crate::security::users::UsersFile;
+use crate::security::users::live::UsersFile;
 
 /// What exists of the node at the moment.
 #[derive(Clone, Default)]
@@ -35,10 +37,21 @@ pub struct Port {
     pub hosts: Vec<String>,
     pub page: Arc<Page>,
     pub metrics: PrometheusHandle,
+    /// For the lines that strangers cause.
+    pub log_limit: Arc<LogLimit>,
     pub stage: watch::Sender<Stage>,
 }
 
 impl Port {
+    /// Counts a refused password or certificate, and logs it at a limited rate.
+    pub fn note_failed_login(&self, from: SocketAddr, protocol: &str, why: &str) {
+        metrics::counter!("stonelogd_failed_authentications_total").increment(1);
+        if let Some(skipped) = self.log_limit.admit(format!("{} {protocol} {why}", from.ip())) {
+            let skipped = Some(skipped).filter(|count| *count > 0);
+            tracing::info!(%from, protocol, why, skipped, "a client was not let in");
+        }
+    }
+
     /// Waits while the node starts. `None` if it has stopped.
     pub async fn broker(&self) -> Option<Arc<Broker>> {
         let mut stage = self.stage.subscribe();

@@ -5,6 +5,7 @@
 //! Invariant: a node says that something does not exist only after [`Registry::catch_up`].
 
 pub mod permissions;
+pub mod salt_secret;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -48,15 +48,28 @@ pub fn unlimited(admins: Option<&Admins>, client: &Arc<Client>) -> Option<Rights
 
 impl Permissions {
     pub fn new(registry: Registry, admins: Option<Arc<Admins>>) -> Permissions {
-        if admins.is_none() && registry.log.value(RULES_KEY).is_ok_and(|rules| rules.is_some()) {
-            tracing::warn!("the cluster has ACLs, but this node ignores them. Set --admins");
-        }
         let (last, has_caught_up, turn) = Default::default();
         Permissions { registry, admins, last, has_caught_up, turn }
     }
 
     pub fn are_on(&self) -> bool {
         self.admins.is_some()
+    }
+
+    /// Whether the cluster has rules, as far as this node knows.
+    pub fn has_rules(&self) -> bool {
+        self.registry.log.value(RULES_KEY).is_ok_and(|rules| rules.is_some())
+    }
+
+    /// Returns whether it has warned.
+    pub fn warn_if_ignored(&self) -> bool {
+        let are_ignored = !self.are_on() && self.has_rules();
+        if are_ignored {
+            tracing::warn!(
+                "the cluster has ACLs, but this node ignores them. Set --admins, or each client may do everything"
+            );
+        }
+        are_ignored
     }
 
     /// Lets a new connection see each change of the rules that any node has acknowledged.

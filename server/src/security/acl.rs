@@ -220,6 +220,12 @@ impl Rules {
         rules.peek().is_some() && rules.all(|rule| rule.permission == ALLOW)
     }
 
+    /// Whether the client may describe a topic of any name.
+    pub fn show_all_topics(&self, client: &Client) -> bool {
+        let rules = || self.of(client, Operation::Describe, TOPIC);
+        rules().any(Rule::is_wildcard) && rules().all(|rule| rule.permission == ALLOW)
+    }
+
     /// Whether there is a name of a topic to which the client may write.
     pub fn allow_some_writing(&self, client: &Client) -> bool {
         let (allowing, denying): (Vec<&Rule>, Vec<&Rule>) =

@@ -3,19 +3,15 @@
 //! Invariant: a refusal depends only on the name in the request. So it does not tell whether that
 //! topic or group exists.
 
-use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, LazyLock};
 
 use super::acl::{Client, Rules};
 pub use super::acl::{Operation, Resource};
+use super::log_limit::LogLimit;
 use crate::protocol::codes::{self, Answer, Refusal};
 
 /// A part of each refusal. The command `status` looks for it.
 pub const LACKS: &str = "lacks the permission";
-/// The log has each refusal once in this time, and at most this many different ones.
-const LOG_TIME: Duration = Duration::from_secs(60);
-const LOG_LINES: usize = 100;
 
 #[derive(Clone)]
 pub struct Rights {
@@ -38,6 +34,10 @@ impl Rights {
     /// Whether a list may have this topic.
     pub fn sees(&self, topic: &str) -> bool {
         self.allows(Operation::Describe, Resource::Topic(topic))
+    }
+
+    pub fn sees_all_topics(&self) -> bool {
+        self.rules.as_ref().is_none_or(|rules| rules.show_all_topics(&self.client))
     }
 
     pub fn require(&self, operation: Operation, resource: Resource<'_>) -> Answer<()> {
@@ -73,57 +73,15 @@ impl Rights {
             Resource::Group(name) => (codes::GROUP_AUTHORIZATION_FAILED, "group", name),
             Resource::Cluster => (codes::CLUSTER_AUTHORIZATION_FAILED, "cluster", ""),
         };
-        static LOG: Mutex<Option<Recent>> = Mutex::new(None);
+        static LOG: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
         let (user, host) = (self.client.principal.as_str(), self.client.host);
         let resource = format!("{kind} {name:.255}");
-        let line = format!("{user} {host} {operation:?} {resource}");
-        let skipped = LOG
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_or_insert_default()
-            .note(line, Instant::now());
-        if let Some(skipped) = skipped {
+        if let Some(skipped) = LOG.admit(format!("{user} {host} {operation:?} {resource}")) {
             let (resource, skipped) = (resource.trim_end(), Some(skipped).filter(|count| *count > 0));
             tracing::warn!(user, %host, ?operation, resource, skipped, "a request is not allowed");
         }
         metrics::counter!("stonelogd_failed_authorizations_total").increment(1);
         let why = format!("{user} {LACKS} {operation:?} on this {kind}. See kafka-acls");
         Refusal::new(code, why)
-    }
-}
-
-/// The refusals that the log has since `begun`.
-#[derive(Default)]
-struct Recent {
-    begun: Option<Instant>,
-    lines: HashSet<String>,
-    skipped: u64,
-}
-
-impl Recent {
-    /// If the line belongs into the log, returns how many were left out since the last one.
-    fn note(&mut self, line: String, now: Instant) -> Option<u64> {
-        if self.begun.is_none_or(|begun| now - begun >= LOG_TIME) {
-            (self.begun, self.lines) = (Some(now), HashSet::new());
-        }
-        if self.lines.len() < LOG_LINES && self.lines.insert(line) {
-            return Some(std::mem::take(&mut self.skipped));
-        }
-        self.skipped += 1;
-        None
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_log_has_a_refusal_once_a_minute_and_counts_the_others() {
-        let (mut recent, now) = (Recent::default(), Instant::now());
-        let noted = ["a", "a", "a", "b"].map(|line| recent.note(line.into(), now));
-        assert_eq!(noted, [Some(0), None, None, Some(2)]);
-        assert_eq!((0..1000).filter_map(|line| recent.note(line.to_string(), now)).count(), LOG_LINES - 2);
-        assert_eq!(recent.note("a".into(), now + LOG_TIME), Some(902));
     }
 }

@@ -29,16 +29,35 @@ impl Exchange {
         scram.or((mechanism == "PLAIN").then_some(Exchange::Plain))
     }
 
-    /// Takes a message of the client. `None` means that it has failed. `own_nonce` must be random.
-    pub fn step(self, users: &Users, message: &[u8], own_nonce: &str) -> Option<Step> {
+    /// Takes a message of the client. `own_nonce` must be random. The error is for the log.
+    pub fn step(
+        self,
+        users: &Users,
+        salt_secret: &[u8],
+        message: &[u8],
+        own_nonce: &str,
+    ) -> Result<Step, String> {
+        self.judge(users, salt_secret, message, own_nonce)
+            .ok_or("a SASL message is malformed, or names two users")?
+    }
+
+    /// `None` if the message is malformed.
+    fn judge(
+        self,
+        users: &Users,
+        salt_secret: &[u8],
+        message: &[u8],
+        own_nonce: &str,
+    ) -> Option<Result<Step, String>> {
         let message = std::str::from_utf8(message).ok()?;
         match self {
             Exchange::Plain => {
                 let [acts_as, name, password] = message.split('\0').collect::<Vec<_>>()[..] else {
                     return None;
                 };
-                let is_right = users.has_password(name, password.as_bytes()) && ["", name].contains(&acts_as);
-                is_right.then(|| Step::Accepted(name.to_string(), Vec::new()))
+                ["", name].contains(&acts_as).then_some(())?;
+                let checked = users.check_password(name, password.as_bytes());
+                Some(checked.map(|()| Step::Accepted(name.to_string(), Vec::new())))
             }
             Exchange::First(hash) => {
                 let ["n" | "y", acts_as, bare] = message.splitn(3, ',').collect::<Vec<_>>()[..] else {
@@ -47,13 +66,14 @@ impl Exchange {
                 let mut fields = bare.split(',');
                 let (name, nonce) = (fields.next()?.strip_prefix("n=")?, fields.next()?.strip_prefix("r=")?);
                 (acts_as.is_empty() || acts_as.strip_prefix("a=") == Some(name)).then_some(())?;
-                let (credential, nonce) = (Box::new(users.find(name, hash)), format!("{nonce}{own_nonce}"));
+                let (credential, nonce) =
+                    (Box::new(users.find(name, hash, salt_secret)), format!("{nonce}{own_nonce}"));
                 let answer =
                     format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
                 let (header, messages) =
                     (BASE64.encode(message.strip_suffix(bare)?), format!("{bare},{answer}"));
                 let next = Exchange::Final { user: name.to_string(), credential, header, nonce, messages };
-                Some(Step::Challenge(next, answer.into()))
+                Some(Ok(Step::Challenge(next, answer.into())))
             }
             Exchange::Final { user, credential, header, nonce, messages } => {
                 let (rest, proof) = message.rsplit_once(",p=")?;
@@ -63,8 +83,10 @@ impl Exchange {
                     fields.next()?.strip_prefix("c=")? == header && fields.next()?.ends_with(&nonce);
                 let signature =
                     BASE64.encode(credential.hash.sign(&credential.server_key, messages.as_bytes()));
-                let is_right = is_ours && credential.has_proof(&messages, &BASE64.decode(proof).ok()?);
-                is_right.then(|| Step::Accepted(user, format!("v={signature}").into()))
+                is_ours.then_some(match credential.has_proof(&messages, &BASE64.decode(proof).ok()?) {
+                    true => Ok(Step::Accepted(user, format!("v={signature}").into())),
+                    false => Err(users.why_refused(&user, credential.hash)),
+                })
             }
         }
     }
@@ -80,14 +102,15 @@ mod tests {
     fn users() -> Users {
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
         let credential = Credential::new(HASHES[0], 4096.try_into().unwrap(), &salt, b"pencil");
-        Users::parse(&format!("# who may connect\r\n\r\n{}", line("user", &credential))).unwrap()
+        Users::parse(&format!("# who may connect\r\n\r\n{}", line("user", &credential)), "users".as_ref())
+            .unwrap()
     }
 
     /// Returns the server's last message, if it accepts the client.
     fn exchange(mechanism: &str, messages: &[&str]) -> Option<String> {
         let mut exchange = Exchange::new(mechanism)?;
         for message in messages {
-            match exchange.step(&users(), message.as_bytes(), NONCE)? {
+            match exchange.step(&users(), b"secret", message.as_bytes(), NONCE).ok()? {
                 Step::Challenge(next, _) => exchange = next,
                 Step::Accepted(user, last) => return String::from_utf8(last).ok().filter(|_| user == "user"),
             }

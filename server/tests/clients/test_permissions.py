@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import ssl
+import struct
 import unittest.mock
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -25,6 +26,7 @@ from guarded import Guarded, ask, call, command, sasl, topics_of
 from harness import PATIENCE, STONELOGD, address, run, spoil, until
 
 REFUSED = "a request is not allowed"
+OLDER, IGNORED = "the ACLs may be older", "the cluster has ACLs, but this node ignores them"
 
 
 class Clients(Guarded):
@@ -106,6 +108,39 @@ class Clients(Guarded):
             self.assertEqual(next_fetch(1), (29, []))
             self.grant(reading)
             self.assertEqual(next_fetch(2), (0, [b"later"]))
+
+    def test_a_group_names_no_hidden_topic_that_a_member_has_owned(self):
+        def partitions(*topics):
+            return struct.pack(">i", len(topics)) + b"".join(
+                struct.pack(">h4sii", 4, it, 1, 7) for it in topics
+            )
+
+        def member(user_data, *owned):
+            """Version 3 of its metadata and of its assignment."""
+            user_data, rest = (
+                struct.pack(">i", len(user_data)) + user_data,
+                struct.pack(">ih4s", 5, 4, b"rack"),
+            )
+            metadata = struct.pack(">hih4s", 3, 1, 4, b"open") + user_data + partitions(*owned) + rest
+            return metadata, b"\0\3" + partitions(b"open") + user_data
+
+        def seen_by(user):
+            (seen,) = ask(self.node, user, "DescribeGroups", 0, Groups=["g"])["Groups"][0]["Members"]
+            return seen["MemberMetadata"], seen["MemberAssignment"]
+
+        self.start()
+        self.grant(
+            rule("*", READ, GROUP, "g"), rule("bob", READ, TOPIC, "open"), rule("eve", READ, TOPIC, "*")
+        )
+        whole, visible = member(partitions(b"hush"), b"hush", b"open"), member(b"", b"open")
+        join = {"GroupId": "g", "SessionTimeoutMs": 300_000, "ProtocolType": "consumer"}
+        join["Protocols"] = [{"Name": "sticky", "Metadata": whole[0]}]
+        own = until("a member joins", lambda: ask(self.node, ADMIN, "JoinGroup", 0, **join)["MemberId"])
+        given = [{"MemberId": own, "Assignment": whole[1]}]
+        ask(self.node, ADMIN, "SyncGroup", 0, GroupId="g", GenerationId=1, MemberId=own, Assignments=given)
+        self.assertEqual([seen_by(user) for user in (ADMIN, "eve", "bob")], [whole, whole, visible])
+        self.grant(rule("eve", DESCRIBE, TOPIC, "hu", PREFIXED, DENY))
+        self.assertEqual(seen_by("eve"), visible)
 
     def test_the_subcommands_obey(self):
         self.start(), self.cluster.create("t")
@@ -216,10 +251,41 @@ class Nodes(Guarded):
         rules = ask(node, ADMIN, "DescribeAcls", 3, **EVERY_RULE)
         run(STONELOGD, "backup", "--data", node.data, backup, check=True)
         node.stop(), shutil.rmtree(node.data)
-        run(STONELOGD, "restore", "--data", node.data, backup, check=True)
-        node.start(), node.wait()
+        self.assertIn(OLDER, run(STONELOGD, "restore", "--data", node.data, backup, check=True).stdout)
+        self.assertIn(OLDER, self.restart(node))
         self.assertEqual(ask(node, ADMIN, "DescribeAcls", 3, **EVERY_RULE), rules)
         self.assertEqual(topics_of(node, "bob"), {"shop-a"})
+
+    def restart(self, node):
+        """Returns the messages of this start."""
+        node.stop(), Path(node.output).write_text(""), node.start()
+        until("the node is ready", lambda: "is ready" in node.messages())
+        return node.messages()
+
+    def test_a_node_that_starts_alone_warns_once_of_the_revocation_that_it_has_missed(self):
+        self.start(3), self.cluster.create("t"), self.grant(reading := rule("bob", READ, TOPIC, "t"))
+        behind, *others = self.cluster.nodes
+        self.until_all_show({"t"}), behind.stop(), self.revoke(reading, node=others[0])
+        for node in others:
+            node.stop()
+        self.assertIn(OLDER, run(STONELOGD, "start-alone", "--data", behind.data, check=True).stdout)
+        del behind.flags[-2:]
+        self.assertEqual(self.restart(behind).count(OLDER), 1)
+        self.assertEqual(topics_of(behind, "bob"), {"t"})
+        self.assertNotIn(OLDER, self.restart(behind))
+
+    def test_the_log_of_a_single_node_says_that_it_ignores_its_rules(self):
+        self.start(), self.grant(rule("bob", READ, TOPIC, "t"))
+        self.assertNotIn(IGNORED, self.node.messages())
+        self.node.flags = ["--users", self.users]
+        self.assertEqual(self.restart(self.node).count(IGNORED), 1)
+
+    def test_the_log_of_a_running_node_says_that_it_ignores_a_new_rule(self):
+        self.start()
+        lax = self.cluster.add("--peers", self.node.peer, "--users", self.users)
+        lax.start(), until("the node is ready", lambda: "is ready" in lax.messages())
+        self.assertNotIn(IGNORED, lax.messages())
+        self.grant(rule("bob", READ, TOPIC, "t")), until("the node warns", lambda: IGNORED in lax.messages())
 
     def repair_a_lost_denial(self, *later):
         """Returns what the repair prints."""
@@ -240,6 +306,7 @@ class Nodes(Guarded):
     def test_a_repair_loses_no_rule_that_a_later_change_has_seen(self):
         self.assertNotIn("the ACLs", self.repair_a_lost_denial(rule("bob", READ, TOPIC, "later")))
         self.assertEqual(topics_of(self.node, "bob"), {"shop-a", "later"})
+        self.assertNotIn("the ACLs", self.node.messages())
 
     def test_only_the_line_of_an_administrator_lets_a_node_join(self):
         self.start()
