@@ -14,7 +14,7 @@ use crate::files::identity::Identity;
 use crate::files::ledger::{Fence, Ledger};
 use crate::files::space::Space;
 use crate::format::state::CATALOGUE;
-use crate::heal::nursing::announce_generations;
+use crate::heal::monitors::announce_generations;
 use crate::host::core::Host;
 use crate::host::deletion;
 use crate::host::parking;

@@ -11,7 +11,7 @@ use crate::api::node::Node;
 use crate::api::reports::whereabouts::{self, Placement};
 use crate::format::parts::placement::{self, Spread, Wish};
 use crate::format::state::Catalogue;
-use crate::replica::layout::Layout;
+use crate::host::placement::layout::Layout;
 use crate::support::error::{Error, Result};
 
 /// Which nodes keep a log. See [`Node::log_with`] and [`ReplicatedLog::place`].

@@ -10,16 +10,16 @@
 //!   fetches a copy. Nothing is cut, because the later entries may be the last good copies.
 //!
 //! `answers` serves the questions of other nodes, also from the `remains` of a log that was given
-//! up. `nursing` has the tasks that look after a running log. Invariant: a log's files are repaired
+//! up. `monitors` has the tasks that look after a running log. Invariant: a log's files are repaired
 //! only while openraft does not run on them.
 
 pub(crate) mod answers;
+pub(crate) mod health;
 pub(crate) mod inspect;
 pub(crate) mod mender;
-pub(crate) mod nursing;
+pub(crate) mod monitors;
 pub(crate) mod refill;
 pub(crate) mod remains;
 pub(crate) mod scrub;
 pub(crate) mod survey;
 pub(crate) mod verdict;
-pub(crate) mod ward;

@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::config::Config;
 use crate::format::state::CATALOGUE;
+use crate::heal::health::Ward;
 use crate::heal::inspect::{Found, directory, options};
 use crate::heal::mender::{Remedy, rescue};
-use crate::heal::ward::Ward;
 use crate::replica::group::Shared;
 use crate::replica::storage::machine::load;
 use crate::replica::storage::store::Store;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::format::names::{self, Deletions};
 use crate::format::state::{CATALOGUE, Catalogue};
-use crate::heal::ward::Ward;
+use crate::heal::health::Ward;
 use crate::host::members::paces::InSync;
 use crate::replica::consensus::levels::FormerLevels;
 use crate::replica::group::{Group, Shared};

@@ -6,7 +6,6 @@ pub(crate) mod compaction;
 pub(crate) mod consensus;
 pub(crate) mod group;
 pub(crate) mod handover;
-pub(crate) mod layout;
 pub(crate) mod map;
 pub(crate) mod proposer;
 pub(crate) mod retention;

@@ -8,8 +8,8 @@ use crate::format::operation::{LEVEL, Operation};
 use crate::format::parts::ages::{Ages, Mark};
 use crate::format::parts::placement::{Spread, Wish};
 use crate::format::state::{Catalogue, Outcome, State};
+use crate::host::placement::layout::{Layout, admit};
 use crate::host::placement::planner::{Facts, plan};
-use crate::replica::layout::{Layout, admit};
 use crate::support::runtime::random;
 use crate::support::seed::seed;
 

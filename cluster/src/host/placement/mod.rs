@@ -2,6 +2,7 @@
 
 pub(crate) mod balance;
 pub(crate) mod dropping;
+pub(crate) mod layout;
 pub(crate) mod leads;
 pub(crate) mod moves;
 pub(crate) mod placing;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::format::catalogue::Catalogue;
 use crate::format::messages::inquiry::ByLog;
 use crate::format::parts::placement::{Placement, Spread, Wish};
-use crate::replica::layout::{Layout, Load, shuffled};
+use crate::host::placement::layout::{Layout, Load, shuffled};
 
 /// A node gets or gives away this many logs at a time.
 const MOST_MOVES: u32 = 2;

@@ -16,7 +16,7 @@ use crate::format::operation::Operation;
 use crate::format::parts::senders::{Misfit, Sender, Sequence, misfit};
 use crate::format::payloads::{Attributes, Payloads};
 use crate::format::state::{Catalogue, Known, Outcome, State};
-use crate::replica::layout::admit;
+use crate::host::placement::layout::admit;
 
 /// A queued operation, together with the channel for its answer.
 #[derive(Debug)]

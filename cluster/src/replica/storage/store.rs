@@ -40,7 +40,7 @@ pub(crate) struct Store {
     pub(crate) witness: Arc<Witness>,
     pub(crate) holes: Holes,
     pub(crate) growth: Growth,
-    pub(crate) landmarks: Landmarks,
+    pub(super) landmarks: Landmarks,
     /// A copy of `State::ages`.
     ages: Mutex<Ages>,
     tail: Mutex<Tail>,

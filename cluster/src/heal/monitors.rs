@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::format::messages::health::{Question, Told};
 use crate::format::messages::wire::Request;
+use crate::heal::health::Ward;
 use crate::heal::inspect::discard_damaged;
 use crate::heal::mender::Remedy;
-use crate::heal::ward::Ward;
 use crate::net::peers::{Lane, Peers};
 use crate::replica::group::Group;
 use crate::replica::proposer::{Room, room};
