@@ -125,7 +125,7 @@ impl Batch {
 
 /// The time of the append at `offset`. A repeated batch has its first time, so only the log knows it.
 async fn time_at(log: &ReplicatedLog, offset: u64) -> Option<i64> {
-    let group = log.host().running(log.key()).ok()?;
+    let group = log.host().logs.running(log.key()).ok()?;
     let end = group.applied.progress().borrow().end;
     let read = move |store: &Store| {
         let mut time = None;

@@ -128,7 +128,7 @@ impl ReplicatedLog {
         let (operation, deadline) = (Operation::Compact(Box::new((policy, limits))), self.deadline());
         // An older leader cannot even refuse the operation.
         if operation.level() > self.host().shared.peers.level() {
-            let (catalogue, _) = self.host().latest(CATALOGUE, deadline).await?;
+            let (catalogue, _) = self.host().router.latest(CATALOGUE, deadline).await?;
             if catalogue.applied.state().catalogue.level() < Some(operation.level()) {
                 let why =
                     "a member runs an older version of Stonelog, which cannot compact. Upgrade all members";

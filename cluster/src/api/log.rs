@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -22,10 +22,12 @@ use crate::format::operation::Operation;
 use crate::format::payloads::Payloads;
 use crate::format::state::{MAX_UNCONFIRMED, Outcome};
 use crate::host::core::Host;
-use crate::host::router::{Failure, unexpected};
+use crate::host::leading::Attempt;
+use crate::host::router::{Failure, done, unexpected};
 use crate::replica::group::Group;
 use crate::replica::storage::machine::Progress;
 use crate::support::error::{Error, Result, Retry, Unresolved};
+use crate::support::lock;
 use crate::support::retention::Retention;
 
 /// The maximum size of an append in bytes. The whole append must fit into one message between
@@ -127,10 +129,6 @@ struct Write {
     wait: bool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ReplicatedLog {
     pub(crate) fn new(node: Arc<Host>, key: &str) -> ReplicatedLog {
         let window = usize::try_from(MAX_UNCONFIRMED).unwrap_or(1);
@@ -152,6 +150,10 @@ impl ReplicatedLog {
 
     pub(crate) fn host(&self) -> &Host {
         &self.shared.node
+    }
+
+    pub(super) fn attempt_here(&self, proposed: Proposed) -> Result<Attempt> {
+        Attempt::begin(&self.host().logs, self.key(), proposed, self.deadline())
     }
 
     pub(crate) fn key(&self) -> &str {
@@ -302,7 +304,7 @@ impl ReplicatedLog {
         let proposed =
             Proposed { records: write.records.clone(), expected, wait, ..Proposed::alone(operation) };
         let log = || self.name().to_string();
-        let error = match self.shared.node.propose(self.key(), proposed, deadline, uncertain).await {
+        let error = match self.shared.node.router.propose(self.key(), proposed, deadline, uncertain).await {
             Ok(Outcome::Written(first)) => {
                 let offsets = first..first.saturating_add(u64::from(records));
                 self.saw(Reached { next_offset: offsets.end, ..Reached::default() });
@@ -329,7 +331,7 @@ impl ReplicatedLog {
 
     /// Runs an idempotent operation.
     pub(crate) async fn operate(&self, operation: Operation, deadline: Instant) -> Result<Outcome> {
-        self.shared.node.operate(self.key(), operation, deadline).await
+        self.shared.node.router.operate(self.key(), operation, deadline).await
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -358,7 +360,7 @@ impl ReplicatedLog {
 
     async fn reached(&self, wanted: Reached) -> Result<(Arc<Group>, Progress)> {
         let reached = |now: &Progress| now.reached().and(wanted) == now.reached();
-        let (group, now) = self.shared.node.reach(self.key(), self.deadline(), reached).await?;
+        let (group, now) = self.shared.node.logs.reach(self.key(), self.deadline(), reached).await?;
         // Even after the log restarts, reads must see this state or a newer one.
         self.saw_here(now);
         Ok((group, now))
@@ -367,13 +369,13 @@ impl ReplicatedLog {
     /// Waits until this node has applied all entries that the cluster acknowledged before this
     /// call.
     pub(crate) async fn up_to_date(&self) -> Result<(Arc<Group>, Progress)> {
-        let (group, now) = self.shared.node.latest(self.key(), self.deadline()).await?;
+        let (group, now) = self.shared.node.router.latest(self.key(), self.deadline()).await?;
         self.saw_here(now);
         Ok((group, now))
     }
 
     pub(crate) async fn group(&self) -> Result<Arc<Group>> {
-        self.shared.node.group(self.key(), self.deadline()).await
+        self.shared.node.logs.group(self.key(), self.deadline()).await
     }
 
     /// Waits until the copy that this handle reads has reached `wanted`.
@@ -466,7 +468,7 @@ impl ReplicatedLog {
     /// # Errors
     /// Returns [`Error::Unavailable`] if the log does not run on this node.
     pub async fn bytes(&self) -> Result<u64> {
-        let store = self.host().running(self.key())?.store.clone();
+        let store = self.host().logs.running(self.key())?.store.clone();
         let sum = store.io.run(move || Ok(store.bytes()));
         sum.await.map_err(Error::io("measuring a log"))
     }
@@ -479,10 +481,7 @@ impl ReplicatedLog {
     /// member runs version 0.1.0. For other errors, see [`ReplicatedLog::read_latest`].
     pub async fn set_retention(&self, retention: Option<Retention>) -> Result<()> {
         retention.as_ref().map_or(Ok(()), Retention::check)?;
-        match self.operate(Operation::Retain { retention }, self.deadline()).await? {
-            Outcome::Done => Ok(()),
-            outcome => Err(unexpected(&outcome)),
-        }
+        done(self.operate(Operation::Retain { retention }, self.deadline()).await?)
     }
 
     /// Like [`ReplicatedLog::set_retention`], for limits that several nodes copy from one place. Awaits
@@ -538,7 +537,7 @@ impl ReplicatedLog {
     /// # Errors
     /// See [`Node::delete_log`](crate::Node::delete_log).
     pub async fn delete(&self) -> Result<()> {
-        self.host().delete_key(self.key().to_string(), self.deadline()).await
+        self.host().names.delete_key(self.key().to_string(), self.deadline()).await
     }
 
     /// Removes the records below `offset` on all nodes. Disk space is freed only when a whole
@@ -548,13 +547,9 @@ impl ReplicatedLog {
     /// Returns [`Error::Refused`] if `offset` is greater than the log's next offset. For other
     /// errors, see [`ReplicatedLog::read_latest`].
     pub async fn truncate_front(&self, offset: u64) -> Result<()> {
-        match self.operate(Operation::TruncateFront { offset }, self.deadline()).await? {
-            Outcome::Done => {
-                self.saw(Reached { first_offset: offset, ..Reached::default() });
-                Ok(())
-            }
-            outcome => Err(unexpected(&outcome)),
-        }
+        done(self.operate(Operation::TruncateFront { offset }, self.deadline()).await?)?;
+        self.saw(Reached { first_offset: offset, ..Reached::default() });
+        Ok(())
     }
 }
 

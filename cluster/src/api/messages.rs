@@ -104,7 +104,7 @@ impl ReplicatedLog {
         let (bytes, count) = (proposed.records.bytes(), proposed.operation.records());
         let attempt = match bytes {
             0 => Err(Error::Refused("the batch has no records".to_string())),
-            1..=MAX_APPEND_BYTES => self.host().attempt_here(self.key(), proposed),
+            1..=MAX_APPEND_BYTES => self.attempt_here(proposed),
             _ => Err(Error::TooLarge { bytes, limit: MAX_APPEND_BYTES }),
         };
         async move {
@@ -118,6 +118,6 @@ impl ReplicatedLog {
     /// The id of the leader and its term, as far as this node knows. `None` during an election, while
     /// the log does not run here, and if the leader or a majority does not answer. This call is cheap.
     pub fn leader(&self) -> Option<(u64, u64)> {
-        self.host().leader_of(self.key())
+        self.host().router.leader_of(self.key())
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use stonelog::disk::{Disk, DiskLock, LockAttempt, retry_interrupted};
 use tokio::time::Instant;
 
@@ -13,17 +14,11 @@ use crate::config::Config;
 use crate::files::identity::Identity;
 use crate::files::ledger::{Fence, Ledger};
 use crate::files::space::Space;
-use crate::format::state::CATALOGUE;
-use crate::heal::monitors::announce_generations;
 use crate::host::core::Host;
-use crate::host::deletion;
-use crate::host::parking;
-use crate::host::placement::dropping;
-use crate::host::placement::placing;
-use crate::host::service::Requests;
-use crate::host::supervisor::{advertise, attend};
+use crate::host::placement::layout::admit;
 use crate::net::gate::{Gate, KEYS};
 use crate::net::peers::Peers;
+use crate::net::peers::identity::OwnIdentity;
 use crate::net::server::serve;
 use crate::net::tls::Tls;
 use crate::net::transport::reachable_address;
@@ -51,6 +46,16 @@ impl Node {
     /// Returns [`Error::Config`] if the configuration is invalid. Returns [`Error::Refused`] if the
     /// cluster rejects this node. Returns [`Error::Io`] if the disk or the network fails.
     pub async fn start(config: Config) -> Result<Node> {
+        Node::boxed_start(config).await
+    }
+
+    /// Keeps the code of a whole node out of each crate that starts one.
+    #[inline(never)]
+    fn boxed_start(config: Config) -> BoxFuture<'static, Result<Node>> {
+        Box::pin(Node::open(config))
+    }
+
+    async fn open(config: Config) -> Result<Node> {
         let config = Arc::new(Config { tls: config.tls.as_ref().map(Tls::detached), ..config });
         let raft = config.raft()?;
         config.retention.check()?;
@@ -76,42 +81,27 @@ impl Node {
         };
         let Prepared { lock, identity, ledger, space, gate } = prepared;
         let file = Identity::file(config.disk.clone(), &config.directory);
-        let peers = Peers::new(transport, address.clone(), run, identity, file, Arc::new(ledger), io);
-        let peers = Arc::new(peers.with_gate(gate));
-        let space = Arc::new(space);
-        let (budget, (scrubbing, scrub_queue)) =
-            (Arc::new(Budget::new(config.cache_bytes)), Default::default());
-        let (map, rate) = (Arc::default(), Arc::new(Rate::new(config.move_rate)));
-        let shared =
-            Shared { config, raft, peers, space: space.clone(), scrubbing, scrub_queue, budget, map, rate };
-        let host = Arc::new(Host::new(shared, address, lock));
-        let node = Node { host: host.clone() };
-        host.spawn(serve(
-            listener,
-            host.shared.peers.clone(),
-            Arc::new(Reads(Requests(Arc::downgrade(&host)))),
-        ));
-        host.spawn(crate::files::space::watch(space, io));
-        let founding = match host.clone().enter().await {
-            Ok(founding) => founding,
-            Err(error) => {
-                // Release the port before returning, because the caller may restart the node
-                // immediately.
-                host.shut_down().await;
-                return Err(error);
-            }
+        let ledger = Arc::new(ledger);
+        let identity = OwnIdentity::new(address, run, identity, file, ledger.clone(), io);
+        let shared = Shared {
+            raft,
+            peers: Arc::new(Peers::new(transport, identity, ledger, gate)),
+            space: Arc::new(space),
+            scrubbing: Arc::default(),
+            scrub_queue: Arc::default(),
+            budget: Arc::new(Budget::new(config.cache_bytes)),
+            map: Arc::default(),
+            rate: Arc::new(Rate::new(config.move_rate)),
+            former: Arc::default(),
+            place: admit,
+            config,
         };
-        host.clone().supervise(CATALOGUE.to_string(), founding);
-        host.spawn(announce_generations(host.shared.peers.clone()));
-        host.spawn(parking::ping(Arc::downgrade(&host)));
-        host.spawn(parking::wake_all(host.clone()));
-        host.spawn(deletion::sweep(host.clone()));
-        host.spawn(dropping::sweep(host.clone()));
-        host.spawn(placing::plan(Arc::downgrade(&host)));
-        host.spawn(attend(Arc::downgrade(&host)));
-        host.spawn(advertise(Arc::downgrade(&host)));
-        host.settle().await?;
-        host.spawn(crate::api::reports::status::report(Arc::downgrade(&host)));
+        let host = Arc::new(Host::new(shared, lock));
+        let node = Node { host: host.clone() };
+        host.tasks.spawn(serve(listener, host.shared.peers.clone(), Arc::new(Reads(Arc::downgrade(&host)))));
+        host.tasks.spawn(crate::files::space::watch(host.shared.space.clone(), io));
+        host.start().await?;
+        host.tasks.spawn(crate::api::reports::status::report(Arc::downgrade(&host)));
         Ok(node)
     }
 
@@ -124,7 +114,7 @@ impl Node {
     /// log. Returns [`Error::Refused`] if a member has 1,024 logs. The other possible errors are
     /// [`Error::TimedOut`] and [`Error::Unavailable`].
     pub async fn log(&self, name: &str) -> Result<ReplicatedLog> {
-        Ok(ReplicatedLog::new(self.host.clone(), &self.host.open_log(name, true).await?))
+        Ok(ReplicatedLog::new(self.host.clone(), &self.host.names.open_log(name, true).await?))
     }
 
     /// Like [`Node::log`], but never creates the log.
@@ -132,7 +122,7 @@ impl Node {
     /// # Errors
     /// Returns [`Error::NoSuchLog`] if the log does not exist, and the errors of [`Node::log`].
     pub async fn existing_log(&self, name: &str) -> Result<ReplicatedLog> {
-        Ok(ReplicatedLog::new(self.host.clone(), &self.host.open_log(name, false).await?))
+        Ok(ReplicatedLog::new(self.host.clone(), &self.host.names.open_log(name, false).await?))
     }
 
     /// The names of all logs of the cluster, sorted. Unlike [`Node::status`], the list is never stale.
@@ -140,7 +130,7 @@ impl Node {
     /// # Errors
     /// Returns [`Error::TimedOut`] if no majority answers.
     pub async fn logs(&self) -> Result<Vec<String>> {
-        self.host.list_logs().await
+        self.host.names.list_logs().await
     }
 
     /// Deletes a log with all its records and consumers. Each node removes its files when it learns
@@ -150,12 +140,12 @@ impl Node {
     /// Returns [`Error::NoSuchLog`] if the log does not exist, and [`Error::Refused`] while a member
     /// runs version 0.1.0. After [`Error::TimedOut`], the log may or may not be deleted.
     pub async fn delete_log(&self, name: &str) -> Result<()> {
-        self.host.delete_log(name).await
+        self.host.names.delete_log(name).await
     }
 
     /// The address that other nodes use to connect to this node.
     pub fn address(&self) -> &str {
-        &self.host.address
+        self.host.shared.peers.identity.address()
     }
 
     /// The state of this node, its logs, and the members of each log. The result may be stale.
@@ -172,7 +162,7 @@ impl Node {
     /// The ids of the members that have not answered this node for five seconds. Unlike
     /// [`Status::down`], this list ignores short pauses. This call is cheap.
     pub fn dead_members(&self) -> Vec<u64> {
-        self.host.dead_members()
+        self.host.in_sync.dead_members()
     }
 
     /// The ids of the members that are in sync with the leader of each log, the leader included. A voter
@@ -181,7 +171,7 @@ impl Node {
     /// The call asks the leaders. A log gets `None` if its leader is unknown, does not answer, or runs
     /// a version that cannot tell.
     pub async fn in_sync(&self, logs: &[ReplicatedLog]) -> Vec<Option<Vec<u64>>> {
-        self.host.in_sync_anywhere(&logs.iter().map(ReplicatedLog::key).collect::<Vec<_>>()).await
+        self.host.in_sync.in_sync_anywhere(&logs.iter().map(ReplicatedLog::key).collect::<Vec<_>>()).await
     }
 
     /// Permanently removes a member from the cluster and from all logs. The removed member cannot
@@ -197,7 +187,7 @@ impl Node {
     /// Returns [`Error::TimedOut`] if the removal does not finish within the timeout. After
     /// a timeout, repeat the call.
     pub async fn remove_member(&self, id: u64) -> Result<()> {
-        self.host.remove_member(id, Instant::now() + self.host.timeout()).await
+        self.host.voters.remove_member(id, Instant::now() + self.host.timeout()).await
     }
 
     /// Replaces the certificates of [`Config::tls`], and takes the same arguments. Open connections
@@ -225,19 +215,19 @@ impl Node {
     /// does. The node keeps running, so that a server can send its clients to the new leaders. Call
     /// `shutdown` soon afterwards.
     pub async fn hand_over(&self) {
-        self.host.hand_over().await;
+        self.host.balancer.hand_over().await;
     }
 
     /// Disconnects this node from its peers (`true`), or reconnects it (`false`). Use this method
     /// to test how an application handles a network failure.
     pub fn cut_off(&self, cut: bool) {
-        self.host.shared.peers.cut_off(cut);
+        self.host.shared.peers.links.cut_off(cut);
     }
 
     /// Stops the node without closing its logs, like a crash.
     #[cfg(test)]
     pub(crate) fn abandon(&self) {
-        self.host.close();
+        self.host.logs.close();
         self.host.stop();
     }
 
@@ -254,13 +244,13 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        if self.host.close() {
+        if self.host.logs.close() {
             // A cancelled `shutdown` leaves tasks behind.
             return self.host.stop();
         }
         // Close the logs in the background, so that a new `Node` can open the directory.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            for group in self.host.groups() {
+            for group in self.host.logs.groups() {
                 runtime.spawn(async move { group.close().await });
             }
         }

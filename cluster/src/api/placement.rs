@@ -83,11 +83,11 @@ impl Node {
         }
         let (host, log) = (&self.host, name.to_string());
         let deadline = Instant::now() + host.timeout();
-        let catalogue = host.placing_catalogue(deadline).await?;
+        let catalogue = host.placer.placing_catalogue(deadline).await?;
         let create = match copies {
             Copies::On(ids) => Spread::Create { log, wish: pinned(&catalogue, &ids)? },
             Copies::Factor(factor) => {
-                let facts = host.facts(&catalogue);
+                let facts = host.placer.facts(&catalogue);
                 let unfit = facts.down.union(&facts.full).copied();
                 Spread::Choose {
                     log,
@@ -96,7 +96,7 @@ impl Node {
                 }
             }
         };
-        host.create(name, create.into(), deadline).await?;
+        host.names.create(name, create.into(), deadline).await?;
         self.existing_log(name).await
     }
 
@@ -108,7 +108,7 @@ impl Node {
 
     /// The members, each with its share of the logs. The list may be stale.
     pub fn members(&self) -> Vec<MemberStatus> {
-        let catalogue = self.host.catalogue();
+        let catalogue = self.host.logs.catalogue();
         let unplaced = u32::try_from(catalogue.unplaced()).unwrap_or(u32::MAX);
         let members = Layout::of(&catalogue).0.into_values().map(|load| MemberStatus {
             id: load.id,
@@ -125,7 +125,7 @@ impl Node {
 
     /// The id and the rack of each member that has one. This call is cheap.
     pub fn racks(&self) -> Vec<(u64, String)> {
-        let Catalogue { members, sites, .. } = self.host.catalogue();
+        let Catalogue { members, sites, .. } = self.host.logs.catalogue();
         let racks =
             members.iter().filter_map(|(id, member)| Some((*id, sites.get(&member.raft)?.rack.clone())));
         racks.filter(|(_, rack)| !rack.is_empty()).collect()
@@ -138,9 +138,9 @@ impl Node {
     /// Returns [`Error::Refused`] if `id` is no member, and [`Error::TimedOut`] if no majority answers.
     pub async fn cancel_removal(&self, id: u64) -> Result<()> {
         let deadline = Instant::now() + self.host.timeout();
-        let catalogue = self.host.latest_catalogue(deadline).await?;
+        let catalogue = self.host.router.latest_catalogue(deadline).await?;
         for raft in pinned(&catalogue, &[id])?.nodes.into_iter().filter(|raft| catalogue.is_leaving(*raft)) {
-            self.host.set_leaving(raft, false, deadline).await?;
+            self.host.placer.set_leaving(raft, false, deadline).await?;
         }
         Ok(())
     }
@@ -164,7 +164,7 @@ impl ReplicatedLog {
             };
             Ok(Some(wish).filter(|wish| old.version == 0 || *wish != old.wish))
         };
-        self.host().place(self.key(), decide).await.map(drop)
+        self.host().placer.place(self.key(), decide).await.map(drop)
     }
 
     /// Takes back the move that is under way. Returns `false` if there is none.
@@ -176,7 +176,7 @@ impl ReplicatedLog {
         let back = |_: &Catalogue, old: &placement::Placement| {
             Ok(old.before.clone().filter(|before| before.voters() != old.wish.voters()))
         };
-        self.host().place(self.key(), back).await
+        self.host().placer.place(self.key(), back).await
     }
 
     /// Where the log is. `None` if it is on every node, because it was never placed. The result may be

@@ -3,7 +3,7 @@
 //!
 //! Invariant: such a read is never passed on again.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -12,8 +12,8 @@ use crate::api::log::ReplicatedLog;
 use crate::api::reads::remote::{ATTEMPT, is_about_records};
 use crate::api::reports::survey::report;
 use crate::format::messages::inquiry::{Inquiry, Query, Wire};
-use crate::format::messages::wire::{Answer, Hello, Reply, Request};
-use crate::host::service::Requests;
+use crate::format::messages::wire::{Answer, Hello, Reply, Request, STOPPING};
+use crate::host::core::Host;
 use crate::net::server::Service;
 use crate::support::error::Result;
 
@@ -21,29 +21,32 @@ use crate::support::error::Result;
 const MOST_BYTES: u64 = 8 << 20;
 
 #[derive(Debug)]
-pub(crate) struct Reads(pub(crate) Requests);
+pub(crate) struct Reads(pub(crate) Weak<Host>);
 
 impl Service for Reads {
     fn answer(&self, peer: &Arc<Hello>, request: Request) -> BoxFuture<'static, Reply> {
-        if let Request::Survey = request
-            && let Some(host) = self.0.0.upgrade().filter(|_| peer.cluster.is_some())
-        {
-            return Box::pin(async move {
-                host.shared.peers.connected().await;
-                Reply::Found(report(&host).await.encoded())
-            });
-        }
-        let Request::Inquire { log, inquiry: Inquiry::Read { seen, query } } = &request else {
-            return self.0.answer(peer, request);
+        let Some(host) = self.0.upgrade() else {
+            return Box::pin(async { Reply::Failed(STOPPING.to_string()) });
         };
-        let Some(host) = self.0.0.upgrade().filter(|_| peer.cluster.is_some()) else {
-            return self.0.answer(peer, request);
+        let (log, seen, query) = match request {
+            Request::Survey if peer.cluster.is_some() => {
+                return Box::pin(async move {
+                    host.shared.peers.links.connected().await;
+                    Reply::Found(report(&host).await.encoded())
+                });
+            }
+            Request::Inquire { log, inquiry: Inquiry::Read { seen, query } } if peer.cluster.is_some() => {
+                (ReplicatedLog::new(host, &log), seen, query)
+            }
+            request => return Box::pin(host.requests.clone().answer(peer.clone(), request)),
         };
-        let (log, query) = (ReplicatedLog::new(host, log), query.clone());
-        log.saw(*seen);
+        log.saw(seen);
         Box::pin(async move {
             let (host, key) = (log.host(), log.key());
-            if host.shared.peers.connected().await || !host.serves(key) || host.running(key).is_err() {
+            if host.shared.peers.links.connected().await
+                || !host.logs.serves(key)
+                || host.logs.running(key).is_err()
+            {
                 return Reply::Failed("the log does not run there".to_string());
             }
             timeout(ATTEMPT, log.answer(query)).await.unwrap_or(Reply::Answer(Answer::Busy))

@@ -61,9 +61,7 @@ impl ReplicatedLog {
         let operation = Operation::Put { conditions, changes };
         let begun = match term {
             _ if bytes > MOST_BYTES => Err(Error::TooLarge { bytes, limit: MOST_BYTES }),
-            Some(_) => {
-                self.host().attempt_here(self.key(), Proposed { term, ..Proposed::alone(operation) }).map(Ok)
-            }
+            Some(_) => self.attempt_here(Proposed { term, ..Proposed::alone(operation) }).map(Ok),
             None => Ok(Err(operation)),
         };
         async move {
@@ -101,8 +99,8 @@ impl ReplicatedLog {
     /// The copy of a placed log counts only if it has what this handle has read on other nodes.
     fn own_copy(&self) -> Result<Arc<Group>> {
         let (host, key) = (self.host(), self.key());
-        let group = host.running(key)?;
-        let is_current = || host.serves(key) && group.applied.progress().borrow().end >= self.seen().end;
+        let group = host.logs.running(key)?;
+        let is_current = || host.logs.serves(key) && group.applied.progress().borrow().end >= self.seen().end;
         if host.shared.map.get(key).is_none() || is_current() {
             return Ok(group);
         }

@@ -8,7 +8,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use stonelog::disk::{
@@ -20,6 +20,7 @@ use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::ids::{LogId, Vote, log_id, put_log_id};
 use crate::format::messages::health::{put_some_vote, some_vote};
 use crate::support::io::{damage, damaged, is_refusal};
+use crate::support::lock;
 
 const MAGIC: &[u8; 8] = b"STONWITN";
 const VERSION: u8 = 1;
@@ -93,10 +94,6 @@ pub(crate) struct Witness {
     unsynced: AtomicBool,
     /// Signals a commit position that may not be written yet.
     pub(crate) commits: Notify,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Witness {

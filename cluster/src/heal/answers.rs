@@ -56,7 +56,7 @@ pub(crate) async fn answer(
                 );
                 shared.peers.ledger.fence_all(Fence { why, blind: true });
             }
-            shared.peers.save_ledger().await.map(|_| Told::Noted)
+            shared.peers.identity.save_ledger().await.map(|_| Told::Noted)
         }
         Question::Announce(_) => Err(io::Error::other("a generation belongs to no log")),
     }
@@ -89,7 +89,7 @@ pub(crate) async fn report(shared: &Shared, found: &Arc<Found>) -> io::Result<Re
         }
         let claimed = seen.last.max(committed).max(standing.floor);
         let blind = standing.fence.is_some_and(|fence| fence.blind);
-        let (run, removed) = (peers.run(), peers.removed());
+        let (run, removed) = (peers.identity.run(), peers.admission.removed());
         Ok(Report { run, vote, held, claimed, committed, blind, voters, removed, first_offset })
     });
     reported.await

@@ -10,8 +10,8 @@ use crate::support::runtime::watch;
 
 /// The health record of one log.
 #[derive(Debug, Default)]
-pub(crate) struct Ward {
-    chart: Mutex<Chart>,
+pub(crate) struct LogHealth {
+    repairs: Mutex<Repairs>,
     /// Signals that somebody waits for the log, so that it must not queue for its start.
     pub(crate) wanted: Notify,
     /// Whether the log is deleted.
@@ -21,7 +21,7 @@ pub(crate) struct Ward {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Chart {
+pub(crate) struct Repairs {
     /// The log's files, while they are open.
     pub(crate) found: Option<Arc<Found>>,
     /// Why a damaged entry cannot be healed at the moment.
@@ -36,9 +36,9 @@ pub(crate) struct Chart {
     pub(crate) next_scrub: Option<(Instant, u64)>,
 }
 
-impl Ward {
-    pub(crate) fn chart(&self) -> MutexGuard<'_, Chart> {
-        self.chart.lock().unwrap_or_else(PoisonError::into_inner)
+impl LogHealth {
+    pub(crate) fn repairs(&self) -> MutexGuard<'_, Repairs> {
+        self.repairs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stops the log for ever, and waits until its files are closed.
@@ -58,7 +58,7 @@ impl Ward {
 
     /// Reports a finished repair.
     pub(crate) fn healed(&self, log: &str, what: &str) {
-        self.chart().healed += 1;
+        self.repairs().healed += 1;
         metrics::counter!("stonelog_cluster_healed_total", "log" => log.to_string()).increment(1);
         tracing::info!(name: "stonelog.cluster.healed", log, what, "the log was healed on this node");
     }

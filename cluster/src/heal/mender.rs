@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::format::entry::Entry;
 use crate::format::messages::health::{Question, Told};
 use crate::format::state::State;
-use crate::heal::health::Ward;
+use crate::heal::health::LogHealth;
 use crate::heal::inspect::Found;
 use crate::replica::group::Shared;
 use crate::replica::storage::store::{Store, intact};
@@ -50,7 +50,7 @@ enum Fetched {
 }
 
 /// Fetches the damaged entries that readers report, until the log must restart.
-pub(crate) async fn mend(shared: &Shared, ward: &Ward, found: &Found, store: &Arc<Store>) -> Remedy {
+pub(crate) async fn mend(shared: &Shared, health: &LogHealth, found: &Found, store: &Arc<Store>) -> Remedy {
     loop {
         store.holes.appeared().await;
         store.holes.retain(store.indexes());
@@ -70,18 +70,18 @@ pub(crate) async fn mend(shared: &Shared, ward: &Ward, found: &Found, store: &Ar
             }
         }
         let trouble = misses.into_iter().next();
-        let before = std::mem::replace(&mut ward.chart().trouble, trouble.clone());
+        let before = std::mem::replace(&mut health.repairs().trouble, trouble.clone());
         if let (None, Some(why)) = (before, trouble) {
             tracing::error!(name: "stonelog.cluster.no_copy",
                 log = found.name, why, "a damaged entry cannot be healed");
         }
         sleep(PAUSE).await;
-        let may_mend = ward.chart().next_mend.is_none_or(|time| time <= Instant::now());
+        let may_mend = health.repairs().next_mend.is_none_or(|time| time <= Instant::now());
         if may_mend && store.holes.copy_from(0).is_some() && !shared.space.is_full() {
             return Remedy::Mend;
         }
         if store.holes.count() == 0 {
-            ward.chart().trouble = None;
+            health.repairs().trouble = None;
         }
     }
 }
@@ -125,7 +125,7 @@ async fn fetch(shared: &Shared, found: &Found, store: &Arc<Store>, start: u64) -
     for raft in &others {
         while next < end && store.holes.copied_bytes() < MOST_BYTES {
             let question = Question::Entries { start: next, end, anchor, committed };
-            match shared.peers.ask(*raft, &found.name, question).await {
+            match shared.peers.links.ask(*raft, &found.name, question).await {
                 Ok(Told::Entries(entries)) if are_within(&entries, next, end) => {
                     next += entries.len() as u64;
                     store.holes.fill(entries, is_valid);
@@ -136,9 +136,11 @@ async fn fetch(shared: &Shared, found: &Found, store: &Arc<Store>, start: u64) -
                 }
                 Ok(Told::Lacking) => {
                     lacking += 1;
-                    reasons.push(format!("{} (it lacks the entry)", shared.peers.name(*raft)));
+                    reasons.push(format!("{} (it lacks the entry)", shared.peers.addresses.name(*raft)));
                 }
-                Ok(_) => reasons.push(format!("{} (it sent other entries)", shared.peers.name(*raft))),
+                Ok(_) => {
+                    reasons.push(format!("{} (it sent other entries)", shared.peers.addresses.name(*raft)))
+                }
                 Err(why) => reasons.push(why),
             }
             break;
@@ -170,9 +172,11 @@ pub(crate) fn covers(state: &Bytes, end: u64) -> bool {
 pub(crate) async fn fetch_snapshot(shared: &Shared, log: &str, end: u64) -> Result<Bytes, String> {
     let mut reasons = Vec::new();
     for raft in shared.map.others(log, &shared.peers) {
-        match shared.peers.ask(raft, log, Question::Snapshot { end }).await {
+        match shared.peers.links.ask(raft, log, Question::Snapshot { end }).await {
             Ok(Told::Snapshot(state)) if covers(&state, end) => return Ok(state),
-            Ok(_) => reasons.push(format!("{} (it sent another snapshot)", shared.peers.name(raft))),
+            Ok(_) => {
+                reasons.push(format!("{} (it sent another snapshot)", shared.peers.addresses.name(raft)))
+            }
             Err(why) => reasons.push(why),
         }
     }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::format::messages::health::{Question, Told};
 use crate::format::messages::wire::Request;
-use crate::heal::health::Ward;
+use crate::heal::health::LogHealth;
 use crate::heal::inspect::discard_damaged;
 use crate::heal::mender::Remedy;
 use crate::net::peers::{Lane, Peers};
@@ -36,23 +36,28 @@ pub(crate) async fn announce_generations(peers: Arc<Peers>) {
         let (begun, fences) = (Instant::now(), peers.ledger.fences());
         peers.ledger.advance();
         if peers.ledger.is_unsaved() || saved.is_none_or(|(_, then)| then != fences) {
-            saved = peers.save_ledger().await.ok().map(|generation| (generation, fences));
+            saved = peers.identity.save_ledger().await.ok().map(|generation| (generation, fences));
         }
         if let Some((generation, _)) = saved {
             let request = Request::Ask { log: String::new(), question: Question::Announce(generation) };
             let announce = async |raft: u64| {
-                let link =
-                    peers.link(raft, Lane::Control).await.ok().filter(|_| peers.ledger.fences() == fences)?;
+                let link = peers
+                    .links
+                    .link(raft, Lane::Control)
+                    .await
+                    .ok()
+                    .filter(|_| peers.ledger.fences() == fences)?;
                 link.call(&request).await.ok()
             };
-            join_all(peers.others().into_iter().map(|raft| timeout(GENERATION, announce(raft)))).await;
+            join_all(peers.addresses.others().into_iter().map(|raft| timeout(GENERATION, announce(raft))))
+                .await;
         }
         tokio::time::sleep_until(begun + GENERATION).await;
     }
 }
 
 /// Ends the healing of a log when it has reached the floor. Never returns.
-pub(crate) async fn reach_floor(group: &Group, ward: &Ward) -> Remedy {
+pub(crate) async fn reach_floor(group: &Group, health: &LogHealth) -> Remedy {
     let (peers, name) = (&group.shared.peers, &group.name);
     let floor = peers.ledger.standing(name).floor;
     if peers.ledger.is_healing(name) {
@@ -71,9 +76,9 @@ pub(crate) async fn reach_floor(group: &Group, ward: &Ward) -> Remedy {
             tracing::warn!(log = %name, %error, "the damaged files could not be deleted");
         }
         peers.ledger.healed(name, logs);
-        let _ = peers.save_ledger().await;
+        let _ = peers.identity.save_ledger().await;
         if !is_new_copy {
-            ward.healed(name, "the log has caught up after its fence");
+            health.healed(name, "the log has caught up after its fence");
         }
     }
     std::future::pending().await
@@ -125,7 +130,7 @@ pub(crate) async fn follow_front(group: &Group) -> Remedy {
             && group.metrics().state != ServerState::Leader
             && let Some(leader) = group.leader()
             && let Ok(Told::Report(report)) =
-                group.shared.peers.ask(leader, &group.name, Question::Report).await
+                group.shared.peers.links.ask(leader, &group.name, Question::Report).await
         {
             group.applied.truncate_front(report.first_offset);
         }

@@ -35,15 +35,21 @@ pub(crate) async fn refill(
             (own.map_or(store.end().0.next_index(), |own| own.index()), Some(last).next_index());
         let question = Question::Entries { start, end, anchor: last, committed: 0 };
         let mut entries =
-            match shared.peers.ask(donor, &found.name, question).await.map_err(io::Error::other)? {
+            match shared.peers.links.ask(donor, &found.name, question).await.map_err(io::Error::other)? {
                 Told::Entries(entries) if are_within(&entries, start, end) => entries,
                 Told::Snapshot(state) if covers(&state, start.saturating_add(1)) => return Ok(Some(state)),
                 _ => {
-                    return Err(io::Error::other(format!("{} no longer has them", shared.peers.name(donor))));
+                    return Err(io::Error::other(format!(
+                        "{} no longer has them",
+                        shared.peers.addresses.name(donor)
+                    )));
                 }
             };
         if own.take().is_some_and(|own| entries.remove(0).log_id != own) {
-            return Err(io::Error::other(format!("entry {start} differs on {}", shared.peers.name(donor))));
+            return Err(io::Error::other(format!(
+                "entry {start} differs on {}",
+                shared.peers.addresses.name(donor)
+            )));
         }
         store.submit(entries).await?;
         let syncing = store.clone();

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::config::Config;
 use crate::format::state::CATALOGUE;
-use crate::heal::health::Ward;
+use crate::heal::health::LogHealth;
 use crate::heal::inspect::{Found, directory, options};
 use crate::heal::mender::{Remedy, rescue};
 use crate::replica::group::Shared;
@@ -35,15 +35,20 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const SEGMENTS: usize = 16;
 
 /// Scrubs the log again and again. Returns if a small file or the MANIFEST is damaged.
-pub(crate) async fn scrub(shared: &Shared, ward: &Ward, found: &Arc<Found>, store: &Arc<Store>) -> Remedy {
+pub(crate) async fn scrub(
+    shared: &Shared,
+    health: &LogHealth,
+    found: &Arc<Found>,
+    store: &Arc<Store>,
+) -> Remedy {
     // The first pass starts anywhere. A node that restarts often would never reach the end.
     let kept = store.indexes();
     let anywhere = kept.start + crate::support::runtime::random() % (kept.end - kept.start).max(1);
     // After a mend, the pass goes on where it was. Else lasting damage would restart it for ever.
-    let is_urgent = store.was_damaged() && ward.chart().next_mend.is_none();
+    let is_urgent = store.was_damaged() && health.repairs().next_mend.is_none();
     let first = if is_urgent { (Instant::now(), 0) } else { (Instant::now() + PAUSE, anywhere) };
-    let (mut due, mut from) = ward.chart().next_scrub.filter(|_| !is_urgent).unwrap_or(first);
-    let mut is_routine = !is_urgent && ward.chart().next_mend.is_none();
+    let (mut due, mut from) = health.repairs().next_scrub.filter(|_| !is_urgent).unwrap_or(first);
+    let mut is_routine = !is_urgent && health.repairs().next_mend.is_none();
     loop {
         sleep_until(due).await;
         if std::mem::replace(&mut is_routine, true) {
@@ -52,10 +57,10 @@ pub(crate) async fn scrub(shared: &Shared, ward: &Ward, found: &Arc<Found>, stor
             *next = Some(Instant::now() + GAP);
         }
         let (begun, is_whole) = (Instant::now(), from == 0);
-        let passed = pass(shared, ward, found, store, from).await;
+        let passed = pass(shared, health, found, store, from).await;
         let rest = if is_whole { (begun.elapsed() * REST).clamp(PAUSE, DAY) } else { Duration::ZERO };
         (due, from) = (Instant::now() + if passed.is_ok() { rest } else { PAUSE }, 0);
-        ward.chart().next_scrub = Some((due, from));
+        health.repairs().next_scrub = Some((due, from));
         match passed {
             Err(error) if is_damage(&error) => {
                 tracing::warn!(name: "stonelog.cluster.damage",
@@ -70,13 +75,13 @@ pub(crate) async fn scrub(shared: &Shared, ward: &Ward, found: &Arc<Found>, stor
 
 async fn pass(
     shared: &Shared,
-    ward: &Ward,
+    health: &LogHealth,
     found: &Arc<Found>,
     store: &Arc<Store>,
     mut from: u64,
 ) -> io::Result<()> {
-    if found.name == CATALOGUE && shared.peers.mend_files().await? {
-        ward.healed(CATALOGUE, "the files `node` and `ledger` were written again");
+    if found.name == CATALOGUE && shared.peers.identity.mend_files().await? {
+        health.healed(CATALOGUE, "the files `node` and `ledger` were written again");
     }
     let end = store.indexes().end;
     loop {
@@ -91,7 +96,7 @@ async fn pass(
             from = segment.end;
             let read = move || damaged(&log, &segment)?.into_iter().try_for_each(|run| rescue(&running, run));
             store.io.run(read).await?;
-            ward.chart().next_scrub = Some((Instant::now(), from));
+            health.repairs().next_scrub = Some((Instant::now(), from));
             sleep(Duration::from_millis(10 + length / (RATE / 1000))).await;
         }
         if is_last {

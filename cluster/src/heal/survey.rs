@@ -76,7 +76,7 @@ async fn ask(
     reports: &mut Reports,
 ) -> Vec<(u64, String)> {
     let (peers, mut failures) = (&shared.peers, Vec::new());
-    let ask = |raft: u64| async move { (raft, peers.ask(raft, &found.name, Question::Report).await) };
+    let ask = |raft: u64| async move { (raft, peers.links.ask(raft, &found.name, Question::Report).await) };
     for (raft, told) in join_all(nodes.iter().copied().filter(|raft| *raft != peers.raft()).map(ask)).await {
         match told {
             Ok(Told::Report(report)) => drop(reports.insert(raft, *report)),
@@ -90,7 +90,7 @@ async fn ask(
 fn waiting(shared: &Shared, silent: &BTreeSet<u64>, failures: &[(u64, String)]) -> String {
     let name = |raft: &u64| {
         let failure = failures.iter().find(|(failed, _)| failed == raft);
-        failure.map_or_else(|| shared.peers.name(*raft), |(_, why)| why.clone())
+        failure.map_or_else(|| shared.peers.addresses.name(*raft), |(_, why)| why.clone())
     };
     format!(
         "It waits for an answer from every other voter, and has none from {}. Start that node. If it is gone \
@@ -104,7 +104,7 @@ fn stranded(shared: &Shared, removed: &BTreeSet<u64>) -> String {
         "It may have acknowledged entries that only the former {} has. That node was removed, but is \
          still a voter of this log. Unless the other voters are a majority, start it with its old \
          directory, or accept the loss with start-alone",
-        removed.iter().map(|raft| shared.peers.name(*raft)).collect::<Vec<_>>().join(" or ")
+        removed.iter().map(|raft| shared.peers.addresses.name(*raft)).collect::<Vec<_>>().join(" or ")
     )
 }
 

@@ -2,73 +2,85 @@
 //!
 //! Invariant: only a name that `check_name` has accepted reaches the catalogue or the disk.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::config::Config;
 use crate::format::names;
 use crate::format::operation::Operation;
 use crate::format::parts::placement::MAX_LOGS;
 use crate::format::state::{CATALOGUE, Outcome};
-use crate::host::core::{Host, Serving};
-use crate::host::router::unexpected;
+use crate::host::logs::{Logs, Serving};
+use crate::host::router::{Router, done, unexpected};
+use crate::net::peers::Peers;
+use crate::replica::group::Shared;
 use crate::support::error::{Error, Result};
 
 /// The handles that an open log keeps, and the fewest that the rest of a node can work with.
 const HANDLES: (u64, u64) = (3, 88);
 
-impl Host {
+#[derive(Debug)]
+pub(crate) struct LogNames {
+    config: Arc<Config>,
+    peers: Arc<Peers>,
+    logs: Arc<Logs>,
+    router: Arc<Router>,
+}
+
+impl LogNames {
+    pub(crate) fn new(shared: &Shared, logs: Arc<Logs>, router: Arc<Router>) -> Arc<LogNames> {
+        let Shared { config, peers, .. } = shared.clone();
+        Arc::new(LogNames { config, peers, logs, router })
+    }
+
     /// The key of the log `name`, if this node knows the log.
     fn known_key(&self, name: &str) -> Option<String> {
-        let catalogue = self.catalogue();
+        let catalogue = self.logs.catalogue();
         let key = catalogue.key(name);
-        if catalogue.logs.contains_key(&key) && !self.is_deleted(&key) {
+        if catalogue.logs.contains_key(&key) && !self.logs.is_deleted(&key) {
             return Some(key);
         }
-        let listed = names::newest(self.shared.peers.ledger.logs(), name);
-        listed.filter(|key| !names::is_deleted(&catalogue.deletions, key) && !self.is_deleted(key))
+        let listed = names::newest(self.peers.ledger.logs(), name);
+        listed.filter(|key| !names::is_deleted(&catalogue.deletions, key) && !self.logs.is_deleted(key))
     }
 
     /// Waits until the log `name` takes calls on this node, and returns its key.
     pub(crate) async fn open_log(&self, name: &str, may_create: bool) -> Result<String> {
         check_name(name)?;
-        let deadline = Instant::now() + self.timeout();
-        self.opened(CATALOGUE, deadline).await;
+        let deadline = Instant::now() + self.config.timeout;
+        self.logs.opened(CATALOGUE, deadline).await;
         let key = loop {
             let key = match self.known_key(name) {
                 Some(key) => key,
                 None if may_create => self.create_everywhere(name, deadline).await?,
                 None => self.latest_key(name, deadline).await?,
             };
-            self.opened(&key, deadline).await;
+            self.logs.opened(&key, deadline).await;
             // An outdated catalogue names logs that were deleted long ago.
-            if !self.is_deleted(&key) || Instant::now() >= deadline {
+            if !self.logs.is_deleted(&key) || Instant::now() >= deadline {
                 break key;
             }
         };
-        let is_stopped = |key| matches!(self.state_of(key), Some(Serving::Waiting(_) | Serving::Failed(_)));
+        let is_stopped =
+            |key| matches!(self.logs.state_of(key), Some(Serving::Waiting(_) | Serving::Failed(_)));
         let can_forward =
-            (is_stopped(&key) || is_stopped(CATALOGUE)) && !self.shared.peers.others().is_empty();
-        if !can_forward && self.serves(&key) {
-            self.group(&key, deadline).await?;
+            (is_stopped(&key) || is_stopped(CATALOGUE)) && !self.peers.addresses.others().is_empty();
+        if !can_forward && self.logs.serves(&key) {
+            self.logs.group(&key, deadline).await?;
         }
         Ok(key)
     }
 
     async fn latest_key(&self, name: &str, deadline: Instant) -> Result<String> {
-        let catalogue = self.latest_catalogue(deadline).await?;
+        let catalogue = self.router.latest_catalogue(deadline).await?;
         let key = Some(catalogue.key(name)).filter(|key| catalogue.logs.contains_key(key));
         key.ok_or_else(|| Error::NoSuchLog { log: name.to_string() })
     }
 
-    /// The most logs that this node takes.
-    pub(crate) fn most_logs(&self) -> u32 {
-        let fit = |most: u64| u32::try_from((most - HANDLES.1.min(most / 4)) / HANDLES.0).unwrap_or(u32::MAX);
-        most_handles().map_or(MAX_LOGS, fit).min(MAX_LOGS).min(self.shared.config.max_logs)
-    }
-
     async fn create_everywhere(&self, name: &str, deadline: Instant) -> Result<String> {
-        let (catalogue, own) = (self.catalogue(), self.shared.peers.raft());
+        let (catalogue, own) = (self.logs.catalogue(), self.peers.raft());
         let held = catalogue.logs.keys().filter(|key| catalogue.holds(key, own)).count();
         check_handles(held as u64 + 1, most_handles())?;
         self.create(name, Operation::Create { log: name.to_string() }, deadline).await
@@ -78,7 +90,7 @@ impl Host {
     pub(crate) async fn create(&self, name: &str, create: Operation, deadline: Instant) -> Result<String> {
         const PAUSE: Duration = Duration::from_millis(100);
         loop {
-            match self.operate(CATALOGUE, create.clone(), deadline).await? {
+            match self.router.operate(CATALOGUE, create.clone(), deadline).await? {
                 Outcome::Done => return Ok(name.to_string()),
                 Outcome::Registered(deletions) => return Ok(names::key(name, deletions)),
                 // This node can be a member a moment before the last initial member has joined.
@@ -93,7 +105,7 @@ impl Host {
     }
 
     pub(crate) async fn list_logs(&self) -> Result<Vec<String>> {
-        let catalogue = self.latest_catalogue(Instant::now() + self.timeout()).await?;
+        let catalogue = self.router.latest_catalogue(Instant::now() + self.config.timeout).await?;
         let mut all: Vec<String> = catalogue.logs.keys().map(|key| names::split(key).0.to_string()).collect();
         all.sort();
         Ok(all)
@@ -101,17 +113,21 @@ impl Host {
 
     pub(crate) async fn delete_log(&self, name: &str) -> Result<()> {
         check_name(name)?;
-        let deadline = Instant::now() + self.timeout();
+        let deadline = Instant::now() + self.config.timeout;
         self.delete_key(self.latest_key(name, deadline).await?, deadline).await
     }
 
     pub(crate) async fn delete_key(&self, log: String, deadline: Instant) -> Result<()> {
-        match self.operate(CATALOGUE, Operation::Delete { log }, deadline).await? {
-            // From now on, this node's calls must see the deletion.
-            Outcome::Done => self.latest_catalogue(deadline).await.map(|it| self.note_deletions(&it)),
-            outcome => Err(unexpected(&outcome)),
-        }
+        done(self.router.operate(CATALOGUE, Operation::Delete { log }, deadline).await?)?;
+        // From now on, this node's calls must see the deletion.
+        self.router.latest_catalogue(deadline).await.map(|it| self.logs.note_deletions(&it))
     }
+}
+
+/// The most logs that this node takes.
+pub(crate) fn most_logs(config: &Config) -> u32 {
+    let fit = |most: u64| u32::try_from((most - HANDLES.1.min(most / 4)) / HANDLES.0).unwrap_or(u32::MAX);
+    most_handles().map_or(MAX_LOGS, fit).min(MAX_LOGS).min(config.max_logs)
 }
 
 /// Rejects names that cannot be directory names.

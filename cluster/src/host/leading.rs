@@ -14,7 +14,7 @@ use crate::format::messages::wire::{Answer, Proposed};
 use crate::format::names::split;
 use crate::format::parts::senders::Misfit;
 use crate::format::state::Outcome;
-use crate::host::core::{ELSEWHERE, Host, Serving};
+use crate::host::logs::Logs;
 use crate::replica::group::Group;
 use crate::support::error::{Error, Result};
 
@@ -29,33 +29,32 @@ pub(crate) struct Attempt {
     deadline: Instant,
 }
 
-impl Host {
-    /// The log, if it runs on this node now.
-    pub(crate) fn running(&self, key: &str) -> Result<Arc<Group>> {
+impl Attempt {
+    pub(crate) fn begin(logs: &Logs, key: &str, proposed: Proposed, deadline: Instant) -> Result<Attempt> {
         let log = || split(key).0.to_string();
-        match self.state_of(key) {
-            _ if self.is_deleted(key) => Err(Error::NoSuchLog { log: log() }),
-            Some(Serving::Running(group)) => Ok(group),
-            _ if self.is_closed() => Err(Error::Closed),
-            Some(Serving::Waiting(why) | Serving::Failed(why)) => Err(Error::Unavailable { log: log(), why }),
-            _ if !self.shared.map.holds(key, self.shared.peers.raft()) => {
-                Err(Error::Unavailable { log: log(), why: ELSEWHERE.to_string() })
-            }
-            _ => Err(Error::Unavailable { log: log(), why: "the log is starting".to_string() }),
-        }
-    }
-
-    pub(crate) fn attempt_here(&self, key: &str, proposed: Proposed) -> Result<Attempt> {
-        let log = || split(key).0.to_string();
-        if !self.shared.map.holds(key, self.shared.peers.raft()) {
+        if !logs.holds(key) {
             return Err(Error::NotLeader { log: log() });
         }
-        let group = self.running(key)?;
+        let group = logs.running(key)?;
         if !leads(&group) {
             return Err(Error::NotLeader { log: log() });
         }
         let answer = group.enqueue(proposed).map_err(|answer| refusal(answer, log()))?;
-        Ok(Attempt { group, answer, deadline: Instant::now() + self.timeout() })
+        Ok(Attempt { group, answer, deadline })
+    }
+
+    pub(crate) async fn outcome(mut self) -> Result<Outcome> {
+        let answer = loop {
+            match timeout(LOOK, &mut self.answer).await {
+                Ok(answer) => break answer.unwrap_or(Answer::Lost),
+                Err(_) if leads(&self.group) && Instant::now() < self.deadline => {}
+                Err(_) => break Answer::Lost,
+            }
+        };
+        match answer {
+            Answer::Outcome(outcome) => Ok(outcome),
+            answer => Err(refusal(answer, split(&self.group.name).0.to_string())),
+        }
     }
 }
 
@@ -74,22 +73,6 @@ pub(super) fn reachable_leader(group: &Group) -> Option<(u64, u64)> {
 
 fn leads(group: &Group) -> bool {
     reachable_leader(group).is_some_and(|(leader, _)| leader == group.shared.peers.raft())
-}
-
-impl Attempt {
-    pub(crate) async fn outcome(mut self) -> Result<Outcome> {
-        let answer = loop {
-            match timeout(LOOK, &mut self.answer).await {
-                Ok(answer) => break answer.unwrap_or(Answer::Lost),
-                Err(_) if leads(&self.group) && Instant::now() < self.deadline => {}
-                Err(_) => break Answer::Lost,
-            }
-        };
-        match answer {
-            Answer::Outcome(outcome) => Ok(outcome),
-            answer => Err(refusal(answer, split(&self.group.name).0.to_string())),
-        }
-    }
 }
 
 fn refusal(answer: Answer, log: String) -> Error {

@@ -19,20 +19,27 @@ use crate::files::witness::Seen;
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote};
 use crate::format::state::CATALOGUE;
-use crate::heal::health::Ward;
+use crate::heal::health::LogHealth;
 use crate::heal::inspect::{self, Found, Need, Usable, accept_loss};
 use crate::heal::mender::{self, Remedy, fetch_snapshot};
 use crate::heal::monitors::{follow_front, reach_floor, watch_disk};
 use crate::heal::refill::refill;
 use crate::heal::scrub::scrub;
 use crate::heal::survey::{Held, Way, survey};
-use crate::host::core::{Host, Serving};
-use crate::host::members::voters::reconcile;
-use crate::host::parking::park;
-use crate::replica::group::Group;
+use crate::host::logs::{Logs, Serving};
+use crate::host::members::voters::Voters;
+use crate::host::parking::Parking;
+use crate::host::router::Router;
+use crate::host::tasks::Tasks;
+use crate::replica::group::{Group, Shared};
 use crate::replica::storage::store::{Failure, Store};
 use crate::support::rules::{Rule, broken};
 
+/// The pause before a failed log starts again.
+const RESTART: Duration = Duration::from_millis(500);
+/// The advice in the error message for a damaged log.
+const REPLACE: &str = "If the other members have all records of this log, empty the data directory of this \
+                       node. Then start the node once with Config::replace_member";
 /// The pause before a node asks the other nodes again.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// If entries are gone everywhere, the node looks at its files again after this pause.
@@ -42,7 +49,7 @@ const MEND_AGAIN: Duration = Duration::from_secs(10);
 
 /// What the next run of a log does before it opens the files.
 #[derive(Debug, Default)]
-pub(crate) struct Pending {
+struct Pending {
     copies: Vec<Entry>,
     usable: Option<Usable>,
 }
@@ -54,13 +61,81 @@ enum Leave {
     Given(Option<LogId>),
 }
 
+#[derive(Debug)]
+pub(crate) struct Runner {
+    shared: Shared,
+    tasks: Arc<Tasks>,
+    logs: Arc<Logs>,
+    router: Arc<Router>,
+    voters: Arc<Voters>,
+    parking: Arc<Parking>,
+}
+
+impl Runner {
+    pub(crate) fn new(
+        shared: Shared,
+        tasks: Arc<Tasks>,
+        logs: Arc<Logs>,
+        router: Arc<Router>,
+        voters: Arc<Voters>,
+        parking: Arc<Parking>,
+    ) -> Runner {
+        Runner { shared, tasks, logs, router, voters, parking }
+    }
+
+    /// Runs a log, and runs it again after each temporary failure.
+    pub(crate) async fn keep_running(&self, name: &str, health: &LogHealth, first: Option<&BTreeSet<u64>>) {
+        let (run, mut pending) = (Run { node: self, name, health, first }, Pending::default());
+        let is_over = || self.logs.is_closed() || health.is_retired() || self.logs.is_deleted(name);
+        while !is_over() {
+            let Err(failure) = run.once(&mut pending).await else {
+                tokio::time::sleep(RESTART / 50).await;
+                continue;
+            };
+            if is_over() {
+                return;
+            }
+            tracing::error!(
+                name: "stonelog.cluster.log_stopped",
+                log = %name, ?failure,
+                "the log stopped on this node"
+            );
+            let why = match &failure {
+                // The files may be the only proof of what was committed.
+                Failure::Damaged(why) => {
+                    return self.logs.serve_log(name, Serving::Failed(format!("{why}. {REPLACE}")));
+                }
+                Failure::NoSpace => "the disk is full",
+                Failure::Other(why) => why,
+            };
+            self.make_room(&failure).await;
+            self.logs.serve_log(name, Serving::Waiting(format!("{why}. The node tries again")));
+            tokio::time::sleep(RESTART).await;
+        }
+    }
+
+    /// Frees the reserve if the full disk may have caused `failure`. Not every failure keeps its
+    /// cause: openraft passes on only the text of a failed snapshot. So this looks at the disk too.
+    async fn make_room(&self, failure: &Failure) {
+        let (space, is_known) = (self.shared.space.clone(), *failure == Failure::NoSpace);
+        let released = self.tasks.on_files(move || {
+            space.look();
+            if is_known || (space.is_full() && !broken(Rule::ReserveReleased)) {
+                space.release();
+            }
+            Ok(())
+        });
+        let _ = released.await;
+    }
+}
+
 /// One log of a node.
-pub(crate) struct Run<'a> {
-    pub(crate) host: &'a Arc<Host>,
-    pub(crate) name: &'a str,
-    pub(crate) ward: &'a Ward,
+struct Run<'a> {
+    node: &'a Runner,
+    name: &'a str,
+    health: &'a LogHealth,
     /// The initial members, if this node is one of them.
-    pub(crate) first: Option<&'a BTreeSet<u64>>,
+    first: Option<&'a BTreeSet<u64>>,
 }
 
 fn failure(error: io::Error) -> Failure {
@@ -69,26 +144,26 @@ fn failure(error: io::Error) -> Failure {
 
 impl Run<'_> {
     /// Runs the log once. `Ok` means that the next run can start at once.
-    pub(crate) async fn once(&self, pending: &mut Pending) -> Result<(), Failure> {
+    async fn once(&self, pending: &mut Pending) -> Result<(), Failure> {
         let Leave::Given(floor) = self.may_open().await.map_err(failure)? else { return Ok(()) };
         self.mend(pending).await;
-        self.ward.chart().is_mending = false;
-        let (config, name) = (self.host.shared.config.clone(), self.name.to_string());
+        self.health.repairs().is_mending = false;
+        let (config, name) = (self.node.shared.config.clone(), self.name.to_string());
         let (listed, usable) =
-            (self.host.shared.peers.ledger.lists(self.name), pending.usable.unwrap_or(Usable::ALL));
-        let found = self.host.on_files(move || inspect::inspect(&config, &name, listed, usable));
+            (self.node.shared.peers.ledger.lists(self.name), pending.usable.unwrap_or(Usable::ALL));
+        let found = self.node.tasks.on_files(move || inspect::inspect(&config, &name, listed, usable));
         let found = Arc::new(found.await.map_err(failure)?);
         pending.usable = pending.usable.filter(|_| found.loss.is_some());
         for file in &found.discarded {
             tracing::warn!(name: "stonelog.cluster.damage",
                 log = self.name, file, "a damaged file was discarded");
-            self.ward.healed(self.name, "a damaged state file is built again");
+            self.health.healed(self.name, "a damaged state file is built again");
         }
-        self.ward.chart().found = Some(found.clone());
+        self.health.repairs().found = Some(found.clone());
         let ended = self.with_files(&found, pending, floor).await;
-        self.ward.chart().found = None;
-        self.ward.chart().trouble = None;
-        let closed = self.host.on_files(move || {
+        self.health.repairs().found = None;
+        self.health.repairs().trouble = None;
+        let closed = self.node.tasks.on_files(move || {
             found.close();
             Ok(())
         });
@@ -98,7 +173,7 @@ impl Run<'_> {
     /// Whether this node has the log already, or may create it now. A catalogue that is copied again
     /// passes through old states. It then lists deleted logs, and this node may be their only member.
     async fn may_open(&self) -> io::Result<Leave> {
-        let (host, ledger) = (self.host, &self.host.shared.peers.ledger);
+        let (node, ledger) = (self.node, &self.node.shared.peers.ledger);
         // Without its entries, an outgrown log is fenced, so it acknowledges nothing.
         if ledger.lists(self.name)
             || self.is_outgrown()
@@ -108,47 +183,48 @@ impl Run<'_> {
             return Ok(Leave::Given(None));
         }
         // The first version had no ledger, and a ledger can be lost.
-        let may_be_old = ledger.is_first && host.shared.map.get(self.name).is_none();
+        let may_be_old = ledger.is_first && node.shared.map.get(self.name).is_none();
         if (may_be_old || ledger.is_fenced(self.name)) && self.has_file("MANIFEST").await? {
             return Ok(Leave::Given(None));
         }
         let latest = tokio::select! {
             biased;
-            () = self.ward.retired() => return Ok(Leave::Refused),
-            latest = host.latest_catalogue(Instant::now() + host.timeout()) => latest.unwrap_or_default(),
+            () = self.health.retired() => return Ok(Leave::Refused),
+            latest = node.router.latest_catalogue(Instant::now() + node.shared.config.timeout) => latest.unwrap_or_default(),
         };
-        if !latest.logs.contains_key(self.name) || !latest.holds(self.name, host.shared.peers.raft()) {
+        if !latest.logs.contains_key(self.name) || !latest.holds(self.name, node.shared.peers.raft()) {
             sleep(ASK_AGAIN).await;
             return Ok(Leave::Refused);
         }
         let floor = latest.placements.get(self.name).and_then(|placement| placement.floor);
         if floor.is_some() && !ledger.is_fenced(self.name) {
             // A crash may have left some files of the last copy.
-            let (shared, name) = (host.shared.clone(), self.name.to_string());
-            host.on_files(move || {
-                shared.peers.ledger.flush().and_then(|()| inspect::discard_all(&shared.config, &name))
-            })
-            .await?;
+            let (shared, name) = (node.shared.clone(), self.name.to_string());
+            node.tasks
+                .on_files(move || {
+                    shared.peers.ledger.flush().and_then(|()| inspect::discard_all(&shared.config, &name))
+                })
+                .await?;
         }
         Ok(Leave::Given(floor))
     }
 
     async fn has_file(&self, name: &str) -> io::Result<bool> {
-        let config = self.host.shared.config.clone();
+        let config = self.node.shared.config.clone();
         let file = inspect::directory(&config, self.name).join(name);
-        self.host.on_files(move || retry_interrupted(|| config.disk.exists(&file))).await
+        self.node.tasks.on_files(move || retry_interrupted(|| config.disk.exists(&file))).await
     }
 
     /// Lists a log that this node has not run before, or has dropped since.
     async fn begin(&self, found: &Found, floor: Option<LogId>) -> io::Result<()> {
-        let ledger = &self.host.shared.peers.ledger;
+        let ledger = &self.node.shared.peers.ledger;
         let (Some(floor), Some(store)) = (floor, found.store.clone()) else {
             ledger.list(self.name);
             return Ok(());
         };
         let leader = *floor.committed_leader_id();
         if store.vote()?.is_none() && !broken(Rule::ReturnHasVote) {
-            self.host.on_files(move || store.put_vote(Vote::new(leader.term, leader.node_id))).await?;
+            self.node.tasks.on_files(move || store.put_vote(Vote::new(leader.term, leader.node_id))).await?;
         }
         ledger.set_floor(self.name, Some(floor).filter(|_| !broken(Rule::ReturnHasFloor)));
         Ok(())
@@ -160,11 +236,13 @@ impl Run<'_> {
         if copies.is_empty() {
             return;
         }
-        let (config, name, count) = (self.host.shared.config.clone(), self.name.to_string(), copies.len());
-        let mended = self.host.on_files(move || inspect::mend(&config, &name, &copies)).await;
-        self.ward.chart().next_mend = Some(Instant::now() + MEND_AGAIN * u32::from(mended.is_err()));
+        let (config, name, count) = (self.node.shared.config.clone(), self.name.to_string(), copies.len());
+        let mended = self.node.tasks.on_files(move || inspect::mend(&config, &name, &copies)).await;
+        self.health.repairs().next_mend = Some(Instant::now() + MEND_AGAIN * u32::from(mended.is_err()));
         match mended {
-            Ok(true) => self.ward.healed(self.name, &format!("damaged entries were written again: {count}")),
+            Ok(true) => {
+                self.health.healed(self.name, &format!("damaged entries were written again: {count}"))
+            }
             Ok(false) => pending.usable = Some(Usable::Nothing),
             Err(error) => tracing::warn!(log = self.name, %error, "the log's files could not be mended yet"),
         }
@@ -176,7 +254,7 @@ impl Run<'_> {
         pending: &mut Pending,
         floor: Option<LogId>,
     ) -> Result<(), Failure> {
-        let peers = &self.host.shared.peers;
+        let peers = &self.node.shared.peers;
         let is_new = !peers.ledger.lists(self.name);
         if let Some(why) = found.loss.clone().or_else(|| self.would_lead_alone(found).filter(|_| is_new)) {
             let blind = found.witness.seen() == Seen::default() && found.loss.is_some();
@@ -201,7 +279,7 @@ impl Run<'_> {
             }
         }
         let (files, aligning) = (found.clone(), store.clone());
-        let remedy = match self.host.on_files(move || files.align(&aligning)).await.map_err(failure)? {
+        let remedy = match self.node.tasks.on_files(move || files.align(&aligning)).await.map_err(failure)? {
             Need::Nothing => self.serve(found, store).await?,
             Need::Snapshot(end) => {
                 self.wait_for_snapshot(found, end).await.map_or(Remedy::Reopen, Remedy::Adopt)
@@ -211,7 +289,7 @@ impl Run<'_> {
         match remedy {
             Remedy::Mend => {
                 pending.copies = store.holes.copies();
-                self.ward.chart().is_mending = true;
+                self.health.repairs().is_mending = true;
             }
             Remedy::Cut(index) => pending.usable = Some(Usable::Below(index)),
             Remedy::Reopen => {}
@@ -223,21 +301,23 @@ impl Run<'_> {
     /// Saves another node's snapshot. The next run uses it.
     async fn adopt(&self, found: &Found, state: Bytes) -> Result<(), Failure> {
         found.files.close();
-        let config = &self.host.shared.config;
+        let config = &self.node.shared.config;
         let files = crate::replica::storage::machine::Files::new(
             &config.disk,
             &config.directory.join("state"),
             self.name,
         );
-        self.host.on_files(move || files.snapshot.save(&state)).await.map_err(failure)?;
-        self.ward.healed(self.name, "a snapshot was fetched");
+        self.node.tasks.on_files(move || files.snapshot.save(&state)).await.map_err(failure)?;
+        self.health.healed(self.name, "a snapshot was fetched");
         Ok(())
     }
 
     /// Whether this node created the log alone, and the cluster has grown since.
     fn is_outgrown(&self) -> bool {
         let is_alone = self.first.is_some_and(|first| first.len() == 1) && self.name != CATALOGUE;
-        is_alone && self.host.shared.map.get(self.name).is_none() && self.host.catalogue().members.len() > 1
+        is_alone
+            && self.node.shared.map.get(self.name).is_none()
+            && self.node.logs.catalogue().members.len() > 1
     }
 
     /// A log that this node created alone, and that is empty although the cluster has grown since,
@@ -249,23 +329,23 @@ impl Run<'_> {
 
     /// Keeps a fenced log out of Raft until the other voters have answered. Then lifts the fence.
     async fn rejoin(&self, found: &Arc<Found>) -> Result<(), Failure> {
-        let (shared, peers) = (&self.host.shared, &self.host.shared.peers);
+        let (shared, peers) = (&self.node.shared, &self.node.shared.peers);
         let why = peers.ledger.standing(self.name).fence.map(|fence| fence.why).unwrap_or_default();
         let fenced = |more: &str| Serving::Waiting(format!("the log is fenced, because {why}. {more}"));
         tracing::error!(name: "stonelog.cluster.fenced",
             log = self.name, why, "the log is fenced on this node");
-        self.host.serve_log(self.name, fenced("It asks the other voters"));
-        peers.save_ledger().await.map_err(failure)?;
+        self.node.logs.serve_log(self.name, fenced("It asks the other voters"));
+        peers.identity.save_ledger().await.map_err(failure)?;
         let (fences, way) = loop {
             let fences = peers.ledger.fences();
             match survey(shared, found, &self.members()).await {
-                _ if self.ward.is_retired() => return Ok(()),
+                _ if self.health.is_retired() => return Ok(()),
                 Ok(verdict) => break (fences, verdict),
-                Err(Held::Waiting(more)) => self.host.serve_log(self.name, fenced(&more)),
+                Err(Held::Waiting(more)) => self.node.logs.serve_log(self.name, fenced(&more)),
                 Err(Held::Gone(more)) => {
                     tracing::error!(name: "stonelog.cluster.no_copy",
                         log = self.name, why = more, "a loss cannot be healed");
-                    self.host.serve_log(self.name, fenced(&more));
+                    self.node.logs.serve_log(self.name, fenced(&more));
                     sleep(LOOK_AGAIN).await;
                     return Ok(());
                 }
@@ -289,32 +369,36 @@ impl Run<'_> {
             }
         };
         peers.ledger.set_floor(self.name, floor);
-        peers.save_ledger().await.map_err(failure)?;
+        peers.identity.save_ledger().await.map_err(failure)?;
         let (config, files, own) = (shared.config.clone(), found.clone(), peers.raft());
-        self.host.on_files(move || accept_loss(&config, &files, own, vote)).await.map_err(failure)?;
+        self.node.tasks.on_files(move || accept_loss(&config, &files, own, vote)).await.map_err(failure)?;
         if let Way::Refill { .. } = way {
             return Ok(());
         }
         peers.ledger.lift(self.name, fences);
-        peers.save_ledger().await.map_err(failure)?;
-        self.host.serve_log(self.name, Serving::Starting);
+        peers.identity.save_ledger().await.map_err(failure)?;
+        self.node.logs.serve_log(self.name, Serving::Starting);
         Ok(())
     }
 
     /// The raft ids of the nodes that may be voters, as far as this node knows.
     fn members(&self) -> BTreeSet<u64> {
-        if let Some(placement) = self.host.shared.map.get(self.name) {
+        if let Some(placement) = self.node.shared.map.get(self.name) {
             return placement.complete().iter().chain(&placement.wish.nodes).copied().collect();
         }
-        let peers = &self.host.shared.peers;
+        let peers = &self.node.shared.peers;
         let listed: BTreeSet<u64> =
-            self.host.catalogue().members.values().map(|member| member.raft).collect();
-        if listed.is_empty() { peers.others().into_iter().chain([peers.raft()]).collect() } else { listed }
+            self.node.logs.catalogue().members.values().map(|member| member.raft).collect();
+        if listed.is_empty() {
+            peers.addresses.others().into_iter().chain([peers.raft()]).collect()
+        } else {
+            listed
+        }
     }
 
     async fn wait_for_snapshot(&self, found: &Found, end: u64) -> Option<Bytes> {
-        while !self.ward.is_retired() {
-            match fetch_snapshot(&self.host.shared, self.name, end).await {
+        while !self.health.is_retired() {
+            match fetch_snapshot(&self.node.shared, self.name, end).await {
                 Ok(state) => return Some(state),
                 Err(reasons) => {
                     let why = format!(
@@ -323,7 +407,7 @@ impl Run<'_> {
                          `stonelogd repair` or `stonelog-cluster repair`",
                         found.files.snapshot.path().display()
                     );
-                    self.host.serve_log(self.name, Serving::Waiting(why));
+                    self.node.logs.serve_log(self.name, Serving::Waiting(why));
                 }
             }
             sleep(ASK_AGAIN).await;
@@ -333,15 +417,15 @@ impl Run<'_> {
 
     /// Runs Raft until it fails, or until the log needs a restart.
     async fn serve(&self, found: &Arc<Found>, store: &Arc<Store>) -> Result<Remedy, Failure> {
-        let shared = &self.host.shared;
+        let shared = &self.node.shared;
         let ledger = &shared.peers.ledger;
         let mut healing = std::pin::pin!(async {
             tokio::select! {
                 biased;
                 () = ledger.fenced(self.name) => Remedy::Reopen,
-                () = self.ward.retired() => Remedy::Reopen,
-                remedy = mender::mend(shared, self.ward, found, store) => remedy,
-                remedy = scrub(shared, self.ward, found, store) => remedy,
+                () = self.health.retired() => Remedy::Reopen,
+                remedy = mender::mend(shared, self.health, found, store) => remedy,
+                remedy = scrub(shared, self.health, found, store) => remedy,
             }
         });
         let first = self.first.filter(|_| ledger.standing(self.name).floor.is_none()).cloned();
@@ -351,25 +435,25 @@ impl Run<'_> {
         let group = tokio::select! {
             biased;
             remedy = &mut healing => return Ok(remedy),
-            group = Group::open(shared, self.name, parts, first, self.host.former.clone()) => group,
+            group = Group::open(shared, self.name, parts, first) => group,
         };
         let group = Arc::new(group.map_err(|error| stopped(error.to_string()))?);
-        self.host.serve_log(self.name, Serving::Running(group.clone()));
+        self.node.logs.serve_log(self.name, Serving::Running(group.clone()));
         let ended = tokio::select! {
             biased;
             why = group.failed() => Err(stopped(why)),
             remedy = &mut healing => Ok(remedy),
             remedy = watch_disk(&group) => Ok(remedy),
-            remedy = reach_floor(&group, self.ward) => Ok(remedy),
+            remedy = reach_floor(&group, self.health) => Ok(remedy),
             remedy = follow_front(&group) => Ok(remedy),
-            () = park(self.host, &group) => Ok(Remedy::Reopen),
-            () = group.yield_to_heirs() => Ok(Remedy::Reopen),
-            () = reconcile(Arc::downgrade(self.host), group.clone()) => Ok(Remedy::Reopen),
+            () = self.node.parking.park(&group) => Ok(Remedy::Reopen),
+            () = group.transfer_on_request() => Ok(Remedy::Reopen),
+            () = self.node.voters.reconcile(&group) => Ok(Remedy::Reopen),
         };
         if matches!(ended, Ok(Remedy::Mend | Remedy::Adopt(_))) {
             group.hand_over().await;
         }
-        self.host.serve_log(self.name, Serving::Starting);
+        self.node.logs.serve_log(self.name, Serving::Starting);
         group.close().await;
         ended
     }

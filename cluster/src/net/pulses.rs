@@ -1,4 +1,4 @@
-//! What the pings say about the other nodes, and what this node answers to theirs.
+//! The health of the other nodes, from pings and replies, and this node's answers to their pings.
 //!
 //! Invariant: a peer that has never answered a ping, or whose version has none, is not *up*. No log
 //! is parked with such a peer.
@@ -10,6 +10,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::format::messages::pulse::{Mark, Pulse};
+
+/// How long a peer's report about its disk stays valid. Each answer to a heartbeat repeats it.
+const REACHABLE: Duration = Duration::from_secs(3);
 
 /// The last news of a peer.
 #[derive(Debug, Clone, Copy, Default)]
@@ -27,6 +30,8 @@ pub(crate) struct Heard {
 #[derive(Debug, Default)]
 struct State {
     heard: BTreeMap<u64, Heard>,
+    /// Whether each node's last reply reported a full disk, and the time of the reply.
+    full: BTreeMap<u64, (bool, Instant)>,
     changes: u64,
     /// The number of the last change of each log.
     changed: BTreeMap<String, u64>,
@@ -89,6 +94,25 @@ impl Pulses {
 
     pub(crate) fn hear(&self, raft: u64, heard: Heard) {
         self.state().heard.insert(raft, heard);
+    }
+
+    pub(crate) fn report_full(&self, raft: u64, full: bool) {
+        self.state().full.insert(raft, (full, Instant::now()));
+    }
+
+    /// Whether a node's disk is full. `None` if the node has not answered recently. If reports
+    /// never expired, an unresponsive node's last report could block appends forever.
+    pub(crate) fn is_full(&self, raft: u64) -> Option<bool> {
+        self.state()
+            .full
+            .get(&raft)
+            .filter(|(_, reported)| reported.elapsed() < REACHABLE)
+            .map(|(full, _)| *full)
+    }
+
+    pub(super) fn forget_peer(&self, raft: u64) {
+        self.state().full.remove(&raft);
+        self.hear(raft, Heard { is_down: true, ..Heard::default() });
     }
 
     /// Notes that a log has started or stopped on this node.

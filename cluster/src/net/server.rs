@@ -115,7 +115,7 @@ struct Caller {
 }
 
 async fn greet(socket: Socket, peers: &Peers) -> io::Result<(Socket, Caller)> {
-    let (mut socket, shown) = match &peers.gate {
+    let (mut socket, shown) = match peers.admission.gate() {
         Some(gate) => gate.accept(socket).await?,
         None => (socket, Credential::default()),
     };
@@ -123,7 +123,7 @@ async fn greet(socket: Socket, peers: &Peers) -> io::Result<(Socket, Caller)> {
         .await?
         .ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
     let peer = Hello::decode(hello).map_err(damaged)?;
-    let answer = peers.greet(&peer, &shown);
+    let answer = peers.admission.greet(&peer, &shown);
     frame::write(&mut socket, 0, &answer.encode()).await?;
     socket.flush().await?;
     if let Some(refusal) = answer.refusal {
@@ -164,7 +164,7 @@ async fn converse(
         frame::read_watched(&mut reading, framing, limit, &mut arrived).await.inspect_err(report)?
     {
         // The gate may have closed since the greeting.
-        if !peers.allows(&peer, &caller.shown, End::Listener) {
+        if !peers.admission.allows(&peer, &caller.shown, End::Listener) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, NO_CREDENTIAL));
         }
         let kib = u32::try_from(message.len() >> 10).unwrap_or(OPEN_KIB).saturating_add(1).min(OPEN_KIB);

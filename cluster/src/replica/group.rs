@@ -26,7 +26,7 @@ use crate::format::state::State;
 use crate::format::types::Types;
 use crate::net::peers::{Lane, Peers};
 use crate::replica::compaction::compactor::Compactor;
-use crate::replica::consensus::admission::Proposal;
+use crate::replica::consensus::admission::{Place, Proposal};
 use crate::replica::consensus::elections::{Elections, Start};
 use crate::replica::consensus::founding::{Founding, first_candidate};
 use crate::replica::consensus::levels::FormerLevels;
@@ -65,7 +65,7 @@ pub(crate) struct Group {
     pub(crate) rest: Arc<Rest>,
     pub(super) elections: Arc<Elections>,
     /// The node that should lead this log, because this node leads too many.
-    pub(crate) heir: watch::Sender<Option<u64>>,
+    pub(crate) transferee: watch::Sender<Option<u64>>,
     /// When the log was last offered to its preferred leader.
     pub(crate) offered: Mutex<Option<Instant>>,
     pub(crate) throttle: Arc<Throttle>,
@@ -95,6 +95,8 @@ pub(crate) struct Shared {
     pub(crate) budget: Arc<Budget>,
     pub(crate) map: Arc<Map>,
     pub(crate) rate: Arc<Rate>,
+    pub(crate) former: Arc<FormerLevels>,
+    pub(crate) place: Place,
 }
 
 impl Group {
@@ -105,7 +107,6 @@ impl Group {
         name: &str,
         (store, files, applied): (Arc<Store>, Files, Arc<Applied>),
         members: Option<BTreeSet<u64>>,
-        former: Arc<FormerLevels>,
     ) -> io::Result<Group> {
         store.cache_within(shared.budget.clone());
         let machine = Machine::new(store.clone(), files.clone(), applied.clone());
@@ -127,7 +128,8 @@ impl Group {
             applied: applied.clone(),
             peers: shared.peers.clone(),
             space: shared.space.clone(),
-            former,
+            former: shared.former.clone(),
+            place: shared.place,
             queue,
             expired,
             pieces,
@@ -155,7 +157,7 @@ impl Group {
             is_stalled: AtomicBool::new(false),
             rest,
             elections,
-            heir: watch::Sender::default(),
+            transferee: watch::Sender::default(),
             offered: Mutex::default(),
             throttle,
             refusing: Mutex::default(),
@@ -330,9 +332,9 @@ impl Group {
         }
         let request = Request::Vote { log: self.name.to_string(), pre: true, request: request.clone() };
         let patience = self.shared.config.election * 2;
-        crate::support::runtime::spawn(
-            async move { peers.call(leader, Lane::Control, &request, patience).await },
-        );
+        crate::support::runtime::spawn(async move {
+            peers.links.call(leader, Lane::Control, &request, patience).await
+        });
     }
 
     async fn append(&self, request: AppendEntriesRequest<Types>) -> io::Result<Reply> {

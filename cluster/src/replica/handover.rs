@@ -51,7 +51,7 @@ impl Group {
                 return None;
             }
             self.rest.wake();
-            let has_space = |id: u64| self.shared.peers.is_full(id) != Some(true);
+            let has_space = |id: u64| self.shared.peers.pulses.is_full(id) != Some(true);
             let best = self
                 .lively_voters(&metrics, false)
                 .into_iter()
@@ -77,24 +77,26 @@ impl Group {
         self.transfer_to(best).await
     }
 
-    /// Hands the leadership to each `heir`, if it is up to date. Returns if a transfer gets stuck.
-    pub(crate) async fn yield_to_heirs(&self) {
-        let mut heirs = self.heir.subscribe();
-        while let Ok(Some(heir)) = heirs.wait_for(Option::is_some).await.map(|heir| *heir) {
+    /// Hands the leadership to each `transferee`, if it is up to date. Returns if a transfer gets stuck.
+    pub(crate) async fn transfer_on_request(&self) {
+        let mut transferees = self.transferee.subscribe();
+        while let Ok(Some(transferee)) =
+            transferees.wait_for(Option::is_some).await.map(|transferee| *transferee)
+        {
             self.rest.wake();
             for _ in 0..10 {
                 let metrics = self.metrics();
                 let is_ready =
-                    |(id, end): &(u64, u64)| *id == heir && *end >= metrics.last_applied.next_index();
+                    |(id, end): &(u64, u64)| *id == transferee && *end >= metrics.last_applied.next_index();
                 if self.lively_voters(&metrics, false).iter().any(is_ready) {
-                    if !self.transfer_to(heir).await {
+                    if !self.transfer_to(transferee).await {
                         return;
                     }
                     break;
                 }
                 tokio::time::sleep(self.shared.config.election / 20).await;
             }
-            let _ = self.heir.send_replace(None);
+            let _ = self.transferee.send_replace(None);
         }
     }
 

@@ -39,14 +39,9 @@ impl Map {
         self.placements.borrow().get(key).cloned()
     }
 
-    /// Whether the node keeps a copy of the log, or gets one.
-    pub(crate) fn holds(&self, key: &str, raft: u64) -> bool {
-        self.get(key).is_none_or(|placement| placement.holders.contains(&raft))
-    }
-
     /// The other nodes that may have entries of the log.
     pub(crate) fn others(&self, key: &str, peers: &Peers) -> BTreeSet<u64> {
-        let others = peers.others();
+        let others = peers.addresses.others();
         self.get(key).map(|placement| &others & &placement.holders).unwrap_or(others)
     }
 

@@ -22,7 +22,7 @@ use crate::format::messages::wire::{Answer, Proposed};
 use crate::format::operation::Operation;
 use crate::format::parts::values::cost;
 use crate::net::peers::Peers;
-use crate::replica::consensus::admission::{Gathered, Limits, Proposal, gather};
+use crate::replica::consensus::admission::{Gathered, Limits, Place, Proposal, gather};
 use crate::replica::consensus::levels::FormerLevels;
 use crate::replica::consensus::rest::Rest;
 use crate::replica::retention::expiry::Expired;
@@ -55,6 +55,7 @@ pub(crate) struct Proposer {
     pub(crate) space: Arc<Space>,
     pub(crate) rest: Arc<Rest>,
     pub(crate) former: Arc<FormerLevels>,
+    pub(crate) place: Place,
     pub(crate) election: Duration,
     pub(crate) queue: mpsc::Receiver<Proposal>,
     /// Receives reports about expired records from `expiry::watch`.
@@ -198,7 +199,8 @@ impl Proposer {
     async fn propose(&self, leader: LeaderId, mut proposals: Vec<Proposal>) {
         let (full, low) = (self.disk_is_full(), self.space.is_low());
         let level = self.former.limit(self.peers.level(), &self.raft);
-        let limits = Limits { full, low, level, term: leader.term, millis: self.space.disk().now_millis() };
+        let (millis, place) = (self.space.disk().now_millis(), Some(self.place));
+        let limits = Limits { full, low, level, term: leader.term, millis, place };
         if proposals.iter().any(|proposal| proposal.must_adapt(limits)) {
             let adapt = move || {
                 proposals.retain_mut(|proposal| proposal.adapt(limits).is_ok());
@@ -249,7 +251,10 @@ impl Proposer {
         // A parked log gets no answers to heartbeats. But a ping would have reported a full disk.
         let has_rested = self.rest.was_parked_within(self.election);
         let is_full = |voter| {
-            self.peers.is_full(voter).or((has_rested && self.peers.pulses.is_up(voter)).then_some(false))
+            self.peers
+                .pulses
+                .is_full(voter)
+                .or((has_rested && self.peers.pulses.is_up(voter)).then_some(false))
         };
         self.space.is_full() || judge(&self.raft, is_full, true) == Room::Lacking
     }
@@ -306,7 +311,7 @@ pub(crate) enum Room {
 
 /// Judges the disks of the voters. `has_space` is the state of this node's own disk.
 pub(crate) fn room(raft: &Raft, peers: &Peers, has_space: bool) -> Room {
-    judge(raft, |voter| peers.is_full(voter), has_space)
+    judge(raft, |voter| peers.pulses.is_full(voter), has_space)
 }
 
 fn judge(raft: &Raft, is_full: impl Fn(u64) -> Option<bool>, has_space: bool) -> Room {

@@ -11,3 +11,10 @@ pub(crate) mod runtime;
 pub(crate) mod seed;
 #[cfg(any(test, feature = "_sim"))]
 pub mod watch;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Ignores poisoning, so that a panic in one task does not spread to all logs of the node.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

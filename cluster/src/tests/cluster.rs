@@ -26,8 +26,8 @@ pub(super) async fn all_vote<'a>(nodes: impl IntoIterator<Item = &'a Node>) {
     let nodes: Vec<&Node> = nodes.into_iter().collect();
     let voters = vec![nodes.iter().map(|node| node.host.shared.peers.raft()).collect::<BTreeSet<u64>>()];
     let knows = |node: &&Node| {
-        let groups = node.host.groups();
-        groups.len() > node.host.catalogue().logs.len()
+        let groups = node.host.logs.groups();
+        groups.len() > node.host.logs.catalogue().logs.len()
             && groups
                 .iter()
                 .all(|group| *group.applied.state().membership.membership().get_joint_config() == voters)
@@ -52,8 +52,8 @@ pub(super) async fn start(config: Config) -> Node {
 /// Shuts nodes down. No leader waits for a successor.
 pub(super) async fn stop_all(nodes: Vec<Node>) {
     for node in nodes {
-        node.host.close();
-        for group in node.host.groups() {
+        node.host.logs.close();
+        for group in node.host.logs.groups() {
             group.close().await;
         }
         node.shutdown().await.unwrap();
@@ -209,7 +209,7 @@ async fn truncated_records_are_gone_everywhere_and_a_new_node_starts_after_them(
     assert!(matches!(orders.read(149).await, Err(Error::OutOfRange { .. })));
     assert!(matches!(orders.truncate_front(201).await, Err(Error::Refused(_))));
     // Wait until openraft has removed the old entries.
-    let group = first.host.group("orders", tokio::time::Instant::now()).await.unwrap();
+    let group = first.host.logs.group("orders", tokio::time::Instant::now()).await.unwrap();
     until(async || group.store.indexes().start >= 100).await;
     let second = Node::start(config(2)).await.unwrap();
     let copy = second.log("orders").await.unwrap();
@@ -275,7 +275,8 @@ async fn an_old_copy_of_a_disk_heals_and_a_foreign_cluster_is_refused() {
 
     let stranger = Cluster::new(1);
     let stranger = stranger.start(1).await;
-    let refusal = async || stranger.host.shared.peers.dial(first.address()).await.unwrap_err().to_string();
+    let refusal =
+        async || stranger.host.shared.peers.links.dial(first.address()).await.unwrap_err().to_string();
     until(async || refusal().await.contains("belongs to cluster")).await;
 }
 

@@ -95,11 +95,11 @@ impl Position {
                 return Ok(record);
             }
             let (host, key) = (log.host(), log.key());
-            if host.serves(key) {
+            if host.logs.serves(key) {
                 tokio::select! {
                     biased;
-                    read = self.fill_here(log) => if host.serves(key) { read? },
-                    () = async { Box::pin(host.stops_serving(key)).await } => {}
+                    read = self.fill_here(log) => if host.logs.serves(key) { read? },
+                    () = async { Box::pin(host.logs.stops_serving(key)).await } => {}
                 }
             } else {
                 (self.entry, self.source) = (None, None);

@@ -79,7 +79,7 @@ impl ReplicatedLog {
             if !view.is_partial {
                 return Ok((group, view));
             }
-            self.host().reach(self.key(), self.deadline(), |now| !now.is_partial).await?;
+            self.host().logs.reach(self.key(), self.deadline(), |now| !now.is_partial).await?;
         }
     }
 

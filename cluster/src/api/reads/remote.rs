@@ -28,11 +28,11 @@ impl ReplicatedLog {
     ) -> Result<T> {
         let (host, key) = (self.host(), self.key());
         loop {
-            if host.serves(key) {
+            if host.logs.serves(key) {
                 tokio::select! {
                     biased;
-                    read = here() => if read.is_ok() || host.serves(key) { return read },
-                    () = async { Box::pin(host.stops_serving(key)).await } => {}
+                    read = here() => if read.is_ok() || host.logs.serves(key) { return read },
+                    () = async { Box::pin(host.logs.stops_serving(key)).await } => {}
                 }
             }
             if let Some(read) = Box::pin(self.elsewhere(&query)).await {
@@ -46,10 +46,10 @@ impl ReplicatedLog {
         let (host, key, deadline) = (self.host(), self.key(), self.deadline());
         let log = || self.name().to_string();
         let (mut failure, mut is_retry) = (Error::TimedOut { log: log() }, false);
-        while !host.serves(key) {
+        while !host.logs.serves(key) {
             match () {
-                () if host.is_closed() => return Some(Err(Error::Closed)),
-                () if host.is_deleted(key) => return Some(Err(Error::NoSuchLog { log: log() })),
+                () if host.logs.is_closed() => return Some(Err(Error::Closed)),
+                () if host.logs.is_deleted(key) => return Some(Err(Error::NoSuchLog { log: log() })),
                 () if Instant::now() >= deadline => return Some(Err(failure)),
                 () => {}
             }
@@ -58,9 +58,11 @@ impl ReplicatedLog {
                 log: key.to_string(),
                 inquiry: Inquiry::Read { seen, query: query.clone() },
             };
-            if let Some(raft) = host.contact(key, is_retry) {
+            if let Some(raft) = host.router.contact(key, is_retry) {
                 let peers = &host.shared.peers;
-                match timeout_at(deadline, peers.call(raft, Lane::Data, &request, ATTEMPT * 3 / 2)).await {
+                match timeout_at(deadline, peers.links.call(raft, Lane::Data, &request, ATTEMPT * 3 / 2))
+                    .await
+                {
                     Ok(Ok(Reply::Found(bytes))) => {
                         if let Ok((reached, read)) = <(Reached, Result<T>)>::decoded(bytes) {
                             self.saw(reached);
@@ -69,7 +71,7 @@ impl ReplicatedLog {
                     }
                     Ok(Ok(Reply::Answer(Answer::Busy))) => failure = Error::Behind { log: log() },
                     Ok(Ok(Reply::Failed(why))) => {
-                        let why = format!("it has no copy, and {} said: {why}", peers.name(raft));
+                        let why = format!("it has no copy, and {} said: {why}", peers.addresses.name(raft));
                         failure = Error::Unavailable { log: log(), why };
                     }
                     _ => {}

@@ -103,7 +103,7 @@ impl ReplicatedLog {
     /// another leader. The future has no time limit, and keeps no file open. Only `stonelogd` calls this.
     #[doc(hidden)]
     pub fn changed(&self, known: Range<u64>) -> impl Future<Output = ()> + Send + use<> {
-        let progress = self.host().running(self.key()).map(|group| group.applied.progress()).ok();
+        let progress = self.host().logs.running(self.key()).map(|group| group.applied.progress()).ok();
         let leader = progress.as_ref().and_then(|progress| progress.borrow().leader);
         async move {
             let Some(mut progress) = progress else { return };

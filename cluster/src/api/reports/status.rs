@@ -10,7 +10,8 @@ use crate::api::compaction::CompactionStatus;
 use crate::format::names::split;
 use crate::format::state::{CATALOGUE, Member};
 use crate::format::types::Types;
-use crate::host::core::{Host, Serving};
+use crate::host::core::Host;
+use crate::host::logs::Serving;
 use crate::replica::group::Group;
 
 /// A voter counts as up to date if it lacks at most this many entries.
@@ -167,13 +168,14 @@ pub(crate) fn status(node: &Host) -> Status {
 
 /// The state of the node, with the logs that are `wanted`.
 fn status_of(node: &Host, wanted: impl Fn(&Serving) -> bool) -> Status {
-    let identity = node.shared.peers.identity();
-    let (peers, members) = (&node.shared.peers, node.catalogue().members);
+    let identity = node.shared.peers.identity.get();
+    let (peers, members) = (&node.shared.peers, node.logs.catalogue().members);
     let down = identity.peers.iter().filter(|(raft, _)| peers.pulses.is_down(**raft));
     let logs = node
+        .logs
         .serving()
         .into_iter()
-        .filter(|(key, serving)| key != CATALOGUE && wanted(serving) && !node.is_deleted(key));
+        .filter(|(key, serving)| key != CATALOGUE && wanted(serving) && !node.logs.is_deleted(key));
     let mut logs: Vec<_> = logs.map(|(key, serving)| log_status(node, &members, key, serving)).collect();
     logs.sort_by(|one, other| one.name.cmp(&other.name));
     Status {
@@ -183,21 +185,21 @@ fn status_of(node: &Host, wanted: impl Fn(&Serving) -> bool) -> Status {
         peers: identity.peers.values().map(|peer| peer.member).collect(),
         down: down.map(|(_, peer)| peer.member).collect(),
         has_majority: has_majority(node),
-        without_key: peers.gate.as_ref().map(|gate| gate.waits_for(&identity)).unwrap_or_default(),
+        without_key: peers.admission.gate().map(|gate| gate.waits_for(&identity)).unwrap_or_default(),
         disk_full: node.shared.space.is_full(),
         logs,
         catalogue: log_status(
             node,
             &members,
             CATALOGUE.to_string(),
-            node.state_of(CATALOGUE).unwrap_or(Serving::Starting),
+            node.logs.state_of(CATALOGUE).unwrap_or(Serving::Starting),
         ),
     }
 }
 
 /// A follower still hears its leader when the other voters are dead. Only the pings show that.
 fn has_majority(node: &Host) -> bool {
-    let Some(Serving::Running(catalogue)) = node.state_of(CATALOGUE) else { return true };
+    let Some(Serving::Running(catalogue)) = node.logs.state_of(CATALOGUE) else { return true };
     let (metrics, pulses) = (catalogue.metrics(), &node.shared.peers.pulses);
     let mut sets = metrics.membership_config.membership().get_joint_config().iter();
     sets.all(|voters| voters.iter().filter(|raft| pulses.is_down(**raft)).count() * 2 < voters.len().max(1))
@@ -221,13 +223,14 @@ fn joining(group: &Group, members: &BTreeMap<u64, Member>) -> Vec<u64> {
 
 /// The state of a log, as far as it does not depend on a running Raft.
 fn stopped_status(node: &Host, name: String, serving: &Serving) -> LogStatus {
-    let (standing, ward) = (node.shared.peers.ledger.standing(&name), node.ward(&name).unwrap_or_default());
-    let chart = ward.chart();
+    let (standing, record) =
+        (node.shared.peers.ledger.standing(&name), node.logs.health(&name).unwrap_or_default());
+    let repairs = record.repairs();
     let failure = match serving {
         Serving::Waiting(why) | Serving::Failed(why) => Some(why.clone()),
-        _ => chart.trouble.clone(),
+        _ => repairs.trouble.clone(),
     };
-    let (holes, missing) = chart.found.as_ref().map_or((0, 0), |found| {
+    let (holes, missing) = repairs.found.as_ref().map_or((0, 0), |found| {
         let wanted = standing.floor.max(found.witness.seen().last).next_index();
         let holes = found.store.as_ref().map_or(0, |store| store.holes.count());
         (holes, wanted.saturating_sub(found.held().next_index()))
@@ -237,7 +240,9 @@ fn stopped_status(node: &Host, name: String, serving: &Serving) -> LogStatus {
     let health = match () {
         () if standing.fence.is_some() => Health::Fenced,
         () if failure.is_some() => Health::Damaged,
-        () if (standing.floor.is_some() && !is_new_copy) || holes > 0 || chart.is_mending => Health::Healing,
+        () if (standing.floor.is_some() && !is_new_copy) || holes > 0 || repairs.is_mending => {
+            Health::Healing
+        }
         () => Health::Intact,
     };
     LogStatus {
@@ -246,7 +251,7 @@ fn stopped_status(node: &Host, name: String, serving: &Serving) -> LogStatus {
         failure,
         health,
         entries_to_heal: if health == Health::Intact { 0 } else { holes + missing },
-        healed: chart.healed,
+        healed: repairs.healed,
         spare_voters: None,
         term: 0,
         leader: None,
@@ -262,7 +267,7 @@ fn stopped_status(node: &Host, name: String, serving: &Serving) -> LogStatus {
 fn spare_voters(group: &Group, metrics: &RaftMetrics<Types>) -> u64 {
     let end = metrics.last_log_index.map_or(0, |last| last + 1);
     let is_useful =
-        |(id, has): &(u64, u64)| has + CLOSE >= end && group.shared.peers.is_full(*id) != Some(true);
+        |(id, has): &(u64, u64)| has + CLOSE >= end && group.shared.peers.pulses.is_full(*id) != Some(true);
     let mut useful: Vec<u64> =
         group.lively_voters(metrics, true).into_iter().filter(is_useful).map(|(id, _)| id).collect();
     useful.extend((!group.shared.space.is_full()).then_some(metrics.id));
@@ -276,7 +281,7 @@ fn log_status(node: &Host, members: &BTreeMap<u64, Member>, name: String, servin
     let mut status = stopped_status(node, name, &serving);
     let Serving::Running(group) = serving else { return status };
     let metrics = group.metrics();
-    let member = |raft: u64| node.shared.peers.member(raft);
+    let member = |raft: u64| node.shared.peers.addresses.member(raft);
     status.role = match metrics.state {
         ServerState::Leader => Role::Leader,
         ServerState::Follower => Role::Follower,
@@ -329,13 +334,13 @@ struct Told {
 impl Told {
     /// Emits one event for each change, however many logs it concerns.
     fn report(&mut self, node: &Host, status: &Status) {
-        let (peers, known) = (&node.shared.peers, node.shared.peers.identity().peers);
+        let (peers, known) = (&node.shared.peers, node.shared.peers.identity.get().peers);
         self.down.retain(|raft, _| known.contains_key(raft));
         for (raft, peer) in known {
             let (id, address) = (peer.member, peer.address);
             match self.down.entry(raft).or_default().note(peers.pulses.is_down(raft)) {
                 Some(true) => tracing::warn!(name: "stonelog.cluster.node_down",
-                    member = id, address, why = peers.failure(raft), "node {id} does not answer"),
+                    member = id, address, why = peers.links.failure(raft), "node {id} does not answer"),
                 Some(false) => tracing::info!(name: "stonelog.cluster.node_up",
                     member = id, address, "node {id} answers again"),
                 None => {}
@@ -397,7 +402,7 @@ pub(crate) async fn report(node: Weak<Host>) {
             round % PARKED_ROUNDS == 0 || !matches!(serving, Serving::Running(group) if is_resting(group))
         });
         told.report(&inner, &status);
-        inner.observe_replicas();
+        inner.in_sync.observe_replicas();
         crate::api::reports::whereabouts::report(&inner);
         let placements = inner.shared.map.all();
         let moving: BTreeSet<_> =

@@ -68,10 +68,10 @@ pub struct CopyReport {
 }
 
 pub(crate) async fn ask_all(host: &Host) -> BTreeMap<u64, NodeReport> {
-    let identity = host.shared.peers.identity();
+    let identity = host.shared.peers.identity.get();
     let up = identity.peers.iter().filter(|(raft, _)| !host.shared.peers.pulses.is_down(**raft));
     let asked = up.map(|(raft, peer)| async move {
-        let call = host.shared.peers.call(*raft, Lane::Control, &Request::Survey, PATIENCE);
+        let call = host.shared.peers.links.call(*raft, Lane::Control, &Request::Survey, PATIENCE);
         let Ok(Ok(Reply::Found(bytes))) = timeout(PATIENCE, call).await else { return None };
         Some((peer.member, NodeReport::decoded(bytes).ok()?))
     });
@@ -82,16 +82,17 @@ pub(crate) async fn ask_all(host: &Host) -> BTreeMap<u64, NodeReport> {
 /// The room and the sizes. A disk that hangs holds only a few threads.
 async fn usage(host: &Host) -> Option<(u64, ByLog)> {
     static TURNS: Semaphore = Semaphore::const_new(4);
-    let measured = async { host.usage_holding(TURNS.acquire().await).await.ok() };
+    let measured = async { host.placer.usage_holding(TURNS.acquire().await).await.ok() };
     timeout(PATIENCE / 2, measured).await.ok()?
 }
 
 /// The answer to [`Request::Survey`].
 pub(crate) async fn report(host: &Host) -> NodeReport {
     let (room, sizes) = usage(host).await.unzip();
-    let (status, groups) = (status(host), host.groups());
+    let (status, groups) = (status(host), host.logs.groups());
     let keys: Vec<String> = groups.iter().map(|group| group.name.to_string()).collect();
-    let running = groups.iter().zip(host.in_sync_here(&keys)).filter(|(it, _)| !host.is_deleted(&it.name));
+    let running =
+        groups.iter().zip(host.in_sync.in_sync_here(&keys)).filter(|(it, _)| !host.logs.is_deleted(&it.name));
     let running: BTreeMap<_, _> = running.map(|it| (split(&it.0.name).0, it)).collect();
     let copy = |log: &LogStatus| {
         let Some((group, in_sync)) = running.get(log.name.as_str()) else { return CopyReport::of(log) };

@@ -55,14 +55,19 @@ struct Describer<'a> {
 
 impl Describer<'_> {
     fn new(host: &Host) -> Describer<'_> {
-        let catalogue = host.catalogue();
+        let catalogue = host.logs.catalogue();
         let staying = catalogue.members.values().filter(|member| !catalogue.is_leaving(member.raft)).count();
-        Describer { host, dead: host.dead_members(), removed: host.shared.peers.removed(), staying }
+        Describer {
+            host,
+            dead: host.in_sync.dead_members(),
+            removed: host.shared.peers.admission.removed(),
+            staying,
+        }
     }
 
     fn ids<'a>(&self, rafts: impl Iterator<Item = &'a u64>) -> Vec<u64> {
         let members = rafts.filter(|raft| !self.removed.contains(raft));
-        members.filter_map(|raft| self.host.shared.peers.member(*raft)).collect()
+        members.filter_map(|raft| self.host.shared.peers.addresses.member(*raft)).collect()
     }
 
     fn describe(&self, key: &str, placement: &placement::Placement) -> Placement {
@@ -77,7 +82,7 @@ impl Describer<'_> {
             adding: self.ids(nodes.iter().filter(|raft| !placement.is_complete_on(**raft))),
             removing: self.ids(placement.holders.iter().filter(|raft| !nodes.contains(raft))),
             is_moving: placement.before.is_some(),
-            leader: self.host.leader_of(key).map(|(id, _)| id),
+            leader: self.host.router.leader_of(key).map(|(id, _)| id),
             copies: u32::try_from(copies).unwrap_or(u32::MAX),
             lacks_copies: copies < self.staying.min(*factor as usize),
         }
@@ -92,5 +97,5 @@ pub(crate) fn report(host: &Host) {
     metrics::gauge!("stonelog_cluster_moves").set(count(|it| it.is_moving));
     metrics::gauge!("stonelog_cluster_logs_lacking_copies").set(count(|it| it.lacks_copies));
     metrics::gauge!("stonelog_cluster_logs_without_leader").set(count(|it| it.leader.is_none()));
-    metrics::gauge!("stonelog_cluster_logs").set(host.serving().len().saturating_sub(1) as f64);
+    metrics::gauge!("stonelog_cluster_logs").set(host.logs.serving().len().saturating_sub(1) as f64);
 }

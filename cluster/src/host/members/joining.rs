@@ -11,11 +11,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::config::Config;
 use crate::format::messages::wire::{Answer, Proposed, Reply, Request, STOPPING};
 use crate::format::operation::{LEVEL, Operation};
 use crate::format::state::{CATALOGUE, Outcome};
-use crate::host::core::{Host, Serving};
+use crate::host::logs::{Logs, Serving};
+use crate::host::placement::placing::Placer;
+use crate::host::router::Router;
 use crate::net::link::Link;
+use crate::net::peers::Peers;
+use crate::replica::group::Shared;
 use crate::support::error::{Error, Result};
 
 /// The pause before a node asks its peers again.
@@ -24,16 +29,34 @@ const PAUSE: Duration = Duration::from_millis(100);
 const GREETING: Duration = Duration::from_secs(1);
 /// How often the node reports unresponsive peers through `tracing`.
 const SILENCE: Duration = Duration::from_secs(5);
-
 /// A placeholder value for the `replaces` field of a join request. A new node does not know the
-/// raft id of the member that it replaces. `Host::complete` fills in the real id later.
+/// raft id of the member that it replaces. `Joining::answer` fills in the real id later.
 const ANYBODY: u64 = 0;
 
-impl Host {
+#[derive(Debug)]
+pub(crate) struct Joining {
+    config: Arc<Config>,
+    peers: Arc<Peers>,
+    logs: Arc<Logs>,
+    router: Arc<Router>,
+    placer: Arc<Placer>,
+}
+
+impl Joining {
+    pub(crate) fn new(
+        shared: &Shared,
+        logs: Arc<Logs>,
+        router: Arc<Router>,
+        placer: Arc<Placer>,
+    ) -> Arc<Joining> {
+        let Shared { config, peers, .. } = shared.clone();
+        Arc::new(Joining { config, peers, logs, router, placer })
+    }
+
     /// Finds the cluster that this node belongs to. If this node creates the cluster, the result
     /// contains the initial members.
-    pub(crate) async fn enter(self: Arc<Self>) -> Result<Option<BTreeSet<u64>>> {
-        let identity = self.shared.peers.identity();
+    pub(crate) async fn enter(&self) -> Result<Option<BTreeSet<u64>>> {
+        let identity = self.peers.identity.get();
         let founder = || Some(BTreeSet::from([identity.raft]));
         if identity.cluster.is_some() {
             self.announce().await?;
@@ -47,10 +70,10 @@ impl Host {
                     return Ok(None);
                 }
             } else if missing.is_empty() && links.iter().all(|link| link.peer.member > identity.member) {
-                let cluster = u128::from(self.shared.config.disk.random()) << 64
-                    | u128::from(self.shared.config.disk.random());
+                let cluster =
+                    u128::from(self.config.disk.random()) << 64 | u128::from(self.config.disk.random());
                 let size = u32::try_from(links.len().saturating_add(1)).unwrap_or(u32::MAX);
-                self.shared.peers.join(cluster, size).await.map_err(Error::io("founding the cluster"))?;
+                self.peers.identity.join(cluster, size).await.map_err(Error::io("founding the cluster"))?;
                 tracing::info!(
                     name: "stonelog.cluster.founded",
                     cluster = %format_args!("{cluster:032x}"), members = size,
@@ -71,15 +94,15 @@ impl Host {
     /// copy, its counter is too low. Then it fences itself, and a peer of an older version rejects
     /// it.
     async fn announce(&self) -> Result<()> {
-        let mut addresses = self.shared.peers.addresses();
-        addresses.extend(self.shared.config.peers.iter().cloned());
+        let mut addresses = self.peers.addresses.all();
+        addresses.extend(self.config.peers.iter().cloned());
         let greetings = addresses.into_iter().map(|address| async move {
-            let greeted = tokio::time::timeout(GREETING, self.shared.peers.dial(&address)).await;
+            let greeted = tokio::time::timeout(GREETING, self.peers.links.dial(&address)).await;
             (address, greeted)
         });
         let greetings = futures_util::future::join_all(greetings).await;
-        if self.shared.peers.ledger.is_unsaved() {
-            self.shared.peers.save_ledger().await.map_err(Error::io("saving the ledger"))?;
+        if self.peers.ledger.is_unsaved() {
+            self.peers.identity.save_ledger().await.map_err(Error::io("saving the ledger"))?;
         }
         for (address, greeted) in greetings {
             if let Ok(Err(error)) = greeted
@@ -95,11 +118,11 @@ impl Host {
     /// Connects to every configured peer. Returns the connections, and the addresses of the peers
     /// that did not answer.
     async fn look_around(&self) -> Result<(Vec<Link>, Vec<String>)> {
-        let own = self.shared.peers.hello();
+        let own = self.peers.identity.hello();
         let mut links: Vec<Link> = Vec::new();
         let mut missing = Vec::new();
-        for address in &self.shared.config.peers {
-            match self.shared.peers.dial(address).await {
+        for address in &self.config.peers {
+            match self.peers.links.dial(address).await {
                 Ok(link) if link.peer.run == own.run && link.peer.raft == own.raft => {}
                 Ok(link) if link.peer.member == own.member && link.peer.cluster.is_none() => {
                     return Err(Error::Config(format!(
@@ -121,13 +144,13 @@ impl Host {
     /// Asks a member of the cluster to let this node join. Returns `false` if the member cannot
     /// answer now.
     async fn join(&self, link: &Link) -> Result<bool> {
-        let replaces = self.shared.config.replace.then_some(ANYBODY);
+        let replaces = self.config.replace.then_some(ANYBODY);
         let proposal = Proposed::alone(self.joining(replaces));
         let request = Request::Propose { log: CATALOGUE.to_string(), proposal };
-        let reply = tokio::time::timeout(self.timeout(), link.call(&request)).await;
+        let reply = tokio::time::timeout(self.config.timeout, link.call(&request)).await;
         match (reply, link.peer.cluster) {
             (Ok(Ok(Reply::Answer(Answer::Outcome(Outcome::Done)))), Some(cluster)) => {
-                self.shared.peers.join(cluster, 0).await.map_err(Error::io("joining the cluster"))?;
+                self.peers.identity.join(cluster, 0).await.map_err(Error::io("joining the cluster"))?;
                 tracing::info!(
                     name: "stonelog.cluster.joined",
                     cluster = %format_args!("{cluster:032x}"),
@@ -145,37 +168,39 @@ impl Host {
     }
 
     fn joining(&self, replaces: Option<u64>) -> Operation {
-        let identity = self.shared.peers.identity();
+        let identity = self.peers.identity.get();
         Operation::Join {
             member: identity.member,
             raft: identity.raft,
-            address: self.address.clone(),
+            address: self.peers.identity.address().to_string(),
             level: LEVEL,
             replaces,
         }
     }
 
-    /// Sets the field `replaces` of a join request. The joining node cannot set this field, because
-    /// it does not know the old member's raft id.
-    pub(crate) fn complete(&self, operation: Operation) -> Operation {
-        match operation {
-            Operation::Join { member, raft, address, level, replaces: Some(ANYBODY) } => {
-                let replaces = self.catalogue().members.get(&member).map(|member| member.raft);
-                Operation::Join { member, raft, address, level, replaces }
-            }
-            operation => operation,
+    /// Answers a node that is in no cluster yet.
+    pub(crate) async fn answer(&self, request: Request) -> Reply {
+        let refusal = || Reply::Failed("join the cluster first".to_string());
+        let Request::Propose { mut proposal, .. } = request else { return refusal() };
+        let Operation::Join { member, replaces, .. } = &mut proposal.operation else { return refusal() };
+        if *replaces == Some(ANYBODY) {
+            *replaces = self.logs.catalogue().members.get(member).map(|member| member.raft);
+        }
+        match self.router.operate(CATALOGUE, proposal.operation, Instant::now() + self.config.timeout).await {
+            Ok(outcome) => Reply::Answer(Answer::Outcome(outcome)),
+            Err(error) => Reply::Failed(error.to_string()),
         }
     }
 
     /// Waits until this node is a member. If this node creates the cluster, it also waits for all
     /// initial members to join.
     pub(crate) async fn settle(&self) -> Result<()> {
-        let identity = self.shared.peers.identity();
+        let identity = self.peers.identity.get();
         let far = || Instant::now() + Duration::from_secs(3600);
         if identity.founding > 0 {
             let found = [Operation::Found { size: identity.founding }, self.joining(None)];
             for operation in found {
-                self.operate(CATALOGUE, operation, far()).await?;
+                self.router.operate(CATALOGUE, operation, far()).await?;
             }
         } else if identity.starts > 1 {
             return Ok(());
@@ -184,11 +209,12 @@ impl Host {
         let mut seen = None;
         loop {
             // Wait with `reach`, which works even if the catalogue log restarts.
-            let changed = self.reach(CATALOGUE, Instant::now() + SILENCE, |now| Some(now.end) != seen);
+            let changed = self.logs.reach(CATALOGUE, Instant::now() + SILENCE, |now| Some(now.end) != seen);
             let (group, now) = match changed.await {
                 Ok(changed) => changed,
                 Err(error)
-                    if self.is_closed() || matches!(self.state_of(CATALOGUE), Some(Serving::Failed(_))) =>
+                    if self.logs.is_closed()
+                        || matches!(self.logs.state_of(CATALOGUE), Some(Serving::Failed(_))) =>
                 {
                     return Err(error);
                 }
@@ -206,16 +232,32 @@ impl Host {
             }
         }
         if let (Some(cluster), true) = (identity.cluster, identity.founding > 0) {
-            self.shared.peers.join(cluster, 0).await.map_err(Error::io("founding the cluster"))?;
+            self.peers.identity.join(cluster, 0).await.map_err(Error::io("founding the cluster"))?;
         }
         Ok(())
     }
 
     /// Tells the cluster that this node has a new address or a new version.
-    pub(crate) async fn moved(&self) {
-        let deadline = Instant::now() + self.timeout();
-        if let Err(error) = self.operate(CATALOGUE, self.joining(None), deadline).await {
+    async fn moved(&self) {
+        let deadline = Instant::now() + self.config.timeout;
+        if let Err(error) = self.router.operate(CATALOGUE, self.joining(None), deadline).await {
             tracing::warn!(%error, "the cluster does not know the new address of this node yet");
+        }
+    }
+
+    /// Tells the cluster that this node has a new address, format version or rack. Repeats the request until
+    /// the catalogue contains the change.
+    pub(crate) async fn advertise(self: Arc<Self>) {
+        loop {
+            let own = self.peers.raft();
+            let member = self.logs.catalogue().members.into_values().find(|member| member.raft == own);
+            if member.is_some_and(|member| {
+                member.address != self.peers.identity.address() || member.level != LEVEL
+            }) {
+                self.moved().await;
+            }
+            self.placer.describe(&self.logs.catalogue()).await;
+            tokio::time::sleep(PAUSE * 5).await;
         }
     }
 }

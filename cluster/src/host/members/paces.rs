@@ -1,9 +1,8 @@
-//! What a node remembers of its peers from round to round, and when a follower counts as in sync.
+//! Decides when a follower counts as in sync.
 //!
 //! Invariant: a follower leaves only after many rounds, and returns only when it has caught up.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A follower is out of sync when it lacks an entry that was committed this many rounds ago.
 const LAGGING_ROUNDS: u32 = 10;
@@ -38,23 +37,6 @@ impl Pace {
 
 /// The followers of one log, by their raft ids.
 pub(super) type Paces = BTreeMap<u64, Pace>;
-
-#[derive(Debug, Default)]
-pub(super) struct Rounds {
-    /// For how many rounds each node has been silent.
-    pub(super) silent: BTreeMap<u64, u32>,
-    /// The logs that this node leads.
-    pub(super) led: BTreeMap<Arc<str>, Paces>,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct InSync(Mutex<Rounds>);
-
-impl InSync {
-    pub(super) fn rounds(&self) -> MutexGuard<'_, Rounds> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 #[cfg(test)]
 mod tests {

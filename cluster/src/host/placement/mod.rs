@@ -3,7 +3,6 @@
 pub(crate) mod balance;
 pub(crate) mod dropping;
 pub(crate) mod layout;
-pub(crate) mod leads;
 pub(crate) mod moves;
 pub(crate) mod placing;
 pub(crate) mod planner;

@@ -19,7 +19,7 @@ use crate::format::operation::Operation;
 use crate::format::parts::placement::{Placement, Spread};
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::format::types::Types;
-use crate::host::core::Host;
+use crate::host::router::Router;
 use crate::replica::group::Group;
 use crate::support::rules::{Rule, broken};
 
@@ -63,7 +63,7 @@ fn matched(metrics: &RaftMetrics<Types>, raft: u64) -> Option<LogId> {
 impl Mover {
     pub(crate) async fn look(
         &mut self,
-        host: &Host,
+        router: &Router,
         group: &Group,
         placement: &Placement,
     ) -> Result<(), Trouble> {
@@ -78,7 +78,7 @@ impl Mover {
         }
         let Some(step) = self.next_step(group, &metrics, placement, leader) else { return Ok(()) };
         let (key, version) = (group.name.to_string(), placement.version);
-        if !broken(Rule::MoverIsCurrent) && !is_newest(host, &key, version).await? {
+        if !broken(Rule::MoverIsCurrent) && !is_newest(router, &key, version).await? {
             return Ok(());
         }
         let change = async |change: ChangeMembers<u64, EmptyNode>| {
@@ -91,16 +91,16 @@ impl Mover {
         tracing::debug!(log = key, ?step, "the move goes on");
         match step {
             Step::Add(nodes) => {
-                note_ages(host, group).await?;
+                note_ages(router, group).await?;
                 change(ChangeMembers::AddNodes(nodes.into_iter().map(|raft| (raft, EmptyNode {})).collect()))
                     .await?;
             }
             Step::Switch(voters) => change(ChangeMembers::ReplaceAllVoters(voters)).await?,
             Step::Remove(nodes) => change(ChangeMembers::RemoveNodes(nodes)).await?,
-            Step::HandOver(heir) => _ = group.heir.send_replace(Some(heir)),
+            Step::HandOver(transferee) => _ = group.transferee.send_replace(Some(transferee)),
             Step::Arrive(floor) if still_leads(group, leader).await => {
                 let arrive = Spread::Arrive { key, version, floor }.into();
-                if host.operate(CATALOGUE, arrive, Instant::now() + PATIENCE).await? == Outcome::Done {
+                if router.operate(CATALOGUE, arrive, Instant::now() + PATIENCE).await? == Outcome::Done {
                     tracing::info!(name: "stonelog.cluster.moved", log = %group.name, "the log has moved");
                 }
             }
@@ -170,8 +170,8 @@ impl Mover {
     }
 }
 
-async fn is_newest(host: &Host, key: &str, version: u64) -> Result<bool, Trouble> {
-    let latest = host.latest_catalogue(Instant::now() + PATIENCE).await?;
+async fn is_newest(router: &Router, key: &str, version: u64) -> Result<bool, Trouble> {
+    let latest = router.latest_catalogue(Instant::now() + PATIENCE).await?;
     Ok(latest.placements.get(key).is_some_and(|placement| placement.version == version))
 }
 
@@ -182,12 +182,12 @@ async fn still_leads(group: &Group, leader: LeaderId) -> bool {
 }
 
 /// Puts the times of the entries into the log, so that a new member knows their age.
-async fn note_ages(host: &Host, group: &Group) -> Result<(), Trouble> {
+async fn note_ages(router: &Router, group: &Group) -> Result<(), Trouble> {
     let (store, now) = (group.store.clone(), *group.applied.progress().borrow());
     if now.front() < now.next_offset && !broken(Rule::AgesMove) {
         match group.io.run(move || store.sample_ages(now)).await {
             Ok(ages) => {
-                drop(host.operate(&group.name, Operation::Ages(ages), Instant::now() + PATIENCE).await?)
+                drop(router.operate(&group.name, Operation::Ages(ages), Instant::now() + PATIENCE).await?)
             }
             // The move may be what saves a damaged log.
             Err(error) => {

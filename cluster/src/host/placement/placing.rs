@@ -3,64 +3,91 @@
 //! Invariant: each change names the version of the placement that it was decided on. So a late or
 //! repeated one does nothing.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::format::messages::inquiry::{ByLog, Inquiry, Wire};
-use crate::format::messages::wire::{Reply, Request};
+use crate::config::Config;
+use crate::files::space::Space;
+use crate::format::messages::inquiry::{ByLog, Inquiry};
 use crate::format::names::split;
 use crate::format::parts::placement::{PLACEMENT_LEVEL, Placement, Site, Spread, Wish};
 use crate::format::state::{CATALOGUE, Catalogue, Outcome};
-use crate::host::core::Host;
+use crate::host::catalogue::most_logs;
+use crate::host::logs::Logs;
 use crate::host::placement::planner::{self, Facts};
-use crate::host::router::unexpected;
-use crate::net::peers::Lane;
+use crate::host::router::{Router, done, unexpected};
+use crate::host::tasks::Tasks;
+use crate::net::peers::Peers;
+use crate::replica::group::{Group, Shared};
 use crate::support::error::{Error, Result};
 
 /// The shortest and the longest pause between two rounds of the planner.
 const PAUSE: Duration = Duration::from_millis(200);
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 
-/// Runs the planner whenever this node leads the catalogue, and something has changed.
-pub(crate) async fn plan(node: Weak<Host>) {
-    let (mut last, mut retry) = (None, None);
-    loop {
-        sleep(PAUSE).await;
-        let Some(host) = node.upgrade() else { return };
-        let leads = |it: &Arc<crate::replica::group::Group>| it.raft.as_leader().is_ok();
-        let Some(group) = host.running(CATALOGUE).ok().filter(leads) else { continue };
-        let (end, catalogue) = {
-            let state = group.applied.state();
-            (state.end(), state.catalogue.clone())
-        };
-        let facts = host.facts(&catalogue);
-        let is_news = last.replace((end, facts.clone())).is_none_or(|last| last != (end, facts.clone()));
-        if catalogue.placements.is_empty() || !(is_news || retry.is_some_and(|retry| retry <= Instant::now()))
-        {
-            continue;
-        }
-        // Sizes are costly, so ask for them only if there is something to do.
-        retry = (!planner::plan(&catalogue, &facts).is_empty()).then(|| Instant::now() + LONG_PAUSE);
-        if retry.is_some() {
-            let plan = planner::plan(&catalogue, &host.measure(&catalogue, facts).await);
-            let deadline = Instant::now() + LONG_PAUSE;
-            join_all(plan.into_iter().map(|place| host.operate(CATALOGUE, place.into(), deadline))).await;
-        }
-    }
+#[derive(Debug)]
+pub(crate) struct Placer {
+    config: Arc<Config>,
+    peers: Arc<Peers>,
+    space: Arc<Space>,
+    tasks: Arc<Tasks>,
+    logs: Arc<Logs>,
+    router: Arc<Router>,
 }
 
-impl Host {
+impl Placer {
+    pub(crate) fn new(
+        shared: &Shared,
+        tasks: Arc<Tasks>,
+        logs: Arc<Logs>,
+        router: Arc<Router>,
+    ) -> Arc<Placer> {
+        let Shared { config, peers, space, .. } = shared.clone();
+        Arc::new(Placer { config, peers, space, tasks, logs, router })
+    }
+
+    /// Runs the planner whenever this node leads the catalogue, and something has changed.
+    pub(crate) async fn plan(self: Arc<Self>) {
+        let (mut last, mut retry) = (None, None);
+        loop {
+            sleep(PAUSE).await;
+            let leads = |it: &Arc<Group>| it.raft.as_leader().is_ok();
+            let Some(group) = self.logs.running(CATALOGUE).ok().filter(leads) else { continue };
+            let (end, catalogue) = {
+                let state = group.applied.state();
+                (state.end(), state.catalogue.clone())
+            };
+            let facts = self.facts(&catalogue);
+            let is_news = last.replace((end, facts.clone())).is_none_or(|last| last != (end, facts.clone()));
+            if catalogue.placements.is_empty()
+                || !(is_news || retry.is_some_and(|retry| retry <= Instant::now()))
+            {
+                continue;
+            }
+            // Sizes are costly, so ask for them only if there is something to do.
+            retry = (!planner::plan(&catalogue, &facts).is_empty()).then(|| Instant::now() + LONG_PAUSE);
+            if retry.is_some() {
+                let plan = planner::plan(&catalogue, &self.measure(&catalogue, facts).await);
+                let deadline = Instant::now() + LONG_PAUSE;
+                join_all(
+                    plan.into_iter().map(|place| self.router.operate(CATALOGUE, place.into(), deadline)),
+                )
+                .await;
+            }
+        }
+    }
+
     /// Which nodes are down or full. A removed one may still be a voter.
     pub(crate) fn facts(&self, catalogue: &Catalogue) -> Facts {
-        let (peers, own) = (&self.shared.peers, self.shared.peers.raft());
+        let (peers, own) = (&self.peers, self.peers.raft());
         let members = || catalogue.members.values().map(|member| member.raft);
         let down = members().chain(catalogue.gone.iter().copied());
         let is_full = |raft: &u64| match *raft == own {
-            true => self.shared.space.is_full(),
-            false => peers.is_full(*raft) == Some(true),
+            true => self.space.is_full(),
+            false => peers.pulses.is_full(*raft) == Some(true),
         };
         Facts {
             down: down.filter(|raft| *raft != own && !peers.pulses.is_up(*raft)).collect(),
@@ -87,47 +114,29 @@ impl Host {
     }
 
     async fn usage_of(&self, raft: u64) -> Option<(u64, ByLog)> {
-        match raft == self.shared.peers.raft() {
-            true => timeout(LONG_PAUSE, self.usage()).await.ok()?.ok(),
-            false => self.inquire(raft, Inquiry::Usage, LONG_PAUSE / 2).await,
+        match raft == self.peers.raft() {
+            true => timeout(LONG_PAUSE, self.usage_holding(())).await.ok()?.ok(),
+            false => self.peers.links.inquire(raft, Inquiry::Usage, LONG_PAUSE / 2).await,
         }
     }
 
-    /// Asks a node about itself.
-    pub(crate) async fn inquire<T: Wire>(
-        &self,
-        raft: u64,
-        inquiry: Inquiry,
-        patience: Duration,
-    ) -> Option<T> {
-        let request = Request::Inquire { log: String::new(), inquiry };
-        match self.shared.peers.call(raft, Lane::Control, &request, patience).await {
-            Ok(Reply::Found(bytes)) => T::decoded(bytes).ok(),
-            _ => None,
-        }
-    }
-
-    /// The answer to [`Inquiry::Usage`].
-    pub(crate) async fn usage(&self) -> std::io::Result<(u64, ByLog)> {
-        self.usage_holding(()).await
-    }
-
-    /// Like [`Host::usage`]. Keeps `held` until the disk has answered, even if the caller gives up.
+    /// Answers [`Inquiry::Usage`]. Keeps `held` until the disk has answered, even if the caller gives up.
     pub(crate) async fn usage_holding(&self, held: impl Send + 'static) -> std::io::Result<(u64, ByLog)> {
-        let (space, groups) = (self.shared.space.clone(), self.groups());
+        let (space, groups) = (self.space.clone(), self.logs.groups());
         let stores: Vec<_> =
             groups.iter().map(|group| (group.name.to_string(), group.store.clone())).collect();
-        self.on_files(move || {
-            let _held = held;
-            Ok((space.room(), stores.into_iter().map(|(key, it)| (key, it.bytes())).collect()))
-        })
-        .await
+        self.tasks
+            .on_files(move || {
+                let _held = held;
+                Ok((space.room(), stores.into_iter().map(|(key, it)| (key, it.bytes())).collect()))
+            })
+            .await
     }
 
     /// The newest catalogue. Fails while a member cannot place logs, because an older leader cannot even
     /// refuse that.
     pub(crate) async fn placing_catalogue(&self, deadline: Instant) -> Result<Catalogue> {
-        let catalogue = self.latest_catalogue(deadline).await?;
+        let catalogue = self.router.latest_catalogue(deadline).await?;
         if catalogue.level() < Some(PLACEMENT_LEVEL) {
             let why =
                 "a member runs an older version of Stonelog, which cannot place logs. Upgrade all members";
@@ -142,7 +151,7 @@ impl Host {
         key: &str,
         decide: impl Fn(&Catalogue, &Placement) -> Result<Option<Wish>>,
     ) -> Result<bool> {
-        let (deadline, mut sent) = (Instant::now() + self.timeout(), None);
+        let (deadline, mut sent) = (Instant::now() + self.config.timeout, None);
         loop {
             let catalogue = self.placing_catalogue(deadline).await?;
             if !catalogue.logs.contains_key(key) {
@@ -156,8 +165,8 @@ impl Host {
             let Some(wish) = decide(&catalogue, &placement)? else { return Ok(false) };
             let place =
                 Spread::Place { key: key.to_string(), version: placement.version, wish: wish.clone() };
-            match self.operate(CATALOGUE, place.into(), deadline).await? {
-                Outcome::Done => return self.latest_catalogue(deadline).await.map(|_| true),
+            match self.router.operate(CATALOGUE, place.into(), deadline).await? {
+                Outcome::Done => return self.router.latest_catalogue(deadline).await.map(|_| true),
                 Outcome::Moved(_) => sent = Some(wish),
                 outcome => return Err(unexpected(&outcome)),
             }
@@ -167,7 +176,7 @@ impl Host {
     /// Moves all placed logs away from a member, and waits for that.
     pub(crate) async fn drain(&self, raft: u64, deadline: Instant) -> Result<()> {
         let holds_some = |it: &Catalogue| it.placements.values().any(|it| it.holders.contains(&raft));
-        let mut catalogue = self.latest_catalogue(deadline).await?;
+        let mut catalogue = self.router.latest_catalogue(deadline).await?;
         if !catalogue.is_member(raft) || !holds_some(&catalogue) {
             return Ok(());
         }
@@ -182,14 +191,14 @@ impl Host {
                 return Err(Error::Refused(format!(
                     "the other nodes cannot hold the logs of {}: none that runs has room for log {}. Nothing \
                      was changed. First add a node, free some space, or lower a replication factor",
-                    self.shared.peers.name(raft),
+                    self.peers.addresses.name(raft),
                     split(&key).0
                 )));
             }
             self.set_leaving(raft, true, deadline).await?;
         }
         loop {
-            match self.latest_catalogue(deadline).await? {
+            match self.router.latest_catalogue(deadline).await? {
                 now if !holds_some(&now) || !now.is_member(raft) => return Ok(()),
                 now if now.is_leaving(raft) => sleep(PAUSE).await,
                 _ => return Err(Error::Refused("the removal was cancelled".to_string())),
@@ -198,23 +207,20 @@ impl Host {
     }
 
     pub(crate) async fn set_leaving(&self, raft: u64, is_leaving: bool, deadline: Instant) -> Result<()> {
-        match self.operate(CATALOGUE, Spread::Drain { raft, is_leaving }.into(), deadline).await? {
-            Outcome::Done => self.latest_catalogue(deadline).await.map(drop),
-            outcome => Err(unexpected(&outcome)),
-        }
+        done(self.router.operate(CATALOGUE, Spread::Drain { raft, is_leaving }.into(), deadline).await?)?;
+        self.router.latest_catalogue(deadline).await.map(drop)
     }
 
     /// Tells the catalogue this node's rack and limit. A cluster that does not use them gets no entry.
     pub(crate) async fn describe(&self, catalogue: &Catalogue) {
-        let (raft, rack, most_logs) =
-            (self.shared.peers.raft(), self.shared.config.rack.clone(), self.most_logs());
+        let (raft, rack, most_logs) = (self.peers.raft(), self.config.rack.clone(), most_logs(&self.config));
         let is_due = match catalogue.sites.get(&raft) {
             Some(Site { rack: known, most_logs: most, .. }) => (known, *most) != (&rack, most_logs),
             None => !rack.is_empty() || !catalogue.placements.is_empty(),
         };
         if is_due && catalogue.is_member(raft) && catalogue.level() >= Some(PLACEMENT_LEVEL) {
             let describe = Spread::Describe { raft, rack, most_logs }.into();
-            let _ = self.operate(CATALOGUE, describe, Instant::now() + self.timeout()).await;
+            let _ = self.router.operate(CATALOGUE, describe, Instant::now() + self.config.timeout).await;
         }
     }
 }

@@ -223,8 +223,8 @@ impl<'a> Planner<'a> {
     /// Prefers another leader, if that one leads clearly fewer logs.
     fn reordered(&self, wish: &Wish) -> Option<Wish> {
         let leads = |raft: &u64| self.layout.leads(*raft);
-        let (place, heir) = wish.nodes.iter().enumerate().min_by_key(|(_, raft)| leads(raft))?;
-        (self.plan.len() < MOST_LEADERS && leads(heir) + 1 < leads(wish.nodes.first()?)).then(|| {
+        let (place, transferee) = wish.nodes.iter().enumerate().min_by_key(|(_, raft)| leads(raft))?;
+        (self.plan.len() < MOST_LEADERS && leads(transferee) + 1 < leads(wish.nodes.first()?)).then(|| {
             let mut nodes = wish.nodes.clone();
             nodes.swap(0, place);
             Wish { nodes, ..*wish }

@@ -16,7 +16,6 @@ use crate::format::operation::Operation;
 use crate::format::parts::senders::{Misfit, Sender, Sequence, misfit};
 use crate::format::payloads::{Attributes, Payloads};
 use crate::format::state::{Catalogue, Known, Outcome, State};
-use crate::host::placement::layout::admit;
 
 /// A queued operation, together with the channel for its answer.
 #[derive(Debug)]
@@ -24,6 +23,9 @@ pub(crate) struct Proposal {
     pub(crate) proposed: Proposed,
     pub(crate) answer: oneshot::Sender<Answer>,
 }
+
+/// Judges an operation that gives a node one more log, and may choose the nodes for it.
+pub(crate) type Place = fn(&Catalogue, &mut Operation) -> Result<(), String>;
 
 /// Restrictions on what the leader may append.
 #[derive(Debug, Clone, Copy, Default)]
@@ -37,6 +39,7 @@ pub(crate) struct Limits {
     pub(crate) term: u64,
     /// The leader's time, in milliseconds since the Unix epoch.
     pub(crate) millis: u64,
+    pub(crate) place: Option<Place>,
 }
 
 impl Proposal {
@@ -179,7 +182,7 @@ impl Gathered {
             _ if full => Check::Answer(Answer::NoSpace),
             Operation::Create { .. } | Operation::Spread(_) => {
                 let catalogue = self.catalogue.get_or_insert_with(|| Box::new(state.catalogue.clone()));
-                if let Err(why) = admit(catalogue, &mut proposed.operation) {
+                if let Some(Err(why)) = limits.place.map(|place| place(catalogue, &mut proposed.operation)) {
                     return refused(&why);
                 }
                 catalogue.perform(proposed.operation.clone());
@@ -254,6 +257,7 @@ mod tests {
     use crate::format::entry::Entry;
     use crate::format::ids::{LeaderId, LogId};
     use crate::format::kafka::check::{Rules, check};
+    use crate::host::placement::layout::admit;
     use std::ops::Range;
     use std::sync::Arc;
 
@@ -297,7 +301,11 @@ mod tests {
         let refused = ["last", "last", "1", "extra"].map(|log| {
             let mut create = Proposed::alone(Operation::Create { log: log.to_string() });
             !matches!(
-                entry.check(&state, &mut create, Limits { level: 1, ..Limits::default() }),
+                entry.check(
+                    &state,
+                    &mut create,
+                    Limits { level: 1, place: Some(admit), ..Limits::default() }
+                ),
                 Check::Append
             )
         });

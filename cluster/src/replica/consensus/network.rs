@@ -143,11 +143,14 @@ impl Connection {
             }
             (AppendEntriesResponse::Conflict, Some(entry)) if sent.is_acknowledged => {
                 // An older version cannot fence itself. It is still better off with the entries.
-                if self.peers.link(self.target, Lane::Control).await.map_err(rpc_error)?.peer.protocol
+                if self.peers.links.link(self.target, Lane::Control).await.map_err(rpc_error)?.peer.protocol
                     >= HEALING
                 {
-                    let told =
-                        self.peers.ask(self.target, &self.log, Question::Lost { vote: sent.vote, entry });
+                    let told = self.peers.links.ask(
+                        self.target,
+                        &self.log,
+                        Question::Lost { vote: sent.vote, entry },
+                    );
                     told.await.map_err(|why| rpc_error(io::Error::other(why)))?;
                 }
                 acknowledged().remove(&self.target);
@@ -158,7 +161,7 @@ impl Connection {
     }
 
     async fn ask(&self, request: Request, patience: Duration) -> Result<Reply, RpcError> {
-        let reply = self.peers.call(self.target, Lane::Control, &request, patience).await;
+        let reply = self.peers.links.call(self.target, Lane::Control, &request, patience).await;
         self.check_fence()?;
         match reply.map_err(rpc_error)? {
             reply @ Reply::Failed(_) => Err(rpc_error(unexpected(&reply))),
@@ -182,12 +185,12 @@ impl Connection {
     fn appended(&self, reply: Reply) -> Result<AppendEntriesResponse<Types>, RpcError> {
         match reply {
             Reply::Append { response, full } => {
-                self.peers.report_full(self.target, full);
+                self.peers.pulses.report_full(self.target, full);
                 Ok(response)
             }
             reply => {
                 if let Reply::NoSpace = reply {
-                    self.peers.report_full(self.target, true);
+                    self.peers.pulses.report_full(self.target, true);
                 }
                 Err(rpc_error(unexpected(&reply)))
             }
@@ -264,7 +267,7 @@ where
     /// Waits for the next event: an answer from the peer, or a request from openraft. While
     /// `WINDOW` requests are in flight, the function waits only for an answer.
     async fn event(&mut self) -> Event {
-        let is_full = self.connection.peers.is_full(self.connection.target) == Some(true);
+        let is_full = self.connection.peers.pulses.is_full(self.connection.target) == Some(true);
         let room = self.answers.len() < if is_full { 1 } else { WINDOW } && !self.requests.is_done();
         if self.answers.is_empty() && !room {
             return Event::End;
@@ -293,7 +296,7 @@ where
         let connection = self.connection.clone();
         let link = match &self.link {
             Some(link) => link.clone(),
-            None => connection.peers.link(connection.target, Lane::Data).await.map_err(rpc_error)?,
+            None => connection.peers.links.link(connection.target, Lane::Data).await.map_err(rpc_error)?,
         };
         self.link = Some(link.clone());
         connection.send(&link, request).await
@@ -383,7 +386,7 @@ impl RaftNetworkV2<Types> for Connection {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let request = Request::Snapshot { log: self.log.to_string(), vote, state: snapshot.snapshot };
-        let sent = self.peers.call(self.target, Lane::Data, &request, INSTALLING);
+        let sent = self.peers.links.call(self.target, Lane::Data, &request, INSTALLING);
         let reply = tokio::select! {
             biased;
             closed = cancel => return Err(closed.into()),

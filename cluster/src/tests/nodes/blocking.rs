@@ -105,7 +105,7 @@ async fn no_sync_and_no_read_blocks_the_runtime() {
         // After a restart, no entry is in memory.
         let first = start(config(1).peers([] as [&str; 0])).await;
         let orders = first.log("orders").await.unwrap();
-        let store = first.host.groups()[0].store.clone();
+        let store = first.host.logs.groups()[0].store.clone();
         stores.lock().unwrap().push(store.clone());
         orders.truncate_front(40).await.unwrap();
         until(async || store.indexes().start > 0).await;

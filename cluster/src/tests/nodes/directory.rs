@@ -59,7 +59,7 @@ async fn log_repair_works_on_a_nodes_log_and_the_dump_marks_what_is_not_proven()
     }
     drop(orders);
     // Close the files without a checkpoint.
-    let groups = node.host.groups();
+    let groups = node.host.logs.groups();
     node.abandon();
     groups.iter().for_each(|group| group.store.close().unwrap());
 

@@ -201,7 +201,7 @@ async fn an_unknown_request_leaves_the_connection_open() {
     let cluster = Cluster::new(1);
     let node = cluster.start(1).await;
     let mut socket = tokio::net::TcpStream::connect(node.address()).await.unwrap();
-    let hello = Hello { raft: 1, run: 1, protocol: 2, ..node.host.shared.peers.hello() };
+    let hello = Hello { raft: 1, run: 1, protocol: 2, ..node.host.shared.peers.identity.hello() };
     let known = Request::ReadIndex { log: "_catalogue".to_string() }.encode();
     let unknown = [&[200], &known[1..]].concat();
     let mut answers = Vec::new();
@@ -217,7 +217,7 @@ async fn an_unknown_request_leaves_the_connection_open() {
 #[tokio::test]
 async fn a_peer_of_protocol_1_gets_no_question() {
     let cluster = Cluster::new(1);
-    let hello = Hello { protocol: 1, ..cluster.start(1).await.host.shared.peers.hello() };
+    let hello = Hello { protocol: 1, ..cluster.start(1).await.host.shared.peers.identity.hello() };
     let (ours, mut theirs) = tokio::io::duplex(1 << 10);
     // Protocol 1 lacks the last field.
     frame::write(&mut theirs, 0, hello.encode().split_last().unwrap().1).await.unwrap();

@@ -202,7 +202,7 @@ async fn a_node_closes_connections_that_send_garbage_and_goes_on() {
     let node = cluster.start(1).await;
     let orders = node.log("orders").await.unwrap();
     let mut greeting = Vec::new();
-    let hello = Hello { raft: 1, run: 1, ..node.host.shared.peers.hello() };
+    let hello = Hello { raft: 1, run: 1, ..node.host.shared.peers.identity.hello() };
     frame::write(&mut greeting, 0, &hello.encode()).await.unwrap();
     let too_long = [u32::MAX.to_le_bytes().as_slice(), &[0; 8]].concat();
     let mut garbage = Vec::new();

@@ -98,7 +98,7 @@ async fn logs_share_connections_and_elect_their_own_leaders() {
         }
     }
     for node in &nodes {
-        assert!(node.host.shared.peers.connections() <= 4, "two to each of the other nodes");
+        assert!(node.host.shared.peers.links.connections() <= 4, "two to each of the other nodes");
         let status = node.status();
         assert_eq!(
             status.logs.iter().map(|log| log.name.as_str()).collect::<Vec<_>>(),

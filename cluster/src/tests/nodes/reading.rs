@@ -35,7 +35,7 @@ impl Counted {
 
     /// The result of `work`, and the bytes that it reads if no entry is in memory.
     async fn cost<T>(&self, work: impl Future<Output = T>) -> (T, u64) {
-        self.node.host.groups().iter().for_each(|group| group.store.free_memory());
+        self.node.host.logs.groups().iter().for_each(|group| group.store.free_memory());
         self.sim.record_trace(true);
         let (before, result) = (self.sim.steps(), work.await);
         let calls = self.sim.trace().into_iter().filter(|call| call.step >= before);

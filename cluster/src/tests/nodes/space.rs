@@ -91,7 +91,7 @@ async fn a_slow_caller_never_replaces_newer_limits() {
     let node = cluster.start(1).await;
     let log = node.log("orders").await.unwrap();
     assert_eq!(log.retention().await.unwrap(), long);
-    assert_eq!(node.host.running("orders").unwrap().applied.state().retention_version, 1);
+    assert_eq!(node.host.logs.running("orders").unwrap().applied.state().retention_version, 1);
     assert!(log.set_retention_from(async { Ok::<_, Error>(short) }).await.unwrap());
     assert_eq!(log.retention().await.unwrap(), short);
 }

@@ -61,7 +61,7 @@ async fn filled(front: u64) -> [SimDisk; 2] {
         log.send(batch(first)).await.unwrap();
         if first == front && front > 0 {
             log.truncate_front(front).await.unwrap();
-            let is_purged = || node.host.groups().iter().any(|group| group.store.indexes().start > 0);
+            let is_purged = || node.host.logs.groups().iter().any(|group| group.store.indexes().start > 0);
             until(async || is_purged()).await;
         }
     }

@@ -38,7 +38,7 @@ async fn create_and_delete(node: Weak<Node>, history: Arc<History>) {
     let Some(host) = node.upgrade().map(|node| node.host.clone()) else { return };
     loop {
         sleep(between(500, 4000)).await;
-        let Ok(key) = host.open_log("scratch", true).await else { continue };
+        let Ok(key) = host.names.open_log("scratch", true).await else { continue };
         let log = ReplicatedLog::new(host.clone(), &key);
         let Ok(last) = log.append(&key).await else { continue };
         for offset in 0..=last {
@@ -48,7 +48,7 @@ async fn create_and_delete(node: Weak<Node>, history: Arc<History>) {
                 _ => {}
             }
         }
-        if chance(3) && host.delete_log("scratch").await.is_ok() && log.append("late").await.is_ok() {
+        if chance(3) && host.names.delete_log("scratch").await.is_ok() && log.append("late").await.is_ok() {
             history.fail(format!("{key} takes appends after its deletion"));
         }
     }

@@ -134,9 +134,10 @@ impl World {
     pub(super) fn check_whole(&self, id: usize) -> Result<(), String> {
         let machine = &self.machines[id - 1];
         let node = machine.node().ok_or("it does not run")?;
-        let has_log = node.host.holds(LOG) || node.host.shared.peers.ledger.lists(LOG);
+        let has_log = node.host.logs.holds(LOG) || node.host.shared.peers.ledger.lists(LOG);
         let logs = &[CATALOGUE, LOG][..1 + usize::from(has_log)];
-        logs.iter().try_for_each(|log| node.host.running(log).map(drop).map_err(|_| "it does not run"))?;
+        logs.iter()
+            .try_for_each(|log| node.host.logs.running(log).map(drop).map_err(|_| "it does not run"))?;
         let status = node.status();
         match status.logs.iter().chain([&status.catalogue]).find(|log| log.health != Health::Intact) {
             Some(log) => Err(format!("{log:?}")),
@@ -169,7 +170,7 @@ impl World {
     }
 
     pub(super) fn group(&self, id: usize) -> Option<Arc<Group>> {
-        self.machines[id - 1].node()?.host.groups().into_iter().find(|group| &*group.name == LOG)
+        self.machines[id - 1].node()?.host.logs.groups().into_iter().find(|group| &*group.name == LOG)
     }
 
     /// How many more nodes may lose data now.

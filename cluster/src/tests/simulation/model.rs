@@ -163,7 +163,8 @@ impl Model {
         let group = log.group().await?;
         let now = || *group.applied.progress().borrow();
         // Only a copy that serves all the time is the one that the reads use.
-        let version = || log.host().serves(LOG).then(|| log.host().shared.map.get(LOG).map(|it| it.version));
+        let version =
+            || log.host().logs.serves(LOG).then(|| log.host().shared.map.get(LOG).map(|it| it.version));
         let Some(placed) = version() else { return Ok(false) };
         let (before, is_stored, time) = (now(), chance(2), (random() % 1000).cast_signed());
         self.observe(&group, 0);
@@ -221,7 +222,7 @@ pub(super) async fn observe(node: Weak<Node>, disk: SimDisk, model: Arc<Model>) 
     let Some(host) = node.upgrade().map(|node| node.host.clone()) else { return };
     let mut next = 0;
     loop {
-        next = host.running(LOG).map_or(next, |group| model.observe(&group, next));
+        next = host.logs.running(LOG).map_or(next, |group| model.observe(&group, next));
         disk.set_now_millis(disk.now_millis() + 20);
         sleep(Duration::from_millis(20)).await;
     }
@@ -299,7 +300,7 @@ async fn follow(log: ReplicatedLog, model: Arc<Model>, history: Arc<History>) {
     loop {
         match follower.next().await {
             Ok(record) => {
-                if let Ok(group) = log.host().running(LOG) {
+                if let Ok(group) = log.host().logs.running(LOG) {
                     model.observe(&group, 0);
                 }
                 // The observers may not have seen the newest records yet.
@@ -336,7 +337,7 @@ impl World {
         let passes = |id| self.group(id).map_or(0, |group| group.applied.state().kept.passes);
         let before = (1..=self.plan.nodes).map(passes).max().unwrap();
         for (log, id) in self.logs().await.iter().zip(1..) {
-            while log.host().holds(LOG)
+            while log.host().logs.holds(LOG)
                 && (passes(id) <= before || !matches!(self.model.scan(log, &self.history).await, Ok(true)))
             {
                 sleep(Duration::from_millis(50)).await;

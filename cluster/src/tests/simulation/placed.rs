@@ -87,7 +87,8 @@ impl World {
             let (is_voter, id) =
                 (voters.contains(&node.host.shared.peers.raft()), node.host.shared.config.id);
             let has_files = !super::damage::files(&machine.disk, &format!("data/logs/{key}")).is_empty();
-            let members = node.host.running(key).ok().map(|group| group.applied.state().membership.clone());
+            let members =
+                node.host.logs.running(key).ok().map(|group| group.applied.state().membership.clone());
             let members = members.map(|it| (it.voter_ids().collect(), it.nodes().count()));
             if has_files != is_voter || members != is_voter.then(|| (voters.clone(), voters.len())) {
                 return Err(format!(

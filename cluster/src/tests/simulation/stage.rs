@@ -61,10 +61,11 @@ impl Stage {
     pub(super) async fn lead(&self, key: &str, id: usize) {
         let raft = node(&self.world, id).host.shared.peers.raft();
         let leads = |world: &World| {
-            let groups = world.machines.iter().filter_map(|machine| machine.node()?.host.running(key).ok());
+            let groups =
+                world.machines.iter().filter_map(|machine| machine.node()?.host.logs.running(key).ok());
             let others = groups.filter(|it| it.raft.as_leader().is_ok() && it.shared.peers.raft() != raft);
-            others.for_each(|group| _ = group.heir.send_replace(Some(raft)));
-            node(world, id).host.running(key).is_ok_and(|group| group.leader() == Some(raft))
+            others.for_each(|group| _ = group.transferee.send_replace(Some(raft)));
+            node(world, id).host.logs.running(key).is_ok_and(|group| group.leader() == Some(raft))
         };
         self.until("the node leads", leads).await;
     }

@@ -283,13 +283,13 @@ impl World {
         if wanted.len() < self.plan.nodes {
             return false;
         }
-        let catalogues: Vec<_> = nodes.iter().map(|node| node.host.catalogue().logs).collect();
+        let catalogues: Vec<_> = nodes.iter().map(|node| node.host.logs.catalogue().logs).collect();
         let others = catalogues.iter().flat_map(|logs| logs.keys().map(String::as_str));
         [CATALOGUE, LOG].into_iter().chain(others).all(|log| {
             if let Some(has_all) = self.has_all_copies(&wanted).filter(|_| log == LOG) {
                 return has_all;
             }
-            nodes.iter().flat_map(|node| node.host.groups()).any(|group| {
+            nodes.iter().flat_map(|node| node.host.logs.groups()).any(|group| {
                 let metrics = group.metrics();
                 let membership = &metrics.membership_config;
                 *group.name == *log
@@ -357,7 +357,8 @@ impl World {
     pub(super) fn states(&self) -> String {
         let status = |machine: &Machine| match machine.node() {
             Some(node) => {
-                let groups = node.host.groups().into_iter().map(|group| format!("\n  {}", group.metrics()));
+                let groups =
+                    node.host.logs.groups().into_iter().map(|group| format!("\n  {}", group.metrics()));
                 let whole = self.check_whole(machine.id);
                 format!("\n{:?}\n  {whole:?}{}", node.status(), groups.collect::<String>())
             }

@@ -79,7 +79,7 @@ async fn grown_without_its_first_log() -> Scene {
     // These large entries make the catalogue travel in pieces.
     for _ in 0..2 {
         let padding = Operation::Forget { consumer: "x".repeat(1 << 20) };
-        first.host.operate(CATALOGUE, padding, Instant::now() + SECOND).await.unwrap();
+        first.host.router.operate(CATALOGUE, padding, Instant::now() + SECOND).await.unwrap();
     }
     world.plan.nodes = 3;
     world.repair(true);
@@ -100,8 +100,9 @@ fn a_catalogue_that_is_copied_again_revives_no_deleted_log() {
         // A leader sends a commit position only after its own first commit.
         sleep(2 * SECOND).await;
         scene.world.boot(1);
-        let is_outdated =
-            || scene.world.machines[0].node().is_some_and(|it| it.host.catalogue().logs.contains_key("old"));
+        let is_outdated = || {
+            scene.world.machines[0].node().is_some_and(|it| it.host.logs.catalogue().logs.contains_key("old"))
+        };
         let replay = async {
             while !is_outdated() {
                 sleep(Duration::from_millis(1)).await;

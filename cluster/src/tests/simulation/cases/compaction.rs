@@ -541,13 +541,13 @@ fn an_older_member_keeps_compaction_off_and_everything_else_working() {
             keyed.scene.world.machines.iter().map(|it| it.node().unwrap().host.clone()).collect();
         // Only a cluster that has an old member accepts one.
         let raft = hosts[2].shared.peers.raft();
-        for group in hosts.iter().flat_map(|host| host.groups()) {
+        for group in hosts.iter().flat_map(|host| host.logs.groups()) {
             group.applied.state().catalogue.members.entry(3).and_modify(|member| member.level = 5);
         }
         keyed.scene.world.crash(3, false);
         let join = Operation::Join { member: 3, raft, address: "3".into(), level: 5, replaces: None };
         let log = keyed.scene.logs[0].clone();
-        hosts[0].operate(crate::format::state::CATALOGUE, join, log.deadline()).await.unwrap();
+        hosts[0].router.operate(crate::format::state::CATALOGUE, join, log.deadline()).await.unwrap();
         sleep(SECOND).await;
         let refused = log.set_compaction(Some(eager())).await;
         assert!(matches!(refused, Err(Error::Refused(why)) if why.contains("Upgrade all members")));

@@ -77,7 +77,7 @@ fn replaces_its_leader(is_killed: bool) -> bool {
         let leader = scene.ids[0];
         match is_killed {
             true => scene.world.crash(leader, false),
-            false => node(&scene.world, leader).host.ward(LOG).unwrap().retire().await,
+            false => node(&scene.world, leader).host.logs.health(LOG).unwrap().retire().await,
         }
         sleep(SECOND * 3 / 2).await;
         let is_replaced = scene.world.leader().is_some_and(|new| new != leader);
@@ -131,7 +131,7 @@ fn a_new_log_needs_one_election_even_if_a_node_starts_it_late() {
         for name in &names {
             let log = node(&scene.world, late).log(name).await.unwrap();
             log.wait_for(1).await.unwrap();
-            terms.push(node(&scene.world, late).host.running(name).unwrap().metrics().current_term);
+            terms.push(node(&scene.world, late).host.logs.running(name).unwrap().metrics().current_term);
         }
         assert!(terms.iter().filter(|term| **term > 1).count() <= 1, "{terms:?}");
         (1..=3).for_each(|id| scene.world.crash(id, false));
@@ -147,7 +147,7 @@ fn a_node_below_its_floor_never_campaigns() {
         // As if it had acknowledged one more entry, which only the leader still has.
         let peers = node(&scene.world, healing).host.shared.peers.clone();
         peers.ledger.set_floor(LOG, Some(LogId::new(*last.committed_leader_id(), last.index() + 1)));
-        peers.save_ledger().await.unwrap();
+        peers.identity.save_ledger().await.unwrap();
         drop(peers);
         scene.world.crash(healing, false);
         scene.world.crash(leader, false);
@@ -238,7 +238,7 @@ fn leaders_spread_evenly_and_idle_logs_hold_no_entries() {
             (1..=3).all(|id| {
                 let Some(node) = world.machines[id - 1].node() else { return false };
                 let led = node.status().logs.iter().filter(|log| log.role == Role::Leader).count();
-                let groups = node.host.groups();
+                let groups = node.host.logs.groups();
                 led.abs_diff(each) <= 1 && groups.len() == 3 * each + 1 && node.host.shared.budget.used() == 0
             })
         };

@@ -18,7 +18,8 @@ fn raft(world: &World, id: usize) -> u64 {
 
 /// Changes the catalogue through the node `id`, without any check.
 async fn operate(world: &World, id: usize, operation: Operation) {
-    let outcome = node(world, id).host.operate(CATALOGUE, operation, Instant::now() + 5 * SECOND).await;
+    let outcome =
+        node(world, id).host.router.operate(CATALOGUE, operation, Instant::now() + 5 * SECOND).await;
     assert_eq!(outcome.unwrap(), Outcome::Done);
 }
 
@@ -94,7 +95,7 @@ fn a_log_holds_nothing_new_while_an_old_removed_member_votes() {
         let old = raft(&scene.world, 3);
         scene.world.crash(3, false);
         // Only a cluster that has an old member accepts one.
-        for group in (1..=2).flat_map(|id| node(&scene.world, id).host.groups()) {
+        for group in (1..=2).flat_map(|id| node(&scene.world, id).host.logs.groups()) {
             group.applied.state().catalogue.members.entry(3).and_modify(|member| member.level = 1);
         }
         let join =

@@ -202,9 +202,9 @@ fn a_node_keeps_a_log_that_returns_while_it_is_being_dropped() {
         early.append("one").await.unwrap();
         sleep(SECOND).await;
         // The node stops its logs by name. This holds it up after the first.
-        let ward = node(&stage.world, 3).host.ward("early").unwrap();
+        let health = node(&stage.world, 3).host.logs.health("early").unwrap();
         let holdup = tokio::spawn(async move {
-            let _running = ward.running.lock().await;
+            let _running = health.running.lock().await;
             std::future::pending::<()>().await;
         });
         stage.world.machine(3).tasks.stop();
@@ -212,7 +212,7 @@ fn a_node_keeps_a_log_that_returns_while_it_is_being_dropped() {
         stage.move_to(1, &[1, 2]).await;
         sleep(SECOND).await;
         stage.world.machine(3).tasks.go_on();
-        stage.until("the drop begins", |world| node(world, 3).host.dropping().len() == 2).await;
+        stage.until("the drop begins", |world| node(world, 3).host.dropper.dropping().len() == 2).await;
         stage.move_to(1, &[1, 2, 3]).await;
         stage.append(1, 1).await;
         sleep(SECOND).await;

@@ -19,7 +19,7 @@ async fn filled_disk(log: &str) -> Scene {
     let mut scene = Scene { logs: world.logs().await, world, ids: [1; 3] };
     for number in 0..30 {
         let commit = Operation::Commit { consumer: format!("{number:8000}"), expected: None, position: 0 };
-        node(&scene.world, 1).host.operate(log, commit, Instant::now() + SECOND).await.unwrap();
+        node(&scene.world, 1).host.router.operate(log, commit, Instant::now() + SECOND).await.unwrap();
     }
     scene.append(1, 0..10).await;
     scene.limit_disk(1, 48 << 10);

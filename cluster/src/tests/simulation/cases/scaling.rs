@@ -184,7 +184,7 @@ fn an_unplaced_log_stays_everywhere_until_it_gets_a_factor_and_then_spreads_over
         log.append("plain").await.unwrap();
         sleep(2 * SECOND).await;
         assert_eq!(log.placement(), None);
-        assert!((1..=5).all(|id| node(&stage.world, id).host.running("plain").is_ok()));
+        assert!((1..=5).all(|id| node(&stage.world, id).host.logs.running("plain").is_ok()));
         for wrong in [vec![1, 1], vec![9]] {
             assert!(matches!(log.place(Copies::On(wrong)).await, Err(Error::Refused(_))));
         }
@@ -205,7 +205,8 @@ fn nothing_is_placed_while_a_member_is_old() {
         let mut scene = crate::tests::simulation::scene::Scene::new(1).await;
         scene.world.crash(3, false);
         for id in 1..=2 {
-            let catalogue = node(&scene.world, id).host.running(crate::format::state::CATALOGUE).unwrap();
+            let catalogue =
+                node(&scene.world, id).host.logs.running(crate::format::state::CATALOGUE).unwrap();
             assert!(
                 catalogue.applied.state().encode()[0] < 7,
                 "a cluster that places nothing stores nothing new"

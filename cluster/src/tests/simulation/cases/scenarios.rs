@@ -450,7 +450,13 @@ fn a_sole_voter_gets_its_lost_end_back_from_a_learner() {
         seeded(21, async {
             let mut scene = Scene::new(30).await;
             let group = |world: &World, id: usize| {
-                world.machines[id - 1].node()?.host.groups().into_iter().find(|group| &*group.name == log)
+                world.machines[id - 1]
+                    .node()?
+                    .host
+                    .logs
+                    .groups()
+                    .into_iter()
+                    .find(|group| &*group.name == log)
             };
             scene.logs[0].truncate_front(first).await.unwrap();
             sleep(SECOND).await;

@@ -1,0 +1,188 @@
+//! Decides which nodes may connect, at both ends of a greeting.
+//!
+//! Invariant: the gate decides first. A stranger's `Hello` could else fence this node, or stop it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+
+use crate::format::messages::health::HEALING;
+use crate::format::messages::wire::{Hello, NO_CREDENTIAL, OLD_COPY, REMOVED};
+use crate::format::state::Catalogue;
+use crate::net::gate::{End, Gate};
+use crate::net::keys::Credential;
+use crate::net::notices::Notices;
+use crate::net::peers::addresses::Addresses;
+use crate::net::peers::identity::OwnIdentity;
+use crate::net::transport::is_wildcard;
+use crate::support::io::damaged;
+use crate::support::lock;
+
+#[derive(Debug)]
+pub(crate) struct Admission {
+    identity: Arc<OwnIdentity>,
+    addresses: Addresses,
+    gate: Option<Arc<Gate>>,
+    /// The former members that have left every log.
+    gone: Mutex<BTreeSet<u64>>,
+    /// The former members, also those that are still voters of some log.
+    removed: Mutex<BTreeSet<u64>>,
+    level: AtomicU32,
+    notices: Notices,
+}
+
+impl Admission {
+    pub(super) fn new(identity: Arc<OwnIdentity>, addresses: Addresses, gate: Option<Gate>) -> Admission {
+        let (gate, (gone, removed, notices)) = (gate.map(Arc::new), Default::default());
+        // Every node can read level 1.
+        Admission { identity, addresses, gate, gone, removed, level: AtomicU32::new(1), notices }
+    }
+
+    /// `None` if the node has never had secrets, or if it has certificates.
+    pub(crate) fn gate(&self) -> Option<&Gate> {
+        self.gate.as_deref()
+    }
+
+    /// Answers the `Hello` of a node that has dialled. If this node rejects it, the answer says why.
+    pub(crate) fn greet(&self, peer: &Hello, shown: &Credential) -> Hello {
+        let answer = if self.allows(peer, shown, End::Listener) {
+            self.identity.compare(peer);
+            // `admit` changes what this node remembers.
+            let hello = self.identity.hello_to(peer.raft);
+            Hello { refusal: self.admit(peer).err(), ..hello }
+        } else if self.is_gone(peer.raft) {
+            Hello::refusing(self.identity.read().raft, &format!("node {} {REMOVED}", peer.member))
+        } else {
+            Hello::refusing(self.identity.read().raft, NO_CREDENTIAL)
+        };
+        match &answer.refusal {
+            Some(why) => self.report_rejection(peer, why),
+            None if peer.cluster.is_some() => self.remember(peer, shown),
+            None => {}
+        }
+        answer
+    }
+
+    /// Judges the answer of the node that this node has dialled at `address`.
+    pub(super) fn judge_answer(&self, address: &str, peer: &mut Hello, shown: &Credential) -> io::Result<()> {
+        if !self.allows(peer, shown, End::Dialler) {
+            self.report_rejection(peer, NO_CREDENTIAL);
+            return Err(damaged(NO_CREDENTIAL));
+        }
+        self.identity.compare(peer);
+        if let Some(why) = peer.refusal.take() {
+            // A stranger that got a member's address has no say about this node.
+            let is_stranger =
+                peer.cluster.zip(self.identity.hello().cluster).is_some_and(|(one, own)| one != own);
+            let kind = match () {
+                () if is_stranger && !why.contains(REMOVED) => io::ErrorKind::InvalidData,
+                () if peer.protocol >= HEALING && why.contains(OLD_COPY) => io::ErrorKind::WouldBlock,
+                () => io::ErrorKind::PermissionDenied,
+            };
+            return Err(io::Error::new(kind, why));
+        }
+        if is_wildcard(&peer.address) && !is_wildcard(address) {
+            peer.address = address.to_string();
+        }
+        if let Err(why) = self.admit(peer) {
+            self.report_rejection(peer, &why);
+            return Err(damaged(why));
+        }
+        self.remember(peer, shown);
+        Ok(())
+    }
+
+    /// Checks whether `peer` is allowed to connect. Remembers the peer's address, and how many
+    /// times the peer has started.
+    fn admit(&self, peer: &Hello) -> Result<(), String> {
+        if peer.protocol == 0 {
+            return Err(format!("node {} speaks protocol 0, which does not exist", peer.member));
+        }
+        if self.is_gone(peer.raft) {
+            return Err(format!("node {} {REMOVED}. Start it with an empty data directory", peer.member));
+        }
+        let identity = self.identity.hello();
+        if peer.raft == identity.raft {
+            return match peer.run == identity.run {
+                true => Ok(()),
+                false => Err(format!(
+                    "node {} is already running with another copy of the same data directory",
+                    peer.member
+                )),
+            };
+        }
+        if let (Some(ours), Some(theirs)) = (identity.cluster, peer.cluster)
+            && ours != theirs
+        {
+            return Err(format!(
+                "node {} belongs to cluster {theirs:032x}, but node {} belongs to cluster {ours:032x}",
+                peer.member, identity.member
+            ));
+        }
+        if peer.cluster.is_none() {
+            return Ok(());
+        }
+        self.addresses.note(peer)
+    }
+
+    fn report_rejection(&self, peer: &Hello, why: &str) {
+        if self.notices.is_news(&peer.address, why) {
+            tracing::warn!(
+                name: "stonelog.cluster.node_rejected",
+                member = peer.member, address = peer.address, why,
+                "another node was rejected"
+            );
+        }
+    }
+
+    pub(crate) fn allows(&self, peer: &Hello, shown: &Credential, end: End) -> bool {
+        self.gate.as_ref().is_none_or(|gate| gate.allows(&self.identity.read(), peer, shown, end))
+    }
+
+    fn remember(&self, peer: &Hello, shown: &Credential) {
+        if let Some(gate) = self.gate.as_ref().filter(|_| peer.raft != self.identity.read().raft) {
+            gate.remember(peer, shown);
+        }
+    }
+
+    /// Notes the removals and the level, and closes the gate if the time has come.
+    pub(super) fn learn(&self, catalogue: &Catalogue) {
+        // A removal can raise the level, so it comes first.
+        lock(&self.removed).extend(&catalogue.gone);
+        if let Some(level) = catalogue.level() {
+            self.level.store(level, Ordering::Relaxed);
+        }
+        let Some(gate) = self.gate.clone() else { return };
+        let own = self.identity.get();
+        // Before that, this node may not know all members.
+        if catalogue.members.values().any(|member| member.raft == own.raft)
+            && catalogue.members.len() + catalogue.gone.len() >= catalogue.size as usize
+        {
+            gate.close_if_complete(&own);
+        }
+        if gate.is_unsaved() {
+            self.identity.write_soon(move || gate.save());
+        }
+    }
+
+    /// The highest format version that all members can read. See `operation::LEVEL`.
+    pub(super) fn level(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn removed(&self) -> BTreeSet<u64> {
+        lock(&self.removed).clone()
+    }
+
+    /// Whether the node with this Raft id was removed from the cluster. A removed node is not
+    /// allowed to connect.
+    pub(crate) fn is_gone(&self, raft: u64) -> bool {
+        lock(&self.gone).contains(&raft)
+    }
+
+    pub(super) fn forget(&self, raft: u64) {
+        lock(&self.gone).insert(raft);
+        self.gate.iter().for_each(|gate| gate.forget(raft));
+    }
+}
