@@ -179,6 +179,39 @@ impl ReplicatedLog {
         self.host().placer.place(self.key(), back).await
     }
 
+    /// The id of the node that the balancer wants as the leader. For a log on every node, the balancer
+    /// only evens out the counts, so that is the current leader. This call is cheap.
+    #[doc(hidden)]
+    pub fn preferred_leader(&self) -> Option<u64> {
+        let shared = &self.host().shared;
+        match shared.map.get(self.key()) {
+            Some(placement) => shared.peers.addresses.member(*placement.wish.nodes.first()?),
+            None => Some(self.leader()?.0),
+        }
+    }
+
+    /// Waits until the balancer has made the preferred leader lead. Returns `false` if it led already.
+    ///
+    /// # Errors
+    /// Returns [`Error::Unavailable`] if that node cannot lead now, and [`Error::TimedOut`].
+    #[doc(hidden)]
+    pub async fn elect_preferred_leader(&self) -> Result<bool> {
+        let (host, deadline, log) = (self.host(), self.deadline(), self.name().to_string());
+        let leads = || self.leader().is_some_and(|(id, _)| Some(id) == self.preferred_leader());
+        let is_needed = !leads();
+        while !leads() {
+            if host.shared.map.get(self.key()).is_some_and(|it| host.balancer.fit_leader(&it).is_none()) {
+                let why = "its preferred leader is down, full or starting, or the log is moving";
+                return Err(Error::Unavailable { log, why: why.to_string() });
+            }
+            if Instant::now() >= deadline {
+                return Err(Error::TimedOut { log });
+            }
+            tokio::time::sleep(host.shared.config.election / 10).await;
+        }
+        Ok(is_needed)
+    }
+
     /// Where the log is. `None` if it is on every node, because it was never placed. The result may be
     /// stale, unless you call [`Node::logs`] first.
     pub fn placement(&self) -> Option<Placement> {

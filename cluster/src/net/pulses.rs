@@ -133,6 +133,11 @@ impl Pulses {
         self.state().changed.remove(log);
     }
 
+    /// `None` while this node wants to lead no more logs.
+    pub(crate) fn leading(&self) -> Option<u64> {
+        self.state().leading
+    }
+
     pub(crate) fn set_leading(&self, leading: Option<u64>) {
         self.state().leading = leading;
     }

@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::files::space::Space;
 use crate::format::messages::inquiry::Inquiry;
 use crate::format::messages::pulse::Mark;
+use crate::format::parts::placement::Placement;
 use crate::format::state::CATALOGUE;
 use crate::host::leading::reachable_leader;
 use crate::host::logs::{AT_A_TIME, Logs};
@@ -51,10 +52,7 @@ impl Balancer {
     /// Counts the logs that this node leads, and starts to hand a few of them over if they are too many.
     pub(crate) fn step(&self) {
         let (peers, groups) = (&self.peers, self.logs.groups());
-        let is_unfit = self.space.is_full()
-            || self.is_leaving.load(Ordering::Relaxed)
-            || self.logs.is_starting_logs()
-            || groups.iter().any(|group| group.is_stalled.load(Ordering::Relaxed));
+        let is_unfit = self.is_unfit(&groups);
         let own = peers.raft();
         let mut led: Vec<_> =
             groups.iter().filter(|it| &*it.name != CATALOGUE && it.leader() == Some(own)).collect();
@@ -83,6 +81,20 @@ impl Balancer {
         }
     }
 
+    fn is_unfit(&self, groups: &[Arc<Group>]) -> bool {
+        self.space.is_full()
+            || self.is_leaving.load(Ordering::Relaxed)
+            || self.logs.is_starting_logs()
+            || groups.iter().any(|group| group.is_stalled.load(Ordering::Relaxed))
+    }
+
+    /// The preferred leader of a placed log, if the balancer would hand the log to it now.
+    pub(crate) fn fit_leader(&self, placement: &Placement) -> Option<u64> {
+        let (raft, pulses) = (*placement.wish.nodes.first()?, &self.peers.pulses);
+        let leading = if raft == self.peers.raft() { pulses.leading() } else { pulses.heard(raft).leading };
+        (leading.is_some() && placement.before.is_none()).then_some(raft)
+    }
+
     /// Notes which placed logs this node leads, and hands a few to their preferred leaders.
     fn offer_placed(&self, groups: &[Arc<Group>]) {
         let (peers, placements) = (&self.peers, self.map.all());
@@ -100,14 +112,8 @@ impl Balancer {
             peers.pulses.note_leads();
         }
         let under_way = led.iter().filter(|(group, ..)| group.transferee.borrow().is_some()).count();
-        let is_fit = |raft: &u64| *raft != own && peers.pulses.heard(*raft).leading.is_some();
-        let mut offers: Vec<_> = led
-            .iter()
-            .filter(|(_, placement, _)| placement.before.is_none())
-            .filter_map(|(group, placement, _)| {
-                Some((group, placement.wish.nodes.first().copied().filter(is_fit)?))
-            })
-            .collect();
+        let offers = led.iter().filter_map(|(group, it, _)| Some((group, self.fit_leader(it)?)));
+        let mut offers: Vec<_> = offers.filter(|(_, raft)| *raft != own).collect();
         offers.sort_by_cached_key(|_| random());
         let is_due = |(group, _): &(&&Arc<Group>, u64)| {
             let mut offered = lock(&group.offered);

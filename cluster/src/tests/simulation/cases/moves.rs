@@ -359,3 +359,20 @@ fn a_compacted_log_moves_with_its_gaps() {
         stage.stop();
     });
 }
+
+#[test]
+fn any_node_elects_the_preferred_leader_unless_that_is_down() {
+    seeded(1, async {
+        let mut stage = Stage::new(4, &[1, 2, 3]).await;
+        let log = stage.log(4).await;
+        sleep(2 * SECOND).await;
+        assert_eq!((log.preferred_leader(), log.elect_preferred_leader().await.unwrap()), (Some(1), false));
+        stage.place(4, &[2, 1, 3]).await;
+        assert_eq!((log.preferred_leader(), log.elect_preferred_leader().await.unwrap()), (Some(2), true));
+        assert_eq!(log.leader().unwrap().0, 2);
+        stage.world.crash(2, false);
+        sleep(5 * SECOND).await;
+        assert!(matches!(log.elect_preferred_leader().await, Err(Error::Unavailable { .. })));
+        stage.stop();
+    });
+}
