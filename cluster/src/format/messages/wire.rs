@@ -15,7 +15,7 @@ use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_
 use crate::format::messages::health::{HEALING, Question, Remembered, Told};
 use crate::format::messages::inquiry::{Inquiry, PLACING, Wire};
 use crate::format::messages::pulse::{Mark, Pulse};
-use crate::format::operation::Operation;
+use crate::format::operation::{LEVEL, Operation};
 use crate::format::parts::senders::Misfit;
 use crate::format::payloads::Payloads;
 use crate::format::state::Outcome;
@@ -25,11 +25,14 @@ use crate::format::types::Types;
 const MAGIC: u64 = u64::from_le_bytes(*b"STONECLU");
 /// The newest protocol version that this build supports. If two nodes support different versions,
 /// they use the lower version.
-pub(crate) const PROTOCOL: u32 = 5;
+pub(crate) const PROTOCOL: u32 = 6;
 /// The first protocol version in which each message has a checksum.
 pub(crate) const CHECKED: u32 = 3;
 /// The first protocol version in which a leader tells who is in sync.
 const TELLS_IN_SYNC: u32 = 4;
+/// The highest format level of a program with the protocol version 0, 1, and so on. From the next version
+/// on, the greeting has the level.
+const IMPLIED_LEVELS: [u32; 6] = [0, 1, 4, 5, 6, 7];
 
 /// The first message on a connection. It identifies the sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +55,8 @@ pub(crate) struct Hello {
     pub(crate) refusal: Option<String>,
     /// Lets the receiver find out whether it runs on an old copy of its data directory.
     pub(crate) remembered: Option<Remembered>,
+    /// The highest format level that the sender can read.
+    pub(crate) level: u32,
 }
 
 impl Hello {
@@ -67,6 +72,7 @@ impl Hello {
             address: String::new(),
             refusal: Some(why.to_string()),
             remembered: None,
+            level: LEVEL,
         }
     }
 
@@ -85,6 +91,9 @@ impl Hello {
         bytes.put_u8(u8::from(self.remembered.is_some()));
         if let Some(remembered) = &self.remembered {
             remembered.encode(&mut bytes);
+        }
+        if self.protocol as usize >= IMPLIED_LEVELS.len() {
+            bytes.put_u32(self.level);
         }
         if self.protocol >= CHECKED {
             bytes.put_u32(crc32fast::hash(&bytes));
@@ -114,6 +123,7 @@ impl Hello {
                 true => Some(Remembered::decode(&mut reader)?),
                 false => None,
             },
+            level: IMPLIED_LEVELS.get(protocol as usize).copied().map_or_else(|| reader.u32(), Ok)?,
         };
         // A later protocol version may add fields, but the checksum stays last. Older versions end
         // here, so more bytes show that the version itself is damaged.

@@ -120,10 +120,26 @@ impl Admission {
                 peer.member, identity.member
             ));
         }
+        self.check_level(peer)?;
         if peer.cluster.is_none() {
             return Ok(());
         }
         self.addresses.note(peer)
+    }
+
+    /// Refuses a program that cannot read what the cluster writes. A node learns the level only after
+    /// its start, so open connections are checked again.
+    pub(crate) fn check_level(&self, peer: &Hello) -> Result<(), String> {
+        let level = self.level();
+        // A removed member may still have to vote, and its logs hold nothing new until then.
+        if peer.level >= level || lock(&self.removed).contains(&peer.raft) {
+            return Ok(());
+        }
+        Err(format!(
+            "node {} runs a version that is too old for the cluster, which writes format level {level}. \
+             Upgrade that node to the version of the others, and keep its data directory",
+            peer.member
+        ))
     }
 
     fn report_rejection(&self, peer: &Hello, why: &str) {

@@ -14,6 +14,7 @@ use crate::files::ledger::{Ledger, older_copy};
 use crate::files::sidecar::Sidecar;
 use crate::format::messages::health::{Generation, Remembered};
 use crate::format::messages::wire::{Hello, OLD_COPY, PROTOCOL};
+use crate::format::operation::LEVEL;
 use crate::net::notices::Notices;
 use crate::support::io::Io;
 use crate::support::lock;
@@ -88,6 +89,7 @@ impl OwnIdentity {
             address: self.address.clone(),
             refusal: None,
             remembered: None,
+            level: LEVEL,
         }
     }
 

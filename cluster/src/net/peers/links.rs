@@ -106,7 +106,8 @@ impl Links {
     pub(crate) async fn link(self: &Arc<Self>, raft: u64, lane: Lane) -> io::Result<Arc<Link>> {
         let slot = lock(&self.links).entry((raft, lane)).or_default().clone();
         let slot = slot.lock_owned().await;
-        if let Some(link) = slot.as_ref().filter(|link| link.is_alive()) {
+        let is_usable = |link: &&Arc<Link>| link.is_alive() && self.admission.check_level(&link.peer).is_ok();
+        if let Some(link) = slot.as_ref().filter(is_usable) {
             return Ok(link.clone());
         }
         self.clone().fill(slot, raft).await.map_err(io::Error::other)?

@@ -11,6 +11,7 @@ use super::directory::{copy, log_repair, log_repair_in, store};
 use crate::files::ledger::is_incomplete;
 use crate::files::sidecar::Sidecar;
 use crate::format::messages::wire::{Hello, Reply, Request};
+use crate::format::state::Catalogue;
 use crate::net::frame;
 use crate::net::socket::Socket;
 use crate::net::transport::{Listener, Tcp, Transport, reachable_address};
@@ -201,6 +202,8 @@ async fn an_unknown_request_leaves_the_connection_open() {
     let cluster = Cluster::new(1);
     let node = cluster.start(1).await;
     let mut socket = tokio::net::TcpStream::connect(node.address()).await.unwrap();
+    // A removed member may speak an old protocol.
+    node.host.shared.peers.learn(&Catalogue { gone: [1].into(), ..Catalogue::default() });
     let hello = Hello { raft: 1, run: 1, protocol: 2, ..node.host.shared.peers.identity.hello() };
     let known = Request::ReadIndex { log: "_catalogue".to_string() }.encode();
     let unknown = [&[200], &known[1..]].concat();
