@@ -94,11 +94,16 @@ pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) 
             now.end = *goal.get_or_insert(now.end);
         }
         let (reading, needed) = (store.clone(), applied.state().kept.needed(now.first_offset));
+        let held = store.indexes();
         let cut = match store.io.run(move || reading.cut(now.front(), now.end)).await {
             Ok(cut) => cut.min(needed),
             Err(error) => {
-                tracing::warn!(%error, "old entries could not be deleted, because they cannot be read");
-                tokio::time::sleep(Duration::from_secs(5)).await;
+                sleep(SHORTEST_PAUSE).await;
+                // A snapshot reaches the state before the store, and a purge can overtake the search.
+                if held.end >= now.end && held.start == store.indexes().start {
+                    tracing::warn!(%error, "old entries could not be deleted, because they cannot be read");
+                    sleep(Duration::from_secs(5)).await;
+                }
                 continue;
             }
         };
