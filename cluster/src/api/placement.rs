@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use crate::api::log::ReplicatedLog;
 use crate::api::node::Node;
 use crate::api::reports::whereabouts::{self, Placement};
+use crate::format::names;
 use crate::format::parts::placement::{self, Spread, Wish};
 use crate::format::state::Catalogue;
 use crate::host::placement::layout::Layout;
@@ -76,13 +77,47 @@ impl Node {
     /// Returns [`Error::Refused`] while a member has a format level below 7, and if the nodes cannot take
     /// the log. For other errors, see [`Node::log`].
     pub async fn log_with(&self, name: &str, copies: Copies) -> Result<ReplicatedLog> {
-        copies.check()?;
+        self.log_in_epoch(name, Some(copies), None).await
+    }
+
+    /// How often [`Node::end_epoch`] has taken effect for `name`. The result may be stale.
+    #[doc(hidden)]
+    pub fn epoch(&self, name: &str) -> u64 {
+        names::epoch(&self.host.logs.catalogue().deletions, name)
+    }
+
+    /// Fences all calls of [`Node::log_in_epoch`] that are under way on any node, for the names that differ
+    /// from `name` only in their last number.
+    ///
+    /// # Errors
+    /// See [`Node::delete_log`].
+    #[doc(hidden)]
+    pub async fn end_epoch(&self, name: &str) -> Result<()> {
+        self.host.names.delete_key(names::epoch_counter(name), Instant::now() + self.host.timeout()).await
+    }
+
+    /// Like [`Node::log_with`], or like [`Node::log`] without `copies`.
+    ///
+    /// # Errors
+    /// Returns [`Error::NoSuchLog`] if the log does not exist, and `epoch` is over.
+    #[doc(hidden)]
+    pub async fn log_in_epoch(
+        &self,
+        name: &str,
+        copies: Option<Copies>,
+        epoch: Option<u64>,
+    ) -> Result<ReplicatedLog> {
+        copies.iter().try_for_each(Copies::check)?;
         match self.existing_log(name).await {
             Err(Error::NoSuchLog { .. }) => {}
             opened => return opened,
         }
         let (host, log) = (&self.host, name.to_string());
         let deadline = Instant::now() + host.timeout();
+        let Some(copies) = copies else {
+            host.names.create_everywhere(name, epoch, deadline).await?;
+            return self.existing_log(name).await;
+        };
         let catalogue = host.placer.placing_catalogue(deadline).await?;
         let create = match copies {
             Copies::On(ids) => Spread::Create { log, wish: pinned(&catalogue, &ids)? },
@@ -96,7 +131,7 @@ impl Node {
                 }
             }
         };
-        host.names.create(name, create.into(), deadline).await?;
+        host.names.create(name, create.into(), epoch, deadline).await?;
         self.existing_log(name).await
     }
 

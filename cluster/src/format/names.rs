@@ -5,6 +5,9 @@
 
 use std::collections::BTreeMap;
 
+/// See [`epoch_counter`]. No user's name begins with a `_`.
+pub(crate) const EPOCH: &str = "_epoch.";
+
 /// How often each name was deleted.
 pub(crate) type Deletions = BTreeMap<String, u64>;
 
@@ -26,4 +29,14 @@ pub(crate) fn is_deleted(deletions: &Deletions, key: &str) -> bool {
 /// The newest of the `keys` that belongs to `name`.
 pub(crate) fn newest(keys: Vec<String>, name: &str) -> Option<String> {
     keys.into_iter().filter(|key| split(key).0 == name).max_by_key(|key| split(key).1)
+}
+
+/// The name whose deletions count the *epoch* of `name`. Names that differ only in their last number share
+/// it.
+pub(crate) fn epoch_counter(name: &str) -> String {
+    format!("{EPOCH}{}", name.trim_end_matches(|last: char| last.is_ascii_digit()))
+}
+
+pub(crate) fn epoch(deletions: &Deletions, name: &str) -> u64 {
+    deletions.get(&epoch_counter(name)).copied().unwrap_or(0)
 }

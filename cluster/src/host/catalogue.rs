@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::Config;
+use crate::format::messages::wire::Proposed;
 use crate::format::names;
 use crate::format::operation::Operation;
 use crate::format::parts::placement::MAX_LOGS;
@@ -54,7 +55,7 @@ impl LogNames {
         let key = loop {
             let key = match self.known_key(name) {
                 Some(key) => key,
-                None if may_create => self.create_everywhere(name, deadline).await?,
+                None if may_create => self.create_everywhere(name, None, deadline).await?,
                 None => self.latest_key(name, deadline).await?,
             };
             self.logs.opened(&key, deadline).await;
@@ -79,20 +80,33 @@ impl LogNames {
         key.ok_or_else(|| Error::NoSuchLog { log: name.to_string() })
     }
 
-    async fn create_everywhere(&self, name: &str, deadline: Instant) -> Result<String> {
+    pub(crate) async fn create_everywhere(
+        &self,
+        name: &str,
+        epoch: Option<u64>,
+        deadline: Instant,
+    ) -> Result<String> {
         let (catalogue, own) = (self.logs.catalogue(), self.peers.raft());
         let held = catalogue.logs.keys().filter(|key| catalogue.holds(key, own)).count();
         check_handles(held as u64 + 1, most_handles())?;
-        self.create(name, Operation::Create { log: name.to_string() }, deadline).await
+        self.create(name, Operation::Create { log: name.to_string() }, epoch, deadline).await
     }
 
-    /// Proposes the operation that creates the log `name`. Returns its key.
-    pub(crate) async fn create(&self, name: &str, create: Operation, deadline: Instant) -> Result<String> {
+    /// Proposes the operation that creates the log `name`. Returns its key, or `NoSuchLog` if `epoch` is over.
+    pub(crate) async fn create(
+        &self,
+        name: &str,
+        create: Operation,
+        epoch: Option<u64>,
+        deadline: Instant,
+    ) -> Result<String> {
         const PAUSE: Duration = Duration::from_millis(100);
+        let create = Proposed { expected: epoch, ..Proposed::alone(create) };
         loop {
-            match self.router.operate(CATALOGUE, create.clone(), deadline).await? {
+            match self.router.submit(CATALOGUE, create.clone(), deadline).await? {
                 Outcome::Done => return Ok(name.to_string()),
                 Outcome::Registered(deletions) => return Ok(names::key(name, deletions)),
+                Outcome::Moved(_) => return Err(Error::NoSuchLog { log: name.to_string() }),
                 // This node can be a member a moment before the last initial member has joined.
                 Outcome::Refused(why)
                     if why.contains("initial members") && Instant::now() + 2 * PAUSE < deadline =>

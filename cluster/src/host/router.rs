@@ -222,7 +222,12 @@ impl Router {
         operation: Operation,
         deadline: Instant,
     ) -> Result<Outcome> {
-        match self.propose(log, Proposed::alone(operation), deadline, false).await {
+        self.submit(log, Proposed::alone(operation), deadline).await
+    }
+
+    /// Like [`Router::operate`], for an operation with a condition.
+    pub(crate) async fn submit(&self, log: &str, proposed: Proposed, deadline: Instant) -> Result<Outcome> {
+        match self.propose(log, proposed, deadline, false).await {
             Ok(outcome) => Ok(outcome),
             Err(Failure::Closed) => Err(Error::Closed),
             Err(Failure::Deleted) => Err(Error::NoSuchLog { log: split(log).0.to_string() }),

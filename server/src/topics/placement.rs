@@ -90,14 +90,23 @@ impl Topics {
 
     /// Opens the log of a partition. If it is missing, creates it where the layout says.
     pub async fn create_log(&self, name: &str, layout: &Layout, partition: u32) -> Answer<ReplicatedLog> {
+        self.create_log_in(None, name, layout, partition).await
+    }
+
+    pub(super) async fn create_log_in(
+        &self,
+        epoch: Option<u64>,
+        name: &str,
+        layout: &Layout,
+        partition: u32,
+    ) -> Answer<ReplicatedLog> {
         let log = format!("{}{partition}", log_prefix(name));
         match layout.copies(partition) {
-            None => Ok(self.node.log(&log).await?),
             // The cluster had the level for it. A node that has just started does not know that yet.
             Some(_) if self.node.level() < PLACEMENT_LEVEL => {
                 Err(Refusal::new(REQUEST_TIMED_OUT, "this node has just started. Try again"))
             }
-            Some(copies) => Ok(self.node.log_with(&log, copies).await?),
+            copies => Ok(self.node.log_in_epoch(&log, copies, epoch).await?),
         }
     }
 

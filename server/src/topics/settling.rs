@@ -2,11 +2,13 @@
 //!
 //! Any node may do that, at any time, and several at once. The topics take each step together, so that
 //! they share entries and syncs. Invariant: a node deletes a log only if it has seen, after it got the
-//! handle, that the log's topic is still being deleted.
+//! handle, that the log's topic is still being deleted. Invariant: a node creates a log only in an epoch
+//! that it has read before the topic. A deletion ends the epoch before it lists the logs. So a slow node
+//! never brings back the logs of a deleted topic.
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use stonelog_cluster::{Change, Error, ReplicatedLog};
 use tokio::time::Instant;
 
@@ -30,6 +32,8 @@ struct Settling<'a> {
     name: &'a str,
     /// The id and the cleanup that this node has last given to the logs.
     built: Option<(i64, Cleanup)>,
+    /// The epoch of the topic's logs, before the current step.
+    epoch: u64,
     outcome: Answer<()>,
     is_over: bool,
 }
@@ -93,7 +97,7 @@ impl Topics {
     pub async fn settle(&self, names: &[&str]) -> Vec<Answer<()>> {
         let mut all: Vec<Settling> = names
             .iter()
-            .map(|name| Settling { name, built: None, outcome: Ok(()), is_over: false })
+            .map(|name| Settling { name, built: None, epoch: 0, outcome: Ok(()), is_over: false })
             .collect();
         while all.iter().any(|it| !it.is_over) {
             if let Err(refusal) = self.step(&mut all).await {
@@ -105,6 +109,7 @@ impl Topics {
     }
 
     async fn step(&self, all: &mut [Settling<'_>]) -> Answer<()> {
+        all.iter_mut().for_each(|it| it.epoch = self.node.epoch(&log_prefix(it.name)));
         self.registry.catch_up().await?;
         let mut steps = Vec::new();
         for settling in all.iter_mut().filter(|it| !it.is_over) {
@@ -121,13 +126,22 @@ impl Topics {
             return Ok(());
         }
         self.change_logs(&mut steps).await?;
+        // A step that a deletion has overtaken begins again.
+        steps.retain(|step| step.old.topic.is_going() || self.is_in_epoch(step.settling));
         // Each change has its own condition. The leader puts those that wait into one entry.
         let changes: Vec<Change> = steps.into_iter().filter_map(Step::conclude).collect();
         let changed = join_all(changes.into_iter().map(|change| self.registry.log.change(change))).await;
         Ok(changed.into_iter().try_for_each(|changed| changed.map(drop))?)
     }
 
+    fn is_in_epoch(&self, settling: &Settling) -> bool {
+        self.node.epoch(&log_prefix(settling.name)) == settling.epoch
+    }
+
     async fn change_logs(&self, steps: &mut [Step<'_, '_>]) -> Answer<()> {
+        let going = steps.iter().filter(|step| step.old.topic.is_going());
+        let prefixes: Vec<String> = going.map(|step| log_prefix(step.settling.name)).collect();
+        try_join_all(prefixes.iter().map(|prefix| self.node.end_epoch(prefix))).await?;
         // See `Topics::open`.
         let existing = soon(self.node.logs()).await?;
         let mut logs = Vec::new();
@@ -140,11 +154,11 @@ impl Topics {
             let mut work = Vec::new();
             for (index, log) in some {
                 let Some(step) = steps.get(*index).filter(|step| step.failure.is_none()) else { continue };
-                let (name, old) = (step.settling.name, &step.old);
+                let (name, old, epoch) = (step.settling.name, &step.old, step.settling.epoch);
                 work.push(async move {
                     match old.topic.is_going() {
                         true => (*index, self.remove_log(log, name, &old.topic).await),
-                        false => (*index, self.build_log(log, name, old).await),
+                        false => (*index, self.build_log(log, name, old, epoch).await),
                     }
                 });
             }
@@ -164,9 +178,9 @@ impl Topics {
         Ok(())
     }
 
-    async fn build_log(&self, log: &str, name: &str, old: &Stored) -> Answer<()> {
+    async fn build_log(&self, log: &str, name: &str, old: &Stored, epoch: u64) -> Answer<()> {
         let partition = partition_of(log, &log_prefix(name)).ok_or_else(unknown)?;
-        let log = self.create_log(name, &old.layout, partition).await?;
+        let log = self.create_log_in(Some(epoch), name, &old.layout, partition).await?;
         if let Some(list) = old.layout.lists.get(&partition) {
             self.follow_list(&log, list, name, old).await?;
         }

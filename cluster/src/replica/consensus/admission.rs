@@ -12,7 +12,9 @@ use crate::format::entry::Batch;
 use crate::format::kafka::codecs::Codec;
 use crate::format::kafka::{self, Head};
 use crate::format::messages::wire::{Answer, Proposed};
+use crate::format::names;
 use crate::format::operation::Operation;
+use crate::format::parts::placement::Spread;
 use crate::format::parts::senders::{Misfit, Sender, Sequence, misfit};
 use crate::format::payloads::{Attributes, Payloads};
 use crate::format::state::{Catalogue, Known, Outcome, State};
@@ -122,6 +124,18 @@ pub(crate) fn gather(state: &State, proposals: Vec<Proposal>, limits: Limits) ->
     entry
 }
 
+/// The name of the log that `operation` creates.
+fn created(operation: &Operation) -> Option<&str> {
+    match operation {
+        Operation::Create { log } => Some(log),
+        Operation::Spread(spread) => match &**spread {
+            Spread::Choose { log, .. } | Spread::Create { log, .. } => Some(log),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
 impl Gathered {
     fn next_offset(&self, state: &State) -> u64 {
         state.next_offset.saturating_add(u64::from(self.batch.records()))
@@ -180,8 +194,23 @@ impl Gathered {
                 self.check_send(state, (sequence, records), proposed.resumes, limits)
             }
             _ if full => Check::Answer(Answer::NoSpace),
+            Operation::Delete { ref mut log } if log.starts_with(names::EPOCH) => {
+                // Only the deletion of an existing log counts. No node sees a log that lasts for less
+                // than one entry, and every release can apply these two operations.
+                let catalogue = self.catalogue.get_or_insert_with(|| Box::new(state.catalogue.clone()));
+                let create = Operation::Create { log: log.clone() };
+                *log = catalogue.key(log);
+                self.batch.push(&create, Payloads::default());
+                catalogue.perform(create);
+                catalogue.perform(proposed.operation.clone());
+                Check::Append
+            }
             Operation::Create { .. } | Operation::Spread(_) => {
                 let catalogue = self.catalogue.get_or_insert_with(|| Box::new(state.catalogue.clone()));
+                let epoch = created(&proposed.operation).map(|log| names::epoch(&catalogue.deletions, log));
+                if proposed.expected.is_some() && proposed.expected != epoch {
+                    return Check::Hold(Answer::Outcome(Outcome::Moved(None)));
+                }
                 if let Some(Err(why)) = limits.place.map(|place| place(catalogue, &mut proposed.operation)) {
                     return refused(&why);
                 }

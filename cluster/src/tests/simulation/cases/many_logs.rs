@@ -13,7 +13,7 @@ use crate::tests::simulation::scene::{SECOND, Scene, record};
 use crate::tests::simulation::world::{LOG, World};
 use crate::tests::simulation::{PLAN, Plan, faults, seeded, seeds, simulate_all};
 use crate::tests::sized;
-use crate::{Error, Node, Retention, Role};
+use crate::{Copies, Error, Node, Retention, Role};
 
 pub(crate) fn node(world: &World, id: usize) -> Arc<Node> {
     world.machines[id - 1].node().unwrap()
@@ -323,4 +323,24 @@ fn parked_and_deleted_logs_survive_any_fault() {
 #[test]
 fn parked_and_deleted_logs_heal_any_damage() {
     simulate_all(Plan { faults: faults::DAMAGE, is_quiet: true, ..PLAN }, seeds(1, 8));
+}
+
+#[test]
+fn a_late_creation_fails_after_the_end_of_its_epoch() {
+    seeded(1, async {
+        let scene = Scene::new(1).await;
+        let (slow, fast) = (node(&scene.world, 1), node(&scene.world, 2));
+        for (epoch, copies) in (0..).zip([None, Some(Copies::Factor(2)), Some(Copies::On(vec![3]))]) {
+            assert_eq!(fast.epoch("t-"), epoch);
+            let name = format!("t-{epoch}");
+            fast.end_epoch("t-").await.unwrap();
+            let late = slow.log_in_epoch(&name, copies.clone(), Some(epoch)).await;
+            assert!(matches!(late, Err(Error::NoSuchLog { .. })));
+            assert_eq!(fast.logs().await.unwrap(), [LOG]);
+            slow.log_in_epoch(&name, copies, Some(epoch + 1)).await.unwrap().delete().await.unwrap();
+        }
+        slow.log_in_epoch("t-1-0", None, Some(0)).await.unwrap().delete().await.unwrap();
+        drop((slow, fast));
+        scene.finish(0..1).await;
+    });
 }
