@@ -94,6 +94,7 @@ impl std::str::FromStr for Position {
 #[derive(Debug, Clone)]
 pub struct ReplicatedLog {
     shared: Arc<Shared>,
+    timeout: Duration,
 }
 
 #[derive(Debug)]
@@ -132,6 +133,7 @@ struct Write {
 impl ReplicatedLog {
     pub(crate) fn new(node: Arc<Host>, key: &str) -> ReplicatedLog {
         let window = usize::try_from(MAX_UNCONFIRMED).unwrap_or(1);
+        let timeout = node.timeout();
         let shared = Shared {
             node,
             key: key.into(),
@@ -140,7 +142,13 @@ impl ReplicatedLog {
             registering: tokio::sync::Mutex::default(),
             seen: Mutex::default(),
         };
-        ReplicatedLog { shared: Arc::new(shared) }
+        ReplicatedLog { shared: Arc::new(shared), timeout }
+    }
+
+    /// A clone whose calls wait this long, in place of [`Config::timeout`](crate::Config::timeout).
+    #[doc(hidden)]
+    pub fn with_timeout(&self, timeout: Duration) -> ReplicatedLog {
+        ReplicatedLog { timeout, ..self.clone() }
     }
 
     /// The log's name.
@@ -213,7 +221,7 @@ impl ReplicatedLog {
             };
         }
         let shared = &self.shared;
-        let deadline = Instant::now() + options.timeout.unwrap_or(shared.node.timeout());
+        let deadline = Instant::now() + options.timeout.unwrap_or(self.timeout);
         let permit = match shared.window.clone().try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) if options.fail_when_busy => return Err(Error::Busy { log: self.name().to_string() }),
@@ -335,7 +343,7 @@ impl ReplicatedLog {
     }
 
     pub(crate) fn deadline(&self) -> Instant {
-        Instant::now() + self.shared.node.timeout()
+        Instant::now() + self.timeout
     }
 
     pub(super) fn seen(&self) -> Reached {

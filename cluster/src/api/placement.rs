@@ -199,7 +199,7 @@ impl ReplicatedLog {
             };
             Ok(Some(wish).filter(|wish| old.version == 0 || *wish != old.wish))
         };
-        self.host().placer.place(self.key(), decide).await.map(drop)
+        self.host().placer.place(self.key(), self.deadline(), decide).await.map(drop)
     }
 
     /// Takes back the move that is under way. Returns `false` if there is none.
@@ -211,7 +211,7 @@ impl ReplicatedLog {
         let back = |_: &Catalogue, old: &placement::Placement| {
             Ok(old.before.clone().filter(|before| before.voters() != old.wish.voters()))
         };
-        self.host().placer.place(self.key(), back).await
+        self.host().placer.place(self.key(), self.deadline(), back).await
     }
 
     /// The id of the node that the balancer wants as the leader. For a log on every node, the balancer

@@ -14,6 +14,7 @@ use crate::protocol::codes::{self, Answer, Refusal};
 use crate::protocol::messages::*;
 use crate::registry::soon;
 use crate::security::rights::Operation;
+use crate::topics::allowed_time;
 
 const NO_TIMESTAMP: i64 = -1;
 /// The version from which an answer has an epoch.
@@ -67,7 +68,7 @@ pub async fn list_offsets(caller: &Caller<'_>, request: ListOffsetsRequest) -> L
             let partition_index = wanted.partition_index;
             let found = match counts.insert((&topic.name, partition_index), 0) {
                 _ if allowed.is_err() => allowed.clone().map(|()| Default::default()),
-                Some(1) => find(caller, &topic.name, wanted).await,
+                Some(1) => find(caller, &topic.name, wanted, request.timeout_ms).await,
                 // A repeated partition gets one error.
                 Some(0) => continue,
                 _ => Err(Refusal::new(codes::INVALID_REQUEST, "")),
@@ -90,9 +91,10 @@ async fn find(
     caller: &Caller<'_>,
     name: &str,
     wanted: &ListOffsetsPartition,
+    timeout_ms: i32,
 ) -> Answer<ListOffsetsPartitionResponse> {
     let (broker, search) = (caller.broker, Search::of(wanted.timestamp, caller.header.version)?);
-    let log = broker.topics.led(name, wanted.partition_index).await?;
+    let log = broker.topics.led(name, wanted.partition_index).await?.with_timeout(allowed_time(timeout_ms));
     check_lead(broker, &log, wanted.current_leader_epoch).await?;
     let Some((timestamp, offset)) = search.run(&log).await? else { return Ok(Default::default()) };
     let leader_epoch = match caller.header.version {

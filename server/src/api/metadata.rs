@@ -179,7 +179,8 @@ async fn make(broker: &Broker, begun: &[&str], new: &[&str]) -> Vec<(String, Cod
     for name in new {
         wishes.push(NewTopic { name, configs: Ok(Configs::default()), shape: Ok(shape.clone()) });
     }
-    let (settled, created) = tokio::join!(broker.topics.settle(begun), broker.topics.create(&wishes, false));
+    let (settled, created) =
+        tokio::join!(broker.topics.settle(begun), broker.topics.create(&wishes, false, 0));
     let failures = settled.into_iter().map(Result::err).chain(created.into_iter().map(Result::err));
     let is_final =
         [codes::INVALID_PARTITIONS, codes::INVALID_TOPIC, codes::POLICY_VIOLATION, codes::STORAGE_ERROR];

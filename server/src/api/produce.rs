@@ -18,6 +18,7 @@ use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::registry::random_id;
 use crate::security::rights::Operation;
+use crate::topics::allowed_time;
 use checking::{Checker, Rejection, refusal_of};
 use retries::Arrival;
 pub use retries::Retries;
@@ -53,6 +54,7 @@ pub async fn begin(
             let arrival = found.as_ref().ok().zip(numbers).map(|(name, it)| retries.arrive(name, index, it));
             let (log, sent) = match target(caller, &found, index, &records, request.acks).await {
                 Ok((name, log)) => {
+                    let log = log.with_timeout(allowed_time(request.timeout_ms));
                     let resumes = arrival.as_ref().is_some_and(|arrival| arrival.resumes);
                     let checked = checker.check(name, &records).await;
                     (Some(log.clone()), checked.map(|checked| checked.send(&log, resumes)))

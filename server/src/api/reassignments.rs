@@ -17,9 +17,9 @@ use crate::registry::soon;
 use crate::security::rights::Operation;
 use crate::topics::layout::{check_lists, on};
 use crate::topics::placement::{AT_ONCE, ids, replicas};
-use crate::topics::unknown;
+use crate::topics::{allowed_time, unknown};
 
-/// One request spends at most this long on its partitions.
+/// One request may spend this long on its partitions, or its own timeout if that is longer.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn begin(caller: &Caller<'_>, operation: Operation) -> Answer<()> {
@@ -62,7 +62,8 @@ pub async fn alter(
         (answer.error_code, answer.error_message) = (code, Some(message));
         return answer;
     }
-    let (is_possible, deadline) = (broker.topics.check_moves().await, Instant::now() + PATIENCE);
+    let (is_possible, deadline) =
+        (broker.topics.check_moves().await, Instant::now() + PATIENCE.max(allowed_time(request.timeout_ms)));
     let mover = Mover { caller, nodes: broker.topics.nodes(), may_change_factor, is_possible, deadline };
     for ReassignableTopic { name, partitions: wanted } in request.topics {
         let mut partitions = Vec::new();
@@ -92,7 +93,7 @@ impl Mover<'_> {
         self.caller.on_topic(Operation::Describe, name)?;
         let (topics, index) = (&self.caller.broker.topics, wanted.partition_index);
         let stored = topics.stored(name)?.filter(|it| it.topic.has(index)).ok_or_else(unknown)?;
-        let log = topics.partition(name, index).await?;
+        let log = topics.partition(name, index).await?.with_timeout(self.deadline - Instant::now());
         let Some(list) = &wanted.replicas else { return cancel(&log).await };
         check_lists([list], &self.nodes)?;
         let before = |it: Placement| (it.nodes.len() + it.removing.len()).saturating_sub(it.adding.len());

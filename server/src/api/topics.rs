@@ -12,6 +12,7 @@ use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
 use crate::security::rights::{Operation, Resource};
 use crate::settings::Settings;
+use crate::topics::allowed_time;
 use crate::topics::changes::{NewTopic, Shape};
 use crate::topics::configs::{Configs, Defaults, Edit};
 use crate::topics::ids::unknown_id;
@@ -110,7 +111,7 @@ pub async fn create(caller: &Caller<'_>, request: CreateTopicsRequest) -> Create
         let configs = configs_of(topic, Defaults { nodes: layout.count(0, defaults.nodes), ..defaults });
         new.push(NewTopic { name: &topic.name, configs, shape });
     }
-    let made = broker.topics.create(&new, request.validate_only).await;
+    let made = broker.topics.create(&new, request.validate_only, request.timeout_ms).await;
     if !request.validate_only {
         tell_of_raised(&unique, &made, defaults.nodes);
     }
@@ -195,7 +196,7 @@ pub async fn create_partitions(
         }
         _ => Ok(Vec::new()),
     };
-    let grown = caller.broker.topics.grow(&wanted, check, request.validate_only).await;
+    let grown = caller.broker.topics.grow(&wanted, check, request.validate_only, request.timeout_ms).await;
     let all = repeated.into_iter().map(|topic| (topic, named_twice())).chain(refused);
     let all = all.chain(unique.into_iter().zip(grown));
     let results = all.map(|(topic, grown)| CreatePartitionsTopicResult {
@@ -255,7 +256,7 @@ pub async fn delete(caller: &Caller<'_>, request: DeleteTopicsRequest) -> Delete
         responses.push(deleted(Some(name), id, &named_twice::<()>()));
     }
     let doomed: Vec<_> = unique.iter().map(|(name, topic)| (name.as_str(), topic.map(|it| it.id))).collect();
-    let done = topics.delete(&doomed).await;
+    let done = topics.delete(&doomed, request.timeout_ms).await;
     for ((name, topic), done) in unique.into_iter().zip(done) {
         let topic = done.as_ref().ok().map(|stored| stored.topic).or(topic);
         responses.push(deleted(Some(name), topic.map_or(none, |topic| topic.uuid()), &done));
@@ -274,7 +275,7 @@ pub async fn delete_records(caller: &Caller<'_>, request: DeleteRecordsRequest) 
     for (name, offsets) in wanted {
         let mut partitions = Vec::new();
         for (partition_index, offset) in offsets {
-            let first = trim(caller, &name, partition_index, offset).await;
+            let first = trim(caller, &name, partition_index, offset, request.timeout_ms).await;
             let (low_watermark, error_code) =
                 (first.as_ref().map_or(-1, |it| it.cast_signed()), code_of(&first));
             partitions.push(DeleteRecordsPartitionResult { partition_index, low_watermark, error_code });
@@ -285,10 +286,10 @@ pub async fn delete_records(caller: &Caller<'_>, request: DeleteRecordsRequest) 
 }
 
 /// Removes the records below `offset`, or all for -1. Returns the new first offset.
-async fn trim(caller: &Caller<'_>, name: &str, partition: i32, offset: i64) -> Answer<u64> {
+async fn trim(caller: &Caller<'_>, name: &str, partition: i32, offset: i64, timeout_ms: i32) -> Answer<u64> {
     caller.on_topic(Operation::Delete, name)?;
     let broker = caller.broker;
-    let log = broker.topics.partition(name, partition).await?;
+    let log = broker.topics.partition(name, partition).await?.with_timeout(allowed_time(timeout_ms));
     let is_protected =
         || broker.topics.stored(name).map(|it| it.is_some_and(|it| it.configs.is_only_compacted()));
     // The client may just have changed the policy through another node.

@@ -12,17 +12,19 @@ use super::configs::{Configs, Defaults, Edit};
 use super::layout::Layout;
 use super::room::Room;
 use super::topic::{Phase, Stored, Topic, check_name, is_reserved, unified};
-use super::{Topics, swap, unknown};
+use super::{Topics, allowed_time, swap, unknown};
 use crate::protocol::codes::{
     Answer, INVALID_PARTITIONS, INVALID_REQUEST, INVALID_TOPIC, NOT_LEADER_OR_FOLLOWER, POLICY_VIOLATION,
     REQUEST_TIMED_OUT, Refusal, TOPIC_ALREADY_EXISTS,
 };
 use crate::registry::random_id;
 
-/// A request waits this long for new partitions. On busy nodes, one attempt to start many can time out,
-/// and clients do not repeat the request.
+/// A request waits at least this long for new partitions. On busy nodes, one attempt to start many can
+/// time out, and clients do not repeat the request.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
+/// The cluster waits this long for one attempt.
+const SLOW: Duration = Duration::from_secs(3);
 
 fn is_slow(refusal: &Refusal) -> bool {
     [REQUEST_TIMED_OUT, NOT_LEADER_OR_FOLLOWER].contains(&refusal.code)
@@ -88,7 +90,7 @@ fn configured(topic: Topic, configs: Configs, layout: Layout, defaults: Defaults
 /// In each function, the names must differ from each other. The answers have their order. With
 /// `is_trial`, a function only checks its arguments.
 impl Topics {
-    pub async fn create(&self, new: &[NewTopic<'_>], is_trial: bool) -> Vec<Answer<Stored>> {
+    pub async fn create(&self, new: &[NewTopic<'_>], is_trial: bool, timeout_ms: i32) -> Vec<Answer<Stored>> {
         if new.is_empty() {
             return Vec::new();
         }
@@ -117,7 +119,7 @@ impl Topics {
             let topic = Topic { id, phase: Phase::Changing, partitions: 0, wanted, kept: defaults.kept };
             Ok(configured(topic, configs, layout, defaults))
         };
-        self.update(&wishes, is_trial, create).await
+        self.update(&wishes, is_trial, timeout_ms, create).await
     }
 
     async fn finish_deletions(&self, names: &[&str]) -> Answer<()> {
@@ -134,6 +136,7 @@ impl Topics {
         wanted: &[(&str, i32)],
         check: impl Fn(&str, &Layout, u32) -> Answer<Vec<Vec<i32>>>,
         is_trial: bool,
+        timeout_ms: i32,
     ) -> Vec<Answer<Stored>> {
         let defaults = self.defaults();
         let grow = |plan: &mut Plan, name: &str, &partitions: &i32| {
@@ -147,7 +150,7 @@ impl Topics {
             plan.room.reserve(&layout, topic.wanted..wanted)?;
             Ok(Stored { topic: Topic { phase: Phase::Changing, wanted, ..topic }, configs, layout })
         };
-        self.update(wanted, is_trial, grow).await
+        self.update(wanted, is_trial, timeout_ms, grow).await
     }
 
     /// Unless `is_incremental`, all configs without an edit go back to their defaults.
@@ -173,7 +176,7 @@ impl Topics {
             }
             Ok(new)
         };
-        self.update(edits, is_trial, configure).await
+        self.update(edits, is_trial, 0, configure).await
     }
 
     /// Stores the factor for new partitions. It gives this many `copies`.
@@ -184,43 +187,46 @@ impl Topics {
             new.layout.factor = Some(factor);
             Ok(new)
         };
-        self.update(&[(name, ())], false, set).await.into_iter().try_for_each(|noted| noted.map(drop))
+        self.update(&[(name, ())], false, 0, set).await.into_iter().try_for_each(|noted| noted.map(drop))
     }
 
     /// With an id, this deletes no later topic of the same name.
-    pub async fn delete(&self, topics: &[(&str, Option<i64>)]) -> Vec<Answer<Stored>> {
+    pub async fn delete(&self, topics: &[(&str, Option<i64>)], timeout_ms: i32) -> Vec<Answer<Stored>> {
         let delete = |plan: &mut Plan, name: &str, id: &Option<i64>| {
             let old = plan.old.get(name).filter(|old| id.is_none_or(|id| id == old.topic.id));
             let old = old.cloned().ok_or_else(unknown)?;
             Ok(Stored { topic: Topic { phase: Phase::Deleting, ..old.topic }, ..old })
         };
-        self.update(topics, false, delete).await
+        self.update(topics, false, timeout_ms, delete).await
     }
 
     async fn update<T>(
         &self,
         wishes: &[(&str, T)],
         is_trial: bool,
+        timeout_ms: i32,
         decide: impl Fn(&mut Plan, &str, &T) -> Answer<Stored>,
     ) -> Vec<Answer<Stored>> {
         if wishes.is_empty() {
             return Vec::new();
         }
-        let mut answers = match self.note(wishes, is_trial, decide).await {
+        let allowed = Instant::now() + Duration::from_millis(timeout_ms.try_into().unwrap_or(0));
+        let mut answers = match self.note(wishes, is_trial, timeout_ms, decide).await {
             Ok(answers) if is_trial => return answers,
             Ok(answers) => answers,
             Err(refusal) => return vec![Err(refusal); wishes.len()],
         };
-        let deadline = Instant::now() + PATIENCE;
+        let for_new = allowed.max(Instant::now() + PATIENCE);
         let mut open: Vec<_> =
             wishes.iter().map(|(name, _)| *name).zip(&mut answers).filter(|(_, it)| it.is_ok()).collect();
         while !open.is_empty() {
             let settled = self.settle(&open.iter().map(|(name, _)| *name).collect::<Vec<_>>()).await;
             for ((name, answer), settled) in std::mem::take(&mut open).into_iter().zip(settled) {
                 let added = answer.as_ref().ok().map(|it| it.topic).filter(Topic::is_growing);
+                let deadline = if added.is_some() { for_new } else { allowed };
                 match settled.and_then(|()| added.map_or(Ok(()), |topic| self.confirm(name, topic))) {
                     Ok(()) => {}
-                    Err(refusal) if added.is_some() && is_slow(&refusal) && Instant::now() < deadline => {
+                    Err(refusal) if is_slow(&refusal) && Instant::now() < deadline => {
                         open.push((name, answer));
                     }
                     Err(refusal) => *answer = Err(refusal),
@@ -244,6 +250,7 @@ impl Topics {
         &self,
         wishes: &[(&str, T)],
         is_trial: bool,
+        timeout_ms: i32,
         decide: impl Fn(&mut Plan, &str, &T) -> Answer<Stored>,
     ) -> Answer<Vec<Answer<Stored>>> {
         loop {
@@ -257,14 +264,28 @@ impl Topics {
                     change = Some(swap(change.unwrap_or_default(), name, plan.old.get(*name), Some(new)));
                 }
             }
-            match change.filter(|_| !is_trial) {
-                Some(change) => {
-                    if self.registry.log.change(change).await? {
-                        return Ok(answers);
-                    }
+            let Some(change) = change.filter(|_| !is_trial) else { return Ok(answers) };
+            let begun = Instant::now();
+            if self.registry.log.with_timeout(allowed_time(timeout_ms)).change(change).await? {
+                return Ok(answers);
+            }
+            // The cluster repeats a slow change, which then fails because of its own first attempt.
+            if begun.elapsed() >= SLOW {
+                self.registry.catch_up().await?;
+                let mut all = wishes.iter().zip(&answers);
+                if all.all(|((name, _), new)| new.iter().all(|new| self.is_noted(name, new))) {
+                    return Ok(answers);
                 }
-                None => return Ok(answers),
             }
         }
+    }
+
+    /// Whether the registry has `new`, or what `settling` makes of it.
+    fn is_noted(&self, name: &str, new: &Stored) -> bool {
+        let aim = |it: &Stored| (it.topic.is_going(), it.topic.wanted, it.layout.factor, it.cleanup());
+        self.stored(name).is_ok_and(|now| match now.filter(|now| now.topic.id == new.topic.id) {
+            Some(now) => aim(&now) == aim(new) && now.configs == new.configs,
+            None => new.topic.is_going(),
+        })
     }
 }

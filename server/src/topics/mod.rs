@@ -43,6 +43,12 @@ fn swap(change: Change, name: &str, old: Option<&Stored>, new: Option<&Stored>) 
     change.only_if(key(name), old.map(Stored::encode)).set(key(name), new.map(Stored::encode))
 }
 
+/// How long a request with this `timeout_ms` waits for a write. A client repeats a write that has timed
+/// out, and both can then take effect. So even a hasty request gets some time.
+pub fn allowed_time(timeout_ms: i32) -> Duration {
+    Duration::from_millis(timeout_ms.max(10_000).unsigned_abs().into())
+}
+
 pub fn unknown() -> Refusal {
     Refusal::new(UNKNOWN_TOPIC_OR_PARTITION, "there is no such topic or partition")
 }

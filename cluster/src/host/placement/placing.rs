@@ -149,9 +149,10 @@ impl Placer {
     pub(crate) async fn place(
         &self,
         key: &str,
+        deadline: Instant,
         decide: impl Fn(&Catalogue, &Placement) -> Result<Option<Wish>>,
     ) -> Result<bool> {
-        let (deadline, mut sent) = (Instant::now() + self.config.timeout, None);
+        let mut sent = None;
         loop {
             let catalogue = self.placing_catalogue(deadline).await?;
             if !catalogue.logs.contains_key(key) {
