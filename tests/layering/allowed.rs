@@ -1,4 +1,4 @@
-//! The rules for the folders of `src` and `cluster/src`.
+//! The rules for the folders of `src`, `cluster/src` and `server/src`.
 //!
 //! A pattern names source files: `disk/os/` is a folder, `plan.rs` is that file in any folder, and
 //! `repair/plan.rs` is that file at any depth below `repair`.
@@ -31,6 +31,57 @@ pub(super) const CLUSTER_LAYERS: &[&[&str]] = &[
     &["format"],
     &["support"],
 ];
+
+/// The layers inside a folder of `cluster/src`.
+pub(super) const CLUSTER_FOLDERS: &[(&str, &[&[&str]])] = &[
+    (
+        "replica",
+        &[
+            &["handover"],
+            &["group"],
+            &["proposer"],
+            &["retention"],
+            &["compaction"],
+            &["consensus"],
+            &["storage", "map"],
+        ],
+    ),
+    (
+        "host",
+        &[
+            &["core"],
+            &["supervisor", "service"],
+            &["lifecycle"],
+            &["parking"],
+            &["members"],
+            &["placement"],
+            &["catalogue", "deletion"],
+            &["router"],
+            &["leading"],
+            &["logs"],
+            &["tasks"],
+        ],
+    ),
+];
+
+/// The layers of `server/src`.
+pub(super) const SERVER_LAYERS: &[&[&str]] = &[
+    &["main"],
+    &["commands"],
+    &["net"],
+    &["page"],
+    &["api", "status"],
+    &["broker"],
+    &["settings", "groups"],
+    &["topics"],
+    &["registry"],
+    &["security"],
+    &["protocol"],
+    &["support"],
+];
+
+/// The most files in a folder of the cluster or the server, beside its `mod.rs`.
+pub(super) const MOST_FILES: usize = 13;
 
 /// The names that only some files may use.
 pub(super) const RESERVED: &[(&str, &[&str])] = &[

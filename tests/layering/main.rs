@@ -1,4 +1,4 @@
-//! Checks that the folders of `src` and `cluster/src` follow their layers. A folder may use only
+//! Checks that the library, the cluster and the server follow their layers. A folder may use only
 //! lower layers. Modules must not use each other in a cycle. Some modules must not do any I/O.
 //!
 //! The tests read the source files as text. Each path that starts with `crate` or `super` counts as
@@ -9,7 +9,7 @@ mod allowed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use allowed::{CLUSTER_LAYERS, LAYERS, PURE, RESERVED};
+use allowed::{CLUSTER_FOLDERS, CLUSTER_LAYERS, LAYERS, MOST_FILES, PURE, RESERVED, SERVER_LAYERS};
 
 /// A path below the crate's root, such as `["engine", "core", "Core"]`.
 type Names = Vec<String>;
@@ -138,17 +138,23 @@ fn code_of(text: &str) -> String {
 
 /// Returns the imports that do not lead to a lower layer.
 fn upward_imports(sources: &[Source], layers: &[&[&str]]) -> BTreeSet<String> {
+    upward_imports_in(&[], sources, layers)
+}
+
+/// Like [`upward_imports`], among the children of the module `parent`.
+fn upward_imports_in(parent: &[String], sources: &[Source], layers: &[&[&str]]) -> BTreeSet<String> {
     let row = |folder: &str| layers.iter().position(|row| row.contains(&folder));
     let mut wrong = BTreeSet::new();
     for source in sources.iter().filter(|source| source.path != "lib.rs") {
-        let from = &source.module[0];
+        let Some([from, ..]) = source.module.strip_prefix(parent) else { continue };
         let Some(own) = row(from) else {
             wrong.insert(format!("{from} is in no layer"));
             continue;
         };
         for import in source.imports() {
-            if import[0] != *from && row(&import[0]).is_none_or(|other| other <= own) {
-                wrong.insert(format!("{} imports {}", source.path, import[0]));
+            let Some([to, ..]) = import.strip_prefix(parent) else { continue };
+            if to != from && row(to).is_none_or(|other| other <= own) {
+                wrong.insert(format!("{} imports {to}", source.path));
             }
         }
     }
@@ -198,7 +204,30 @@ fn the_cluster_has_layers_and_no_circles() {
     let sources = sources_in("../cluster/src");
     assert!(sources.len() > 20);
     assert_eq!(upward_imports(&sources, CLUSTER_LAYERS), BTreeSet::new());
+    for (folder, layers) in CLUSTER_FOLDERS {
+        assert_eq!(upward_imports_in(&[folder.to_string()], &sources, layers), BTreeSet::new());
+    }
     assert_eq!(cycles(&sources), BTreeSet::new());
+}
+
+#[test]
+fn the_server_has_layers_and_no_circles() {
+    let sources = sources_in("../server/src");
+    assert!(sources.len() > 20);
+    assert_eq!((upward_imports(&sources, SERVER_LAYERS), cycles(&sources)), Default::default());
+}
+
+#[test]
+fn no_folder_of_the_cluster_or_the_server_is_crowded() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut folders = vec![root.join("../cluster/src"), root.join("../server/src")];
+    while let Some(folder) = folders.pop() {
+        let paths = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+        let (inner, files): (Vec<_>, Vec<_>) = paths.partition(|path| path.is_dir());
+        let count = files.iter().filter(|file| !file.ends_with("mod.rs")).count();
+        assert!(count <= MOST_FILES, "{} has {count} files", folder.display());
+        folders.extend(inner);
+    }
 }
 
 #[test]
@@ -297,6 +326,9 @@ fn the_rules_refuse_wrong_imports() {
     ] {
         assert_eq!(Vec::from_iter(upward_imports(&[file(path, text)], LAYERS)), [wrong]);
     }
+    let store = file("replica/storage/store.rs", "use ROOT::{net, replica::compaction::pass};");
+    let wrong = upward_imports_in(&["replica".to_string()], &[store], CLUSTER_FOLDERS[0].1);
+    assert_eq!(Vec::from_iter(wrong), ["replica/storage/store.rs imports compaction"]);
     let circle = [
         file("engine/a/mod.rs", "use ROOT::engine::b::B;"),
         file("engine/b/mod.rs", ""),
