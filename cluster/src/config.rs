@@ -246,7 +246,7 @@ impl Config {
         let election = u64::try_from(self.election.as_millis()).unwrap_or(u64::MAX);
         let config = openraft::Config {
             cluster_name: "stonelog".to_string(),
-            // `replica::consensus::elections` has the timers. What remains are the time limits of requests and the
+            // `elections` has the timers. What remains are the time limits of requests and the
             // leader's lease, which must hold on a busy machine too.
             enable_tick: false,
             heartbeat_interval: election.saturating_mul(6),

@@ -35,9 +35,9 @@
 //! | [`offline`] | tools for the directory of a node |
 //! | `kafka`, `system`, `sim` | for `stonelogd`: batches of Kafka; tasks and the disk; the simulation |
 //! | `api` | the node, its logs, and their readers |
-//! | `host` | runs the logs of one node, joins a cluster, and finds the leader of each log |
+//! | `host` | the jobs of a node: its logs, routing, members, placement and parking |
 //! | `heal` | notices lost and damaged data, and fetches it from the other nodes |
-//! | `replica` | one log on this node: storage, state machine, consensus, and proposer |
+//! | `replica` | one log on this node: storage, consensus, compaction and retention |
 //! | `config` | the settings of a node |
 //! | `net` | sockets, TLS, frames, and which nodes may connect |
 //! | `files` | small files next to the logs |

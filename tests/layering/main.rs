@@ -115,7 +115,7 @@ fn code_of(text: &str) -> String {
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
         if line == "#[cfg(test)]" {
-            let item = lines.next().unwrap_or_default();
+            let item = lines.find(|line| !line.starts_with("#[")).unwrap_or_default();
             if item.ends_with('{') {
                 for inner in lines.by_ref() {
                     if inner == "}" {

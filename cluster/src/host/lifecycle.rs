@@ -187,10 +187,11 @@ impl Run<'_> {
         if (may_be_old || ledger.is_fenced(self.name)) && self.has_file("MANIFEST").await? {
             return Ok(Leave::Given(None));
         }
+        let deadline = Instant::now() + node.shared.config.timeout;
         let latest = tokio::select! {
             biased;
             () = self.health.retired() => return Ok(Leave::Refused),
-            latest = node.router.latest_catalogue(Instant::now() + node.shared.config.timeout) => latest.unwrap_or_default(),
+            latest = node.router.latest_catalogue(deadline) => latest.unwrap_or_default(),
         };
         if !latest.logs.contains_key(self.name) || !latest.holds(self.name, node.shared.peers.raft()) {
             sleep(ASK_AGAIN).await;

@@ -174,7 +174,7 @@ pub(crate) enum Request {
     InSync { logs: Vec<String> },
     /// A question that placement needs.
     Inquire { log: String, inquiry: Inquiry },
-    /// Asks for the state of the node and of each copy there. `api::reports::survey` encodes the answer. A node that
+    /// Asks for the state of the node and of each copy there. `survey` encodes the answer. A node that
     /// does not know a kind of request keeps the connection, but not for a new kind of [`Inquiry`].
     Survey,
 }
