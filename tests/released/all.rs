@@ -4,3 +4,5 @@
 #[path = "main.rs"]
 mod fb34738d;
 mod f9fe43e2;
+#[path = "5e246bc1.rs"]
+mod release_5e246bc1;

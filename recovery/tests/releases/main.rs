@@ -5,4 +5,6 @@ mod data;
 mod f9fe43e2;
 #[path = "../released.rs"]
 mod fb34738d;
+#[path = "5e246bc1.rs"]
+mod release_5e246bc1;
 mod stored;

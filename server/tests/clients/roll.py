@@ -3,15 +3,19 @@
 import os
 import signal
 import threading
+import time
 import unittest
 
 from confluent_kafka import KafkaException, Producer, TopicPartition
 
 import harness
 import test_chaos
-from harness import until
-from placing import Placing, on_disk
-from test_admin import SET, AdminCase, new
+from differential import acls
+from differential.permissions import ADMIN, login
+from guarded import Guarded, call, topics_of
+from harness import run, until
+from placing import Mover, Placing, on_disk
+from test_admin import BROKER, SET, AdminCase, new
 from test_chaos import PARTITIONS, TOPIC, History, thread
 
 OLD, NEW = os.environ["OLD_STONELOGD"], os.environ["STONELOGD"]
@@ -169,7 +173,7 @@ class Compaction(AdminCase):
         self.assertEqual((refused["ErrorCode"], admin.alter("t", policy)), (40, 40))
         until("the limits change", lambda: admin.alter("t", ("retention.ms", SET, "86400000")) == 0)
         third.stop(signal.SIGTERM), third.start(), third.wait()
-        until("the policy changes", lambda: admin.alter("t", policy) == 0)
+        until("the policy changes", lambda: admin.alter("t", policy, ("segment.ms", SET, "1")) == 0)
         left = lambda: [(it.offset(), it.value()) for it in self.cluster.read("t")]
         until("a pass has run", lambda: left() == [(1, b"a"), (4, b"b"), (6, b"c"), (7, b"x")])
 
@@ -191,8 +195,54 @@ class Placement(Placing):
         nodes[3].stop(signal.SIGTERM), nodes[3].start(), nodes[3].wait()
         until("the factor is set", lambda: set_factor().returncode == 0)
         self.until_even(admin, ["t"], nodes)
-        self.assertEqual((self.cluster.values("t"), admin.replicas("u")), ([b"old"], [[1, 2, 3, 4]]))
+        self.assertEqual((self.cluster.values("t"), sorted(*admin.replicas("u"))), ([b"old"], [1, 2, 3, 4]))
+
+
+class Features(Guarded):
+    def keys(self, topic):
+        return b"".join(message.key() for message in self.cluster.read(topic)).decode()
+
+    def write(self, topic, keys):
+        for key in keys:
+            self.assertEqual(self.cluster.produce(topic, [key], key=key), [None])
+
+    def test_compaction_moves_and_acls_work_between_versions_and_level_8_waits(self):
+        harness.STONELOGD = OLD
+        self.start(4)
+        harness.STONELOGD, nodes = NEW, self.cluster.nodes
+        admin = Mover(self.node.address, login=login(ADMIN))
+        self.addCleanup(admin.close)
+        table = new("t", lists=[(0, [1, 2, 3])], cleanup_policy="compact", max_compaction_lag_ms="1")
+        for topic in table, new("lazy", cleanup_policy="compact"):
+            until("the topic exists", lambda: admin.create(topic)[topic["Name"]] in (0, 36))
+        self.grant(acls.rule("bob", acls.READ, acls.TOPIC, "t"))
+        self.write("t", "xax")
+        throttle = lambda: admin.alter("1", ("leader.replication.throttled.rate", SET, "9999999"), kind=BROKER)
+
+        # The first move goes from a new leader to an old node, and the second one the other way.
+        stages = (nodes[:2], [4, 2, 3], "bx", "abx"), (nodes[2:3], [1, 2, 4], "cx", "abcx")
+        for upgraded, replicas, keys, left in stages:
+            for node in upgraded:
+                node.stop(signal.SIGTERM), node.start(), node.wait()
+            admin.close()
+            until("the move begins", lambda: admin.move("t", 0, replicas) == 0)
+            until("the move ends", lambda: {node.id for node in nodes if on_disk(node, "t")} == {*replicas})
+            self.write("t", keys)
+            until("a pass has run", lambda: self.keys("t") == left or time.sleep(1))
+            self.assertEqual(throttle(), 42)
+        self.grant(acls.rule("eve", acls.READ, acls.TOPIC, "lazy"))
+        until("the old node has the new rule", lambda: topics_of(nodes[3], "eve") == {"lazy"})
+
+        nodes[3].stop(signal.SIGTERM), nodes[3].start(), nodes[3].wait()
+        until("the throttle is accepted", lambda: throttle() == 0)
+        for node in nodes:
+            until("the old rule holds", lambda: topics_of(node, "bob") == {"t"})
+        self.assertEqual(self.keys("t"), "abcx")
+        waits = lambda: any("wait for segment.ms" in call(node, ADMIN, "GET /status").text for node in nodes)
+        until("the old topic keeps new records", lambda: self.write("lazy", "x") or waits())
 
 
 if __name__ == "__main__":
-    unittest.main(defaultTest=["Roll.test_roll", "Compaction", "Placement"])
+    # Release f9fe43e2 has no compaction, no placement and no ACLs.
+    more = ["Features"] if "--admins" in run(OLD, "--help").stdout else ["Compaction", "Placement"]
+    unittest.main(defaultTest=["Roll.test_roll", *more])

@@ -14,7 +14,7 @@ use crate::raw::{Raw, string};
 use crate::server::{Server, stonelogd, until};
 
 /// Each release, and whether it can compact.
-const RELEASES: [(&str, bool); 2] = [("caf1ac28", false), ("9e11d07d", true)];
+const RELEASES: [(&str, bool); 3] = [("caf1ac28", false), ("9e11d07d", true), ("5e246bc1", true)];
 const ONE: &[u8] = &[0, 0, 0, 1];
 
 fn message(offset: i64, key: &str) -> (i64, Record) {
@@ -30,7 +30,7 @@ async fn partition(server: &Server, topic: &str) -> PartitionClient {
     client.partition_client(topic, 0, UnknownTopicHandling::Retry).await.unwrap()
 }
 
-async fn read(partition: &PartitionClient, offsets: Range<i64>) -> Vec<(i64, Record)> {
+pub async fn read(partition: &PartitionClient, offsets: Range<i64>) -> Vec<(i64, Record)> {
     let (mut found, mut next) = (Vec::new(), offsets.start);
     while next < offsets.end {
         let (records, _) = partition.fetch_records(next, 1..1 << 20, 0).await.unwrap();
