@@ -4,57 +4,37 @@ import os
 import re
 import signal
 import socket
-import struct
 import unittest.mock
+from contextlib import closing
 from pathlib import Path
 
 from confluent_kafka.admin import ConfigResource
 
+from differential.wire import Connection
 from harness import PATIENCE, STONELOGD, Case, address, run, until
 
 
-class Answer:
+def ask(server, api, **request):
     """Sends one request to exactly this address. A client library would choose the node itself."""
+    with closing(Connection(server)) as connection:
+        return connection.ask(api, 0, **request)
 
-    def __init__(self, server, key, version, body):
-        host, port = server.rsplit(":", 1)
-        request = struct.pack(">hhih", key, version, 0, 0) + body
-        with socket.create_connection((host, int(port)), PATIENCE) as connection:
-            connection.sendall(struct.pack(">i", len(request)) + request)
-            stream = connection.makefile("rb")
-            self.rest = stream.read(int.from_bytes(stream.read(4), "big"))[4:]
 
-    def take(self, count):
-        taken, self.rest = self.rest[:count], self.rest[count:]
-        return taken
-
-    def number(self, size):
-        return int.from_bytes(self.take(size), "big", signed=True)
-
-    def text(self, is_compact=False):
-        return self.take(max(0, self.number(1) - 1 if is_compact else self.number(2))).decode()
-
-    def node(self, is_compact=False):
-        return self.number(4), f"{self.text(is_compact)}:{self.number(4)}"
+def place(node):
+    return f"{node['Host']}:{node['Port']}"
 
 
 def metadata(server):
-    answer = Answer(server, 3, 0, bytes(4))
-    return dict(answer.node() for _ in range(answer.number(4)))
+    return {node["NodeId"]: place(node) for node in ask(server, "Metadata").get("Brokers", [])}
 
 
 def coordinator(server):
-    answer = Answer(server, 10, 0, b"\0\1g")
-    return answer.rest and answer.number(2) == 0 and answer.node()
+    answer = ask(server, "FindCoordinator", Key="g")
+    return answer.get("ErrorCode") == 0 and (answer["NodeId"], place(answer))
 
 
 def described(server):
-    answer, nodes = Answer(server, 60, 0, bytes(3)), {}
-    answer.take(7), answer.text(True), answer.text(True), answer.take(4)
-    for _ in range(answer.number(1) - 1):
-        nodes.update([answer.node(True)])
-        answer.text(True), answer.take(1)
-    return nodes
+    return {node["BrokerId"]: place(node) for node in ask(server, "DescribeCluster").get("Brokers", [])}
 
 
 def outside(node):

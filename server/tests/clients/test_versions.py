@@ -1,7 +1,7 @@
 """Sends each request in each version that release f9fe43e2 offered. They must all keep working.
 
 Kafka 4 has dropped some of them, so the differential test cannot cover them. The schemas here come
-with kafka-python.
+with kafka-python. differential/wire.py reads those of Kafka 4, so this file has its own codec.
 """
 
 import glob

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use crate::raw::{Raw, on_any, sized, string};
+use crate::raw::{Raw, batch, on_any, sized, string};
 use crate::records::{connect, create};
 use crate::server::{Server, until};
 
@@ -22,15 +22,6 @@ fn varint(number: usize) -> Vec<u8> {
 fn record(size: usize) -> Vec<u8> {
     let body = [&[0, 0, 0, 1][..], &varint(size), &vec![0; size], &[0]].concat();
     [varint(body.len()), body].concat()
-}
-
-/// A batch of one record. `numbers` are the producer and the sequence number.
-fn batch(attributes: i16, time: i64, numbers: (i64, i32), body: &[u8]) -> Vec<u8> {
-    let times = [time, time, numbers.0].map(i64::to_be_bytes).concat();
-    let numbers = [&[0, 0][..], &numbers.1.to_be_bytes(), &[0, 0, 0, 1]].concat();
-    let covered = [&attributes.to_be_bytes()[..], &[0; 4], &times, &numbers, body].concat();
-    let counted = [&[0, 0, 0, 0, 2][..], &crc32c::crc32c(&covered).to_be_bytes(), &covered].concat();
-    [vec![0; 8], sized(&counted)].concat()
 }
 
 fn unnumbered(attributes: i16, body: &[u8]) -> Vec<u8> {

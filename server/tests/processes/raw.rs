@@ -15,6 +15,15 @@ pub fn sized(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as i32).to_be_bytes(), bytes].concat()
 }
 
+/// A batch of one record. `numbers` are the producer and the sequence number.
+pub fn batch(attributes: i16, time: i64, numbers: (i64, i32), body: &[u8]) -> Vec<u8> {
+    let times = [time, time, numbers.0].map(i64::to_be_bytes).concat();
+    let numbers = [&[0, 0][..], &numbers.1.to_be_bytes(), &[0, 0, 0, 1]].concat();
+    let covered = [&attributes.to_be_bytes()[..], &[0; 4], &times, &numbers, body].concat();
+    let counted = [&[0, 0, 0, 0, 2][..], &crc32c::crc32c(&covered).to_be_bytes(), &covered].concat();
+    [vec![0; 8], sized(&counted)].concat()
+}
+
 /// An array with one topic, which has the partition 0 and then `rest`.
 fn partition(topic: &str, rest: &[u8]) -> Vec<u8> {
     [&[0, 0, 0, 1][..], &string(topic), &[0, 0, 0, 1, 0, 0, 0, 0], rest].concat()
@@ -65,11 +74,7 @@ impl Raw {
 
     /// Sends one record of producer 7, with this sequence number.
     pub fn send_batch(&mut self, topic: &str, acks: i16, sequence: i32) {
-        let numbers = [&7_i64.to_be_bytes()[..], &[0, 0], &sequence.to_be_bytes()].concat();
-        let covered =
-            [&[0; 22][..], &numbers, &[0, 0, 0, 1], &[14, 0, 0, 0, 1, 2, sequence as u8, 0]].concat();
-        let batch = [&[0, 0, 0, 0, 2][..], &crc32c::crc32c(&covered).to_be_bytes(), &covered].concat();
-        let batch = sized(&[&[0; 8][..], &sized(&batch)].concat());
+        let batch = sized(&batch(0, 0, (7, sequence), &[14, 0, 0, 0, 1, 2, sequence as u8, 0]));
         self.send(
             0,
             3,
