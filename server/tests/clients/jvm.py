@@ -3,6 +3,7 @@
 The first use copies the jars of java/pom.xml into cargo's target directory.
 """
 
+import contextlib
 import fcntl
 import functools
 import os
@@ -20,13 +21,20 @@ TARGET = HERE.parents[2] / os.environ.get("CARGO_TARGET_DIR", "target")
 FLAGS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-XX:-UsePerfData", "-Xmx512m"]
 
 
+@contextlib.contextmanager
+def locked(name):
+    """Only one process at a time builds `name`."""
+    TARGET.mkdir(parents=True, exist_ok=True)
+    with open(TARGET / f"{name}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
 @functools.cache
 def jars(pom="pom.xml", folder="jars"):
     """The directory that has all jars."""
     pom, place = HERE / "java" / pom, TARGET / folder
-    TARGET.mkdir(parents=True, exist_ok=True)
-    with open(TARGET / "jars.lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with locked("jars"):
         fetched = place / "pom.xml"
         if not fetched.exists() or fetched.read_bytes() != pom.read_bytes():
             shutil.rmtree(place, ignore_errors=True)

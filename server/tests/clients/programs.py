@@ -13,6 +13,7 @@ from harness import PATIENCE
 
 
 @functools.cache
+@jvm.locked("client-classes")
 def classes():
     sources = sorted((jvm.HERE / "java").glob("*.java"))
     digest = hashlib.sha256(b"".join(it.read_bytes() for it in [*sources, jvm.HERE / "java/pom.xml"]))
@@ -29,6 +30,7 @@ def classes():
 
 
 @functools.cache
+@jvm.locked("client-go")
 def go():
     """The path of the program."""
     program = jvm.TARGET / "client-go"

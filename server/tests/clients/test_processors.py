@@ -12,6 +12,7 @@ HERE = jvm.HERE / "processors"
 
 
 @functools.cache
+@jvm.locked("processors")
 def python():
     """They need other versions of the clients, so they have their own environment."""
     place, wanted = jvm.TARGET / "processors", HERE / "requirements.txt"
