@@ -21,7 +21,9 @@ use crate::system::{allocated_bytes, joined, sync_filesystem};
 /// record begins another segment.
 const OLD: [(&str, &str); 2] = [("segment.ms", "3600000"), ("retention.ms", "-1")];
 const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
-/// A pass of stonelogd spares the records of the last five seconds. Both servers get this long to rest.
+/// stonelogd measures `segment.ms` by its own clock, so old timestamps do not help there.
+const SOON: (&str, &str) = ("segment.ms", "5000");
+/// Both servers rest for longer than that.
 const REST: Duration = Duration::from_secs(6);
 const PATIENCE: Duration = Duration::from_secs(90);
 
@@ -131,7 +133,7 @@ pub fn pass(turn: &mut Turn) -> Result<()> {
     let (mut during, cost) = std::thread::scope(|scope| {
         let producer = scope.spawn(|| paced(&topic, Instant::now(), |_| done.load(Relaxed)));
         let outcome =
-            turn.meter("pass", || topic.set(&[COMPACT]).and_then(|()| updates.wait_for_pass(&topic)));
+            turn.meter("pass", || topic.set(&[COMPACT, SOON]).and_then(|()| updates.wait_for_pass(&topic)));
         done.store(true, Relaxed);
         anyhow::Ok((joined(producer).context("producing during the pass")?, outcome?.1))
     })?;
@@ -154,7 +156,7 @@ pub fn keys(turn: &mut Turn) -> Result<()> {
     paced(&topic, Instant::now(), |_| true)?;
     sleep(REST);
     let ((), cost) =
-        turn.meter("keys", || topic.set(&[COMPACT]).and_then(|()| updates.wait_for_pass(&topic)))?;
+        turn.meter("keys", || topic.set(&[COMPACT, SOON]).and_then(|()| updates.wait_for_pass(&topic)))?;
     updates.verify_compacted(&topic)?;
     turn.put("keys count", keys as f64);
     turn.put("keys s", cost.seconds);
