@@ -3,10 +3,12 @@
 //! With a real disk, the operations run through tokio's `spawn_blocking`. With a simulated disk,
 //! they run in the current task, because threads would make the simulation nondeterministic.
 
+use std::any::Any;
 use std::io;
 use std::path::Path;
 
 use stonelog::disk::{Background, Disk};
+pub(crate) use stonelog::internals::names::shell;
 
 /// Decides where blocking disk operations run.
 #[derive(Debug, Clone, Copy)]
@@ -40,9 +42,19 @@ impl Io {
     {
         match self {
             Io::Inline => work(),
-            Io::Threads => tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?,
+            Io::Threads => {
+                let result = on_thread(Box::new(|| Box::new(work()))).await.map_err(io::Error::other)?;
+                *result.downcast().map_err(|_| io::Error::other("a disk operation returned another type"))?
+            }
         }
     }
+}
+
+type AnyResult = Box<dyn Any + Send>;
+
+/// This is not generic, because tokio's code for a task is compiled again for each type of work.
+fn on_thread(work: Box<dyn FnOnce() -> AnyResult + Send>) -> tokio::task::JoinHandle<AnyResult> {
+    tokio::task::spawn_blocking(work)
 }
 
 /// Creates an `InvalidData` error for damaged or unrecognized bytes.
@@ -84,14 +96,6 @@ struct Broken(String);
 /// Creates an error for which [`is_damage`] holds.
 pub(crate) fn damage(why: String) -> io::Error {
     damaged(Broken(why))
-}
-
-/// A path as one word of a command that the operator can copy.
-pub(crate) fn shell(path: &Path) -> String {
-    let text = path.to_string_lossy().replace(char::is_control, "?");
-    let is_plain =
-        |it: char| it.is_alphanumeric() || "/._-~:".contains(it) || it == std::path::MAIN_SEPARATOR;
-    if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
 }
 
 /// The commands of both tools for this data directory. `flags` begins with a space.

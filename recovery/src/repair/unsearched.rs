@@ -94,7 +94,9 @@ fn describe(directory: &Path, Skipped { file, obstacle, .. }: &Skipped) -> Optio
             let name = path.to_string_lossy();
             let parts: Vec<String> = name
                 .split(|it| it == char::REPLACEMENT_CHARACTER || names::is_hidden(it))
-                .map(|part| format!("'{}'", part.replace('\'', "'\\''")))
+                // `shell` would put `./` before a dash, also in the middle of the name.
+                .map(|part| part.split_at(part.len() - part.trim_start_matches('-').len()))
+                .map(|(dashes, rest)| format!("{dashes}{}", names::shell(rest.as_ref())))
                 .collect();
             (
                 format!("the name {from} is not UTF-8"),
