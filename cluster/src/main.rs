@@ -33,6 +33,7 @@ stonelog-cluster repair DIR         checks all logs of a stopped node, and shows
     --start-alone                   also begins a new cluster. A log with other copies needs this
     --lost LOG,...                  with --start-alone, as in start-alone
     --undo                          takes the last repair back
+stonelog-cluster --version          shows the version, the commit and the format level
 
 DIR is the data directory of a node. LOG is a log's name.
 ";
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
         ["help" | "--help" | "-h"] | ["repair", "--help" | "-h"] => {
             writeln!(io::stdout(), "{HELP}\n{}", tool::EXIT_CODES).map_err(Into::into)
         }
+        ["--version" | "-V"] => version(),
         ["repair", words @ ..] => return repair(&disk, words).into(),
         _ => return usage(),
     };
@@ -74,6 +76,12 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn version() -> Done {
+    let commit = stonelog_commit::commit!().map(|id| format!("commit {id}, ")).unwrap_or_default();
+    let (number, level) = (env!("CARGO_PKG_VERSION"), stonelog_cluster::kafka::HIGHEST_LEVEL);
+    Ok(writeln!(io::stdout(), "stonelog-cluster {number} ({commit}format level {level})")?)
 }
 
 fn usage() -> ExitCode {

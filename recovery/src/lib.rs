@@ -120,9 +120,11 @@ enum Verb {
 
 /// Parses the command line. In `repair --apply DIR`, clap takes DIR for the optional plan file. So if
 /// an argument is missing, try again with `--apply` at the end.
-fn parse(mut arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
+fn parse(mut arguments: Vec<OsString>, version: &'static str) -> Result<Cli, clap::Error> {
     let parse = |arguments: &[OsString]| {
-        Cli::from_arg_matches(&help::grouped(Cli::command()).try_get_matches_from(arguments)?)
+        Cli::from_arg_matches(
+            &help::grouped(Cli::command().version(version)).try_get_matches_from(arguments)?,
+        )
     };
     parse(&arguments).or_else(|error| match arguments.iter().position(|argument| argument == "--apply") {
         Some(at) if error.kind() == clap::error::ErrorKind::MissingRequiredArgument => {
@@ -137,7 +139,19 @@ fn parse(mut arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
 /// Runs a command, and returns the exit code. The first item in `arguments` is the name of the
 /// program.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, streams: Streams) -> u8 {
-    let cli = match parse(arguments.into_iter().collect()) {
+    run_as(env!("CARGO_PKG_VERSION"), arguments.into_iter().collect(), streams)
+}
+
+/// Like [`run`], but `--version` also shows the commit. It is only for `main.rs`, and no stable API.
+#[doc(hidden)]
+pub fn run_program(commit: Option<&str>, arguments: std::env::ArgsOs, streams: Streams) -> u8 {
+    let commit = commit.map(|id| format!("commit {id}, ")).unwrap_or_default();
+    let (number, format) = (env!("CARGO_PKG_VERSION"), stonelog::internals::store::FORMAT_VERSION);
+    run_as(format!("{number} ({commit}file format {format})").leak(), arguments.collect(), streams)
+}
+
+fn run_as(version: &'static str, arguments: Vec<OsString>, streams: Streams) -> u8 {
+    let cli = match parse(arguments, version) {
         Ok(cli) => cli,
         Err(error) => {
             // If printing the message fails, there is no way to report that failure. So ignore it.

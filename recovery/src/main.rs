@@ -9,5 +9,6 @@ fn main() -> ExitCode {
     // interrupted repair resumes from its journal on the next run. If `set_handler` fails, Ctrl-C
     // still stops the process, but with a different exit code.
     let _ = ctrlc::set_handler(log_repair::cancel);
-    ExitCode::from(log_repair::run(std::env::args_os(), log_repair::Streams::of_process()))
+    let (commit, streams) = (stonelog_commit::commit!(), log_repair::Streams::of_process());
+    ExitCode::from(log_repair::run_program(commit, std::env::args_os(), streams))
 }

@@ -5,5 +5,5 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    stonelogd::main(option_env!("STONELOG_COMMIT"))
+    stonelogd::main(stonelog_commit::commit!())
 }
