@@ -3,8 +3,9 @@
 //! Invariant: only the variables of the URL's own service configure the client. A variable such as
 //! `TOKEN` or `ENDPOINT` belongs to another program, and must not redirect a backup.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use stonelog::Backups;
 
 use crate::exit::Failure;
@@ -12,6 +13,14 @@ use crate::exit::Failure;
 /// Whether `place` is an object storage URL, not a directory.
 pub(crate) fn is_address(place: &Path) -> bool {
     place.to_str().is_some_and(|text| text.contains("://"))
+}
+
+/// Parses a path that cannot be a URL. The system would take `s3://bucket` for the folder `s3:/bucket`.
+pub(crate) fn local() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| match is_address(&path) {
+        true => Err("only backups can be at a URL. Name a local path"),
+        false => Ok(path),
+    })
 }
 
 /// Returns the backups in a directory, or at a URL.

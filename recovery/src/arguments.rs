@@ -18,6 +18,7 @@ use crate::progress::Progress;
 pub(crate) struct Directory {
     /// The directory of the log. It contains the file MANIFEST.
     #[arg(value_name = "DIR")]
+    #[arg(value_parser = crate::address::local())]
     pub(crate) path: PathBuf,
 }
 

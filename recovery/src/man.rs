@@ -22,6 +22,7 @@ pub(crate) struct Arguments {
     /// Writes all pages to this directory. Creates the directory if necessary, and overwrites
     /// existing pages.
     #[arg(long, value_name = "DIR")]
+    #[arg(value_parser = crate::address::local())]
     out: Option<PathBuf>,
 }
 

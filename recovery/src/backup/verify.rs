@@ -28,6 +28,7 @@ pub(crate) struct Arguments {
     place: Place,
     /// Heals damaged files of the backups from the log in DIR. The log is not changed.
     #[arg(long, value_name = "DIR")]
+    #[arg(value_parser = crate::address::local())]
     heal_from: Option<PathBuf>,
     /// Prints JSON instead of text.
     #[arg(long)]

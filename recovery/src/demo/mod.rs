@@ -34,6 +34,7 @@ DIR must be new or empty. The same KIND and seed always make the same log.";
 pub(crate) struct Arguments {
     /// The directory for the log. The directory must be new or empty.
     #[arg(value_name = "DIR", required_unless_present = "list")]
+    #[arg(value_parser = crate::address::local())]
     directory: Option<PathBuf>,
     /// The kind of damage. To see all kinds, use --list.
     #[arg(value_name = "KIND", value_enum, required_unless_present = "list", hide_possible_values = true)]

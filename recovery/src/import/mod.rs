@@ -35,9 +35,11 @@ part of a dump.";
 pub(crate) struct Arguments {
     /// The file with the records, or `-` for standard input.
     #[arg(value_name = "FILE")]
+    #[arg(value_parser = crate::address::local())]
     file: PathBuf,
     /// The directory of the new log. It must be empty, or not exist.
     #[arg(value_name = "DIR")]
+    #[arg(value_parser = crate::address::local())]
     directory: PathBuf,
     /// The format of FILE.
     #[arg(long, value_enum)]

@@ -51,6 +51,7 @@ pub(crate) struct Arguments {
     /// Writes a web page with the map and all findings. The page works offline. If FILE is `-`, the
     /// page goes to stdout.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "all", "width", "ascii"])]
+    #[arg(value_parser = crate::address::local())]
     html: Option<PathBuf>,
     /// Shows every segment. By default, if there are many segments, the map groups the undamaged
     /// ones to save space.

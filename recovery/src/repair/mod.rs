@@ -75,6 +75,7 @@ pub(crate) struct Choices {
     /// Accepts the loss of the records listed in FILE. FILE contains either a JSON plan or one
     /// range A..B per line.
     #[arg(long, value_name = "FILE")]
+    #[arg(value_parser = crate::address::local())]
     accept_loss_from: Option<PathBuf>,
     /// Ignores the MANIFEST and builds a new one from the stores. Use this option if the MANIFEST
     /// was restored from an old backup. A damaged MANIFEST is rebuilt even without this option.
@@ -109,6 +110,7 @@ pub(crate) struct RepairArguments {
     /// Repairs the log. The optional file PLAN contains the output of `plan --json`. If the log has
     /// changed since you created this file, the command rejects the file.
     #[arg(long, value_name = "PLAN", num_args = 0..=1)]
+    #[arg(value_parser = crate::address::local())]
     apply: Option<Option<PathBuf>>,
 }
 

@@ -45,9 +45,11 @@ Exit codes:
 pub(crate) struct Arguments {
     /// The directory of a log. With --carve, SRC can be any file or directory.
     #[arg(value_name = "SRC")]
+    #[arg(value_parser = crate::address::local())]
     source: PathBuf,
     /// The directory for the new log. The directory must be new or empty.
     #[arg(long, value_name = "DEST")]
+    #[arg(value_parser = crate::address::local())]
     out: PathBuf,
     /// Scans every byte of SRC to find records. Ignores file names and the MANIFEST.
     #[arg(long)]

@@ -18,6 +18,21 @@ fn verbs() -> BTreeSet<String> {
 }
 
 #[test]
+fn no_command_takes_a_url_for_a_local_path() {
+    let home = tempfile::tempdir().unwrap();
+    let lines = "check URL, salvage URL --out new, salvage log --out URL, import URL new, import file URL, \
+                 demo URL, man --out URL, map log --html URL, verify saved --heal-from URL, backup URL new, \
+                 repair log --apply URL, repair log --accept-loss-from URL";
+    for line in lines.replace("URL", "cloud://bucket/a").split(", ") {
+        let output = command(&line.split(' ').collect::<Vec<_>>()).current_dir(&home).output().unwrap();
+        assert_eq!(output.status.code(), Some(16), "{line}");
+        let said = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(said.contains("Name a local path"), "{line}: {said}");
+    }
+    assert_eq!(fs::read_dir(&home).unwrap().count(), 0);
+}
+
+#[test]
 fn completions_cover_every_shell_and_command() {
     let verbs = verbs();
     assert!(verbs.len() >= 5, "{verbs:?}");
