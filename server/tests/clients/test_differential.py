@@ -12,7 +12,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 import jvm
-from differential import acls, admin, compacted, groups, logs, permissions
+from differential import acls, admin, compacted, frames, groups, logs, permissions
 from differential.compare import compare
 from differential.intended import INTENDED, RULES, WITH_PERMISSIONS
 from differential.session import Session, codes, offered, warm_up, with_schemas
@@ -21,7 +21,7 @@ from harness import Cluster
 
 REPLAY = os.environ.get("STONELOG_SEED")
 SEEDS = [int(REPLAY)] if REPLAY else range(1, 21 if os.environ.get("STONELOG_FULL") == "1" else 2)
-SEQUENCES = logs.SEQUENCES + admin.SEQUENCES + groups.SEQUENCES + compacted.SEQUENCES
+SEQUENCES = logs.SEQUENCES + admin.SEQUENCES + groups.SEQUENCES + compacted.SEQUENCES + frames.SEQUENCES
 ACLS = {"CreateAcls", "DescribeAcls", "DeleteAcls"}
 # On a port without SASL, these can only fail.
 SASL = {"SaslHandshake", "SaslAuthenticate"}

@@ -129,9 +129,9 @@ pub(crate) fn check(batch: &Bytes, rules: &Rules) -> Result<Checked, Invalid> {
     check_head(&head, batch, rules)?;
     let (source, limit) =
         (head.codec().ok_or(Invalid::UnknownCodec)?, rules.most_unpacked.min(MOST_UNPACKED));
-    let mut records = match source {
-        Codec::Uncompressed => Cow::Borrowed(body),
-        codec => Cow::Owned(codec.decompress(body, limit)?),
+    let (mut records, is_portable) = match source {
+        Codec::Uncompressed => (Cow::Borrowed(body), true),
+        codec => codec.decompress_new(body, limit).map(|new| (Cow::Owned(new.records), new.is_portable))?,
     };
     let Summary { highest, size, is_numbered } = summarize(&head, &records, rules)?;
     if !is_numbered && size <= limit {
@@ -144,7 +144,7 @@ pub(crate) fn check(batch: &Bytes, rules: &Rules) -> Result<Checked, Invalid> {
     let target = rules.codec.unwrap_or(source);
     let attributes = target as i16 | if rules.is_log_append_time { LOG_APPEND_TIME } else { 0 };
     let stored = Head { attributes, max_timestamp: highest.unwrap_or(NO_TIMESTAMP), ..head };
-    let bytes = match is_numbered && target == source && source.is_portable(body) {
+    let bytes = match is_numbered && target == source && is_portable {
         true if stored == head => batch.clone(),
         true => stored.join(body),
         false if target == Codec::Uncompressed => stored.join(&records),

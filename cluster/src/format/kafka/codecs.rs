@@ -27,16 +27,32 @@ pub(crate) enum Failure {
 impl Codec {
     pub(crate) const ALL: [Codec; 5] =
         [Codec::Uncompressed, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+}
 
-    /// Whether `input` has a form that every consumer reads. The Java client needs an LZ4 frame of
-    /// independent blocks.
-    pub(super) fn is_portable(self, input: &[u8]) -> bool {
-        self != Codec::Lz4 || matches!(input, [4, 0x22, 0x4d, 0x18, flags, ..] if flags & 0x20 != 0)
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Failure {
+        if error.kind() == std::io::ErrorKind::FileTooLarge { Failure::TooLarge } else { Failure::Invalid }
     }
 }
 
+/// The records of a new batch.
+#[derive(Debug)]
+#[allow(dead_code, reason = "only a build with the feature makes one")]
+pub(super) struct Decompressed {
+    pub(super) records: Vec<u8>,
+    /// Whether every consumer can read the compressed form.
+    pub(super) is_portable: bool,
+}
+
+#[cfg(feature = "compression")]
+pub(super) use built::{XERIAL, snappy_block};
+
 #[cfg(not(feature = "compression"))]
 impl Codec {
+    pub(super) fn decompress_new(self, _: &[u8], _: usize) -> Result<Decompressed, Failure> {
+        Err(Failure::NotBuilt)
+    }
+
     pub(crate) fn decompress(self, _: &[u8], _: usize) -> Result<Vec<u8>, Failure> {
         Err(Failure::NotBuilt)
     }
@@ -58,7 +74,7 @@ mod built {
     use crate::format::codec::length;
 
     /// The Java client puts snappy blocks into a framing of its own. Two version numbers follow this.
-    const XERIAL: &[u8] = b"\x82SNAPPY\0";
+    pub(crate) const XERIAL: &[u8] = b"\x82SNAPPY\0";
     /// The window of level 22, and the largest that consumers take. The decoder touches only as much
     /// of it as the output has.
     const ZSTD_WINDOW_LOG: u32 = 27;
@@ -73,7 +89,7 @@ mod built {
     }
 
     impl Codec {
-        /// Fails if the output has more than `limit` bytes.
+        /// Reads every form that a release has stored. Fails if the output has more than `limit` bytes.
         pub(crate) fn decompress(self, mut input: &[u8], limit: usize) -> Result<Vec<u8>, Failure> {
             // Only the part that gets bytes takes memory. A buffer that grows would leave copies behind.
             let mut output = Vec::with_capacity(limit + 1);
@@ -89,8 +105,8 @@ mod built {
             match outcome {
                 _ if output.len() > limit => Err(Failure::TooLarge),
                 Ok(()) if input.is_empty() => Ok(output),
-                Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(Failure::TooLarge),
-                _ => Err(Failure::Invalid),
+                Ok(()) => Err(Failure::Invalid),
+                Err(error) => Err(error.into()),
             }
         }
 
@@ -140,16 +156,18 @@ mod built {
         outcome
     }
 
+    pub(crate) fn snappy_block(block: &[u8], output: &mut Vec<u8>, limit: usize) -> io::Result<()> {
+        let (start, size) = (output.len(), snap::raw::decompress_len(block)?);
+        if size > limit - start {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        output.resize(start + size, 0);
+        snap::raw::Decoder::new().decompress(block, output.split_at_mut(start).1)?;
+        Ok(())
+    }
+
     fn snappy(input: &[u8], output: &mut Vec<u8>, limit: usize) -> io::Result<()> {
-        let mut block = |block: &[u8]| {
-            let (start, size) = (output.len(), snap::raw::decompress_len(block)?);
-            if size > limit - start {
-                return Err(io::ErrorKind::FileTooLarge.into());
-            }
-            output.resize(start + size, 0);
-            snap::raw::Decoder::new().decompress(block, output.split_at_mut(start).1)?;
-            Ok(())
-        };
+        let mut block = |block: &[u8]| snappy_block(block, output, limit);
         let Some(framed) = input.strip_prefix(XERIAL) else { return block(input) };
         let mut rest = framed.get(8..).unwrap_or_default();
         while let Some((size, after)) = rest.split_first_chunk() {

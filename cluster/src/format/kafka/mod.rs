@@ -1,6 +1,6 @@
 //! Kafka's record batch (magic 2), which an entry can hold as its producer sent it.
 //!
-//! `check` judges a new batch, `records` reads its records, and `codecs` decompresses them.
+//! `check` and `frames` judge a new batch, `records` reads its records, and `codecs` decompresses them.
 //! Invariant: consumers get a stored batch as it is. So its checksum, its count, its highest timestamp
 //! and its offset deltas are true. Its base offset and its leader epoch mean nothing.
 //!
@@ -12,6 +12,8 @@
 
 pub(crate) mod check;
 pub(crate) mod codecs;
+#[cfg(feature = "compression")]
+mod frames;
 pub(crate) mod records;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -93,18 +93,39 @@ fn a_valid_batch_is_kept_without_a_copy_or_gets_the_compression_of_the_rules() {
 fn what_would_mislead_a_consumer_is_corrected() {
     let right = |codec| Head::split(&batch(codec, None, &TWO)).unwrap().0;
     let unnumbered = [record(0, 9, Some(b"paid")), record(0, 5, Some(b"sent"))].concat();
-    let linked = lz4_flex::frame::FrameInfo::new().block_mode(lz4_flex::frame::BlockMode::Linked);
-    let mut linked = lz4_flex::frame::FrameEncoder::with_frame_info(linked, Vec::new());
-    linked.write_all(&two()).unwrap();
+    let halves = |codec: Codec| {
+        let frames: Vec<_> = two().chunks(25).map(|half| codec.compress(half).unwrap()).collect();
+        (codec, right(codec).join(&frames.concat()))
+    };
+    let padded =
+        |codec: Codec| (codec, right(codec).join(&[codec.compress(&two()).unwrap(), vec![0]].concat()));
     let plain = right(Codec::Uncompressed);
     for (codec, odd) in [
         (Codec::Uncompressed, Head { max_timestamp: -1, ..plain }.join(&two())),
         (Codec::Uncompressed, Head { attributes: 0b100_1000, ..plain }.join(&two())),
         (Codec::Uncompressed, plain.join(&unnumbered)),
         (Codec::Gzip, right(Codec::Gzip).join(&Codec::Gzip.compress(&unnumbered).unwrap())),
-        (Codec::Lz4, right(Codec::Lz4).join(&linked.finish().unwrap())),
+        halves(Codec::Gzip),
+        halves(Codec::Snappy),
+        halves(Codec::Zstd),
+        padded(Codec::Gzip),
+        padded(Codec::Snappy),
+        padded(Codec::Lz4),
     ] {
         assert_eq!(assert_two(&odd, &Rules::default()), batch(codec, None, &TWO));
+    }
+}
+
+#[test]
+fn an_lz4_frame_that_stops_java_consumers_is_refused_but_a_stored_one_is_read() {
+    let linked = lz4_flex::frame::FrameInfo::new().block_mode(lz4_flex::frame::BlockMode::Linked);
+    let mut linked = lz4_flex::frame::FrameEncoder::with_frame_info(linked, Vec::new());
+    linked.write_all(&two()).unwrap();
+    let whole = Codec::Lz4.compress(&two()).unwrap();
+    for frame in [&whole[..whole.len() - 4], &whole[..whole.len() - 1], &linked.finish().unwrap()] {
+        let batch = head(Codec::Lz4, 2).join(frame);
+        assert!(matches!(judge(&batch), Err(Invalid::Malformed(_))));
+        assert_eq!(open(&batch, 1000).unwrap().1, two());
     }
 }
 
