@@ -113,6 +113,8 @@ flags! {
     segment_bytes: u64 = "STONELOGD_SEGMENT_BYTES", "NUMBER";
     /// A group without members and commits loses its offsets after this time [default: 30]
     offsets_retention_days: u32 = "STONELOGD_OFFSETS_RETENTION_DAYS", "NUMBER";
+    /// How long an empty group waits for more members before it assigns partitions [default: 3000]
+    group_initial_rebalance_delay_ms: u32 = "STONELOGD_GROUP_INITIAL_REBALANCE_DELAY_MS", "NUMBER";
     /// The most connections at a time [default: 1000, or a quarter of ulimit -n]
     max_connections: u32 = "STONELOGD_MAX_CONNECTIONS", "NUMBER";
     /// One of error, warn, info and debug [default: info]
@@ -134,6 +136,7 @@ pub struct Settings {
     pub factor: Option<u32>,
     pub kept: Kept,
     pub offsets_retention: Duration,
+    pub initial_rebalance_delay: Duration,
     pub max_connections: Option<u32>,
     pub log_level: tracing::Level,
 }
@@ -254,6 +257,7 @@ impl Flags {
                 bytes: limit("retention-bytes", flags.retention_bytes)?,
             },
             offsets_retention: Duration::from_secs(u64::from(days) * 24 * 60 * 60),
+            initial_rebalance_delay: flags.initial_rebalance_delay()?,
             max_connections: flags
                 .max_connections
                 .map(|it| within("max-connections", it, 1, 1_000_000))
@@ -275,6 +279,12 @@ impl Flags {
             }
             (users, ..) => admins.check_kind(users.is_some()).map(|()| Some(Arc::new(admins))),
         }
+    }
+
+    fn initial_rebalance_delay(&self) -> Result<Duration, String> {
+        let millis = self.group_initial_rebalance_delay_ms.unwrap_or(3000);
+        let millis = within("group-initial-rebalance-delay-ms", millis, 0, i32::MAX.cast_unsigned())?;
+        Ok(Duration::from_millis(millis.into()))
     }
 
     fn data(&self) -> &Path {

@@ -98,6 +98,7 @@ fn of_broker(broker: &Broker, defaults: Defaults) -> Vec<Config> {
         ("default.replication.factor", INT, factor.to_string()),
         ("delete.topic.enable", BOOLEAN, true.to_string()),
         ("fetch.max.bytes", INT, limits::FETCH_BYTES.to_string()),
+        ("group.initial.rebalance.delay.ms", INT, settings.initial_rebalance_delay.as_millis().to_string()),
         ("group.max.size", INT, limits::GROUP_MEMBERS.to_string()),
         ("log.retention.hours", INT, age(3_600_000)),
         ("log.retention.minutes", INT, age(60_000)),

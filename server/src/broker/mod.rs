@@ -90,7 +90,8 @@ impl Broker {
         most_partitions: u32,
     ) -> Broker {
         let topics = Arc::new(Topics::new(node.clone(), registry.clone(), settings.kept, most_partitions));
-        let groups = Arc::new(Coordinator::new(registry.clone(), topics.clone()));
+        let groups =
+            Arc::new(Coordinator::new(registry.clone(), topics.clone(), settings.initial_rebalance_delay));
         let cluster_id = format!("{:032x}", node.status().cluster.unwrap_or_default());
         let [requests, inflated] = [SHARED_BYTES; 2].map(Budget::new);
         Broker {

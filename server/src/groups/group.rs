@@ -14,15 +14,33 @@ use super::consumers;
 use crate::protocol::codes::{self, Code};
 use crate::support::limits::GROUP_MEMBERS;
 
-/// The first rebalance of a group waits this long, because consumers tend to start together.
-const FIRST_DELAY: Duration = Duration::from_millis(300);
+/// The leader has at least this long to send the assignments.
+const LEAST_SYNC_TIME: Duration = Duration::from_millis(300);
+
+/// Holds back the first rebalance of an empty group, because consumers tend to start together. As in Kafka,
+/// it waits one more `period` after each period with a new member, up to the rebalance timeout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InitialDelay {
+    period: Duration,
+    period_end: Instant,
+    has_new_member: bool,
+}
+
+impl InitialDelay {
+    fn is_over(&mut self, now: Instant, deadline: Instant) -> bool {
+        if now >= self.period_end && std::mem::take(&mut self.has_new_member) {
+            self.period_end = deadline.min(self.period_end + self.period);
+        }
+        now >= self.period_end
+    }
+}
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Phase {
     #[default]
     Empty,
     Preparing {
-        earliest: Instant,
+        delay: Option<InitialDelay>,
         deadline: Instant,
     },
     /// The deadline is `None` once the leader has sent the assignments.
@@ -209,13 +227,14 @@ impl Group {
         profile: Profile,
         fresh: String,
         answer: oneshot::Sender<Joined>,
+        initial_delay: Duration,
         now: Instant,
     ) {
         let old = match self.admit(join, &profile) {
             Ok(old) => old,
             Err(code) => return drop(answer.send(Joined::refused(code, &join.member))),
         };
-        let is_new = join.member.is_empty();
+        let (is_new, is_added) = (join.member.is_empty(), old.is_none());
         if is_new && join.takes_id_first && profile.instance.is_none() {
             // Otherwise, each retry of a slow first join would leave a dead member behind.
             self.promised.insert(fresh.clone(), now + millis(profile.session_millis));
@@ -244,6 +263,19 @@ impl Group {
         if stays {
             self.members.insert(id.clone(), member);
             return drop(answer.send(Joined { skips_assignment, ..self.joined(&id) }));
+        }
+        match &mut self.phase {
+            Phase::Empty => {
+                let delay = InitialDelay {
+                    period: initial_delay,
+                    period_end: now + initial_delay,
+                    has_new_member: false,
+                };
+                let deadline = now + initial_delay.max(millis(member.profile.rebalance_millis));
+                (self.phase, self.leader) = (Phase::Preparing { delay: Some(delay), deadline }, id.clone());
+            }
+            Phase::Preparing { delay: Some(delay), .. } => delay.has_new_member |= is_added,
+            _ => {}
         }
         self.members.insert(id, Member { joining: Some(answer), ..member });
         self.rebalance(now);
@@ -319,8 +351,7 @@ impl Group {
 
     fn rebalance(&mut self, now: Instant) {
         if !matches!(self.phase, Phase::Preparing { .. }) {
-            let earliest = if self.phase == Phase::Empty { now + FIRST_DELAY } else { now };
-            self.phase = Phase::Preparing { earliest, deadline: earliest + self.patience() };
+            self.phase = Phase::Preparing { delay: None, deadline: now + self.patience() };
             self.answer_syncs(|_| Err(codes::REBALANCE_IN_PROGRESS), now);
         }
         self.complete_joins(now);
@@ -337,9 +368,10 @@ impl Group {
 
     /// Begins the next generation, if all members have joined, or if the time is up.
     fn complete_joins(&mut self, now: Instant) {
-        let Phase::Preparing { earliest, deadline } = self.phase else { return };
+        let Phase::Preparing { ref mut delay, deadline } = self.phase else { return };
+        let is_delayed = delay.as_mut().is_some_and(|delay| !delay.is_over(now, deadline));
         let has_all = self.members.values().all(|member| member.joining.is_some());
-        if !self.members.is_empty() && (now < earliest || (!has_all && now < deadline)) {
+        if !self.members.is_empty() && (is_delayed || (!has_all && now < deadline)) {
             return;
         }
         // A static member keeps its place until its session ends.
@@ -358,7 +390,7 @@ impl Group {
             None => return,
         }
         (self.generation, self.protocol) = (self.generation.wrapping_add(1).max(0), self.favourite());
-        self.phase = Phase::Completing { deadline: Some(now + self.patience().max(FIRST_DELAY)) };
+        self.phase = Phase::Completing { deadline: Some(now + self.patience().max(LEAST_SYNC_TIME)) };
         let waiting = self.members.iter_mut().filter_map(|(id, member)| {
             let answer = member.joining.take()?;
             member.heard = now;

@@ -14,6 +14,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use stonelog_cluster::{Change, Error};
 use tokio::sync::oneshot;
@@ -47,6 +48,7 @@ struct Seat {
 pub struct Coordinator {
     registry: Registry,
     topics: Arc<Topics>,
+    initial_delay: Duration,
     seat: Mutex<Seat>,
     loading: tokio::sync::Mutex<()>,
 }
@@ -64,8 +66,14 @@ fn unstored(error: Error) -> Code {
 }
 
 impl Coordinator {
-    pub fn new(registry: Registry, topics: Arc<Topics>) -> Coordinator {
-        Coordinator { registry, topics, seat: Mutex::default(), loading: tokio::sync::Mutex::default() }
+    pub fn new(registry: Registry, topics: Arc<Topics>, initial_delay: Duration) -> Coordinator {
+        Coordinator {
+            registry,
+            topics,
+            initial_delay,
+            seat: Mutex::default(),
+            loading: tokio::sync::Mutex::default(),
+        }
     }
 
     fn seat(&self) -> MutexGuard<'_, Seat> {
@@ -136,10 +144,13 @@ impl Coordinator {
             seat.check_room(profile.bytes().saturating_sub(own.map_or(0, |own| own.profile.bytes())))?;
             if join.member.is_empty() {
                 seat.ensure(name)?;
+                // Store a new group while it is empty. Without a delay, the join begins a generation, and
+                // a stored generation counts as one that has its assignments.
+                self.on_group(&mut seat, name, |_, _| ())?;
             }
             let fresh = seat.fresh_id(&profile)?;
             self.on_group(&mut seat, name, |group, _| {
-                group.join(join, profile, fresh, answer, Instant::now())
+                group.join(join, profile, fresh, answer, self.initial_delay, Instant::now())
             })
         };
         let joined = match begun.await {

@@ -22,11 +22,15 @@ fn claim(member: &str, generation: i32) -> Claim {
 }
 
 impl Scene {
+    fn empty() -> Scene {
+        Scene { group: Group::default(), now: Instant::now(), can_skip_assignment: false }
+    }
+
     /// A stable group in generation 1. The first member leads, and each has its id as its assignment.
     fn stable(members: &[&str]) -> Scene {
-        let mut scene = Scene { group: Group::default(), now: Instant::now(), can_skip_assignment: false };
+        let mut scene = Scene::empty();
         let _joins: Vec<_> = members.iter().map(|id| scene.join(id, true, "a")).collect();
-        scene.pass(1);
+        scene.pass(6);
         let _syncs: Vec<_> = members.iter().map(|id| scene.sync(id, 1)).collect();
         scene.group.stored(1, Ok(()), scene.now);
         assert_eq!((scene.group.phase, &scene.group.leader[..]), (Phase::Stable, members[0]));
@@ -38,7 +42,7 @@ impl Scene {
         self.group.tick(self.now);
     }
 
-    /// A session has 10 seconds, and a rebalance 30.
+    /// A session has 10 seconds, a rebalance 30, and the initial delay 3.
     fn join(&mut self, id: &str, is_new: bool, topic: &str) -> Receiver<Joined> {
         let claim = Claim { member: if is_new { String::new() } else { id.to_string() }, ..claim(id, -1) };
         let protocols = vec![("range".to_string(), [b"\0\0\0\0\0\x01\0\x01", topic.as_bytes()].concat())];
@@ -53,7 +57,7 @@ impl Scene {
         let (answer, joined) = oneshot::channel();
         let (kind, can_skip_assignment) = ("consumer".to_string(), self.can_skip_assignment);
         let join = Join { member: claim.member, kind, can_skip_assignment, ..Join::default() };
-        self.group.join(&join, profile, id.to_string(), answer, self.now);
+        self.group.join(&join, profile, id.to_string(), answer, Duration::from_secs(3), self.now);
         joined
     }
 
@@ -71,6 +75,21 @@ impl Scene {
     fn members(&self) -> Vec<&str> {
         self.group.members.keys().map(String::as_str).collect()
     }
+}
+
+#[test]
+fn the_first_rebalance_waits_while_members_arrive_up_to_its_timeout() {
+    // One member joins each second. Returns the seconds until generation 1, and its members.
+    let first_generation = |count: u32| {
+        let mut scene = Scene::empty();
+        let mut first = scene.join("z", true, "a");
+        (1..99).find_map(|second| {
+            scene.pass(1);
+            let _next = (second < count).then(|| scene.join(&format!("m{second}"), true, "a"));
+            first.try_recv().ok().map(|joined| (second, joined.members.len()))
+        })
+    };
+    assert_eq!([1, 3, 5, 50].map(first_generation), [(3, 1), (6, 3), (9, 5), (30, 30)].map(Some));
 }
 
 #[test]

@@ -10,6 +10,7 @@ import re
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import jvm
 from differential import acls, admin, compacted, frames, groups, logs, permissions
@@ -33,7 +34,6 @@ KAFKA = {
     "request.timeout.ms": 600_000,
     # These only save time.
     "log.cleaner.backoff.ms": 200,
-    "group.initial.rebalance.delay.ms": 0,
     "controller.quorum.append.linger.ms": 0,
     "transaction.state.log.num.partitions": 1,
 }
@@ -122,7 +122,7 @@ class Comparison(unittest.TestCase):
 class Differential(Comparison):
     @classmethod
     def setUpClass(cls):
-        cls.start(jvm.Kafka(KAFKA), Cluster())
+        cls.start(jvm.Kafka(KAFKA | {"group.initial.rebalance.delay.ms": 0}), Cluster())
 
     def test_each_api_has_all_versions_of_kafka(self):
         for api, versions in self.ours.items():
@@ -135,7 +135,7 @@ class Differential(Comparison):
 
 
 class Permissions(Comparison):
-    """Kafka has its StandardAuthorizer."""
+    """Kafka has its StandardAuthorizer. Both servers have their default delay for new groups."""
 
     login = staticmethod(permissions.login)
 
@@ -143,10 +143,15 @@ class Permissions(Comparison):
     def setUpClass(cls):
         kafka, cluster = jvm.Kafka(KAFKA | permissions.kafka_config(), "SASL_PLAINTEXT"), Cluster()
         users = permissions.write_users(f"{cluster.home}/users")
-        cls.start(kafka, cluster, "--users", users, "--admins", permissions.ADMIN)
+        with mock.patch.dict(os.environ):
+            os.environ.pop("STONELOGD_GROUP_INITIAL_REBALANCE_DELAY_MS", None)
+            cls.start(kafka, cluster, "--users", users, "--admins", permissions.ADMIN)
 
     def test_the_answers_are_those_of_kafka(self):
         self.check(acls.SEQUENCES + permissions.SEQUENCES, ACLS, WITH_PERMISSIONS)
+
+    def test_a_new_group_waits_for_more_members(self):
+        self.check([groups.members_that_start_together], [], [])
 
 
 class Manual(unittest.TestCase):

@@ -27,7 +27,9 @@ pub fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
 }
 
 pub fn stonelogd() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_stonelogd"))
+    let mut command = Command::new(env!("CARGO_BIN_EXE_stonelogd"));
+    command.env("STONELOGD_GROUP_INITIAL_REBALANCE_DELAY_MS", "0");
+    command
 }
 
 pub struct Server {

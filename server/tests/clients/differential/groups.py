@@ -6,9 +6,11 @@ between protocols at random, so these sequences never leave it such a choice.
 
 import dataclasses
 import struct
+import time
 
 from harness import until
 
+from .admin import BROKER, describe
 from .logs import by_topic
 
 TIMEOUTS = {"SessionTimeoutMs": 1_500_000, "RebalanceTimeoutMs": 1_500_000}
@@ -401,6 +403,19 @@ def restarted_leader(s):
         "a follower has joined under an untold leader",
         **claim,
     )
+
+
+def members_that_start_together(s):
+    """With the default initial delay, they share the first generation."""
+    group, waiting = Group(s, 0), []
+    for client in "cba":
+        waiting.append(group.join(Member(client, None, ["range"]), "joins a new group"))
+        until("the first member has arrived", group.is_preparing)
+        time.sleep(0.5)
+    for joined in waiting:
+        joined()
+        assert group.generation == 1
+    describe(s, "1", ["group.initial.rebalance.delay.ms"], BROKER)
 
 
 SEQUENCES = [offsets, odd_offsets, dynamic_members, static_members, odd_members, restarted_leader]
