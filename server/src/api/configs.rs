@@ -1,7 +1,9 @@
 //! Answers the requests that read and change configs. Any node takes them.
 //!
 //! Invariant: a wish that the server cannot fulfil is refused, never ignored. The configs of a broker
-//! come from its flags, so no client changes them.
+//! come from its flags, so clients change only its throttles.
+
+mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,11 +26,10 @@ const BROKER: i8 = 4;
 const GROUP: i8 = 32;
 /// The sources of a config's value.
 const OF_TOPIC: i8 = 1;
+const SET_FOR_NODE: i8 = 2;
+const SET_FOR_ALL_NODES: i8 = 3;
 const OF_NODE: i8 = 4;
 const OF_DEFAULT: i8 = 5;
-
-/// What `kafka-reassign-partitions --throttle` sets on each broker.
-const THROTTLES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 
 type Config = DescribeConfigsResourceResult;
 
@@ -121,6 +122,19 @@ fn of_broker(broker: &Broker, defaults: Defaults) -> Vec<Config> {
     all.collect()
 }
 
+/// The throttles that clients have set for this `node`, or for all.
+fn throttles_of(broker: &Broker, node: Option<u64>) -> Vec<Config> {
+    let describe = |name| {
+        let stored =
+            |node, source| throttles::get(broker, node, name).map(|rate| synonym(name, &rate, source));
+        let own = node.and_then(|_| stored(node, SET_FOR_NODE));
+        let synonyms: Vec<_> = own.into_iter().chain(stored(None, SET_FOR_ALL_NODES)).collect();
+        let first = synonyms.first()?.clone();
+        Some(Config { synonyms, ..config(name, &first.value?, types::LONG, first.source) })
+    };
+    throttles::NAMES.into_iter().filter_map(describe).collect()
+}
+
 /// An empty name stands for the defaults of all brokers.
 fn check_broker(broker: &Broker, name: &str) -> Answer<()> {
     match name.is_empty() || name.parse() == Ok(broker.settings.id) {
@@ -146,8 +160,9 @@ fn find(
             Ok(of_topic(&stored, Defaults { nodes, ..defaults }))
         }
         // Kafka lists only the defaults that clients have set.
-        BROKER if name.is_empty() => Ok(Vec::new()),
-        BROKER => check_broker(broker, name).map(|()| of_broker(broker, defaults)),
+        BROKER if name.is_empty() => Ok(throttles_of(broker, None)),
+        BROKER => check_broker(broker, name)
+            .map(|()| [of_broker(broker, defaults), throttles_of(broker, Some(broker.settings.id))].concat()),
         _ => Err(other_resource()),
     }
 }
@@ -161,9 +176,8 @@ fn most_described(broker: &Broker, wanted: usize) -> usize {
 
 pub async fn describe(caller: &Caller<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let (broker, mut results, mut described) = (caller.broker, Vec::new(), 0);
-    let has_topics = request.resources.iter().any(|resource| resource.resource_type == TOPIC);
-    let now = if has_topics { broker.registry.catch_up().await } else { Ok(()) };
-    let now = now.map(|()| broker.topics.placements());
+    // Without a majority, a broker still describes itself.
+    let now = broker.registry.catch_up().await.map(|()| broker.topics.placements());
     let (defaults, most) = (broker.topics.defaults(), most_described(broker, request.resources.len()));
     for resource in request.resources {
         let found = match described < most {
@@ -239,8 +253,8 @@ pub async fn alter_incrementally(
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
-/// Returns the edits for a topic, or `None` if there is nothing to do.
-fn check<'a>(caller: &Caller<'_>, wish: &'a Wish) -> Answer<Option<&'a [(String, Edit)]>> {
+/// Returns the edits for a topic or a broker.
+fn check<'a>(caller: &Caller<'_>, wish: &'a Wish) -> Answer<&'a [(String, Edit)]> {
     let edits = wish.edits.as_ref().map_err(Refusal::clone)?;
     if edits.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len() < edits.len() {
         return Err(wrong("the request names a config more than once"));
@@ -248,22 +262,8 @@ fn check<'a>(caller: &Caller<'_>, wish: &'a Wish) -> Answer<Option<&'a [(String,
     check_access(caller, Operation::AlterConfigs, wish.kind, &wish.name)?;
     match wish.kind {
         TOPIC if wish.name.is_empty() => Err(wrong("name a topic")),
-        TOPIC => Ok(Some(edits)),
-        BROKER => {
-            check_broker(caller.broker, &wish.name)?;
-            // No client has set a config of a broker, so each is as good as deleted.
-            match edits.iter().find(|(_, edit)| *edit != Edit::Delete) {
-                Some((name, _)) if THROTTLES.contains(&name.as_str()) => Err(wrong(
-                    "clients cannot set a throttle. Leave out --throttle: the flag --move-rate of stonelogd \
-                     limits all moves",
-                )),
-                Some((name, _)) => Err(wrong(format!(
-                    "clients cannot change the broker's config {name:?}. Set the config of each topic, or \
-                     restart stonelogd with other flags"
-                ))),
-                None => Ok(None),
-            }
-        }
+        TOPIC => Ok(edits),
+        BROKER => check_broker(caller.broker, &wish.name).map(|()| &edits[..]),
         _ => Err(other_resource()),
     }
 }
@@ -282,14 +282,17 @@ async fn change(
             Some(1) => check(caller, wish),
             _ => Err(wrong("the request names this resource more than once")),
         };
-        if let Ok(Some(edits)) = edits {
-            topics.push((wish.name.as_str(), edits));
-        }
-        checked.push(edits);
+        checked.push(match edits {
+            Ok(edits) if wish.kind == BROKER => {
+                throttles::change(caller.broker, wish.name.parse().ok(), edits, is_incremental, is_trial)
+                    .await
+            }
+            edits => edits.map(|edits| topics.push((wish.name.as_str(), edits))),
+        });
     }
     let mut changed = caller.broker.topics.configure(&topics, is_incremental, is_trial).await.into_iter();
     let responses = wishes.iter().zip(checked).map(|(wish, checked)| {
-        let done = checked.and_then(|edits| edits.and_then(|_| changed.next()).transpose());
+        let done = checked.and_then(|()| (wish.kind == TOPIC).then(|| changed.next()).flatten().transpose());
         AlterConfigsResourceResponse {
             error_code: code_of(&done),
             error_message: message_of(&done),

@@ -3,11 +3,12 @@
 //!
 //! Invariant: a node that may be out of date gives no answer, because clients believe each answer.
 
-use std::collections::HashMap;
-use std::time::Duration;
+mod pages;
+mod partitions;
 
-use stonelog_cluster::{Placement, ReplicatedLog};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use std::collections::HashMap;
+
+use tokio::time::{Instant, timeout_at};
 
 use super::cluster::Nodes;
 use super::{Caller, distinct};
@@ -21,13 +22,10 @@ use crate::topics::changes::{NewTopic, Shape};
 use crate::topics::configs::Configs;
 use crate::topics::ids::unknown_id;
 use crate::topics::layout::Layout;
-use crate::topics::placement::{ids, replicas};
 use crate::topics::topic::{Topic, check_name, is_internal, is_reserved};
+pub use pages::describe_topic_partitions;
+use partitions::{PATIENCE, partitions};
 
-/// One request spends at most this long on creating and opening topics.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// An election is usually over sooner than a client would ask again.
-const ELECTION: Duration = Duration::from_millis(500);
 /// Earlier versions have a field for the id, but no place for an unknown one.
 const BY_ID: i16 = 12;
 
@@ -51,7 +49,9 @@ pub async fn metadata(caller: &Caller<'_>, request: MetadataRequest) -> Answer<M
         true => caller.rights.operations(Resource::Topic(name)),
         false => i32::MIN,
     };
-    let mut partitions = partitions(broker, &nodes, &found, begun).await?.into_iter();
+    let all: Vec<_> =
+        found.iter().map(|(name, topic)| (name.as_str(), 0..topic.map_or(0, |it| it.partitions))).collect();
+    let mut partitions = partitions(broker, &nodes, &all, begun).await?.into_iter();
     let unknown = without_names.into_iter().map(|(topic_id, error_code)| MetadataResponseTopic {
         error_code,
         topic_id,
@@ -195,90 +195,4 @@ async fn make(broker: &Broker, begun: &[&str], new: &[&str]) -> Vec<(String, Cod
         }
     }
     refused
-}
-
-/// The partitions of all topics, in their order.
-async fn partitions(
-    broker: &Broker,
-    nodes: &Nodes,
-    topics: &[Found],
-    begun: Instant,
-) -> Answer<Vec<MetadataResponsePartition>> {
-    let mut all = Vec::new();
-    for (name, topic) in topics {
-        for index in 0..topic.map_or(0, |topic| topic.partitions.cast_signed()) {
-            let log = timeout_at(begun + PATIENCE, elected(broker, name, index, begun + ELECTION)).await;
-            all.push((name, index, log.ok().flatten()));
-        }
-    }
-    let logs: Vec<ReplicatedLog> = all.iter().filter_map(|(_, _, log)| log.clone()).collect();
-    if logs.iter().any(|log| log.placement().is_some()) {
-        // A tool that has seen a move end must get the new replicas. Without a catalogue, partitions go on.
-        let _ = timeout(ELECTION, broker.node.logs()).await;
-    }
-    let mut in_sync = broker.node.in_sync(&logs).await.into_iter();
-    let everywhere: Vec<i32> = broker.registry.brokers()?.iter().map(|it| it.id).collect();
-    let unopened = (logs.len() < all.len()).then(|| broker.topics.placements());
-    let partitions = all.into_iter().map(|(name, index, log)| {
-        let seen = match log {
-            Some(log) => {
-                Seen { placement: log.placement(), leader: log.leader(), in_sync: in_sync.next().flatten() }
-            }
-            None => {
-                let placement =
-                    unopened.as_ref().and_then(|all| all.of_topic(name).get(&index.cast_unsigned()));
-                Seen { placement: placement.cloned(), leader: None, in_sync: None }
-            }
-        };
-        seen.describe(broker, nodes, index, &everywhere)
-    });
-    Ok(partitions.collect())
-}
-
-/// What this node knows about one partition.
-struct Seen {
-    placement: Option<Placement>,
-    /// Its id and its term.
-    leader: Option<(u64, u64)>,
-    in_sync: Option<Vec<u64>>,
-}
-
-impl Seen {
-    fn describe(
-        self,
-        broker: &Broker,
-        nodes: &Nodes,
-        index: i32,
-        everywhere: &[i32],
-    ) -> MetadataResponsePartition {
-        let (id, in_sync) = (nodes.listed(self.leader), self.in_sync.as_deref().map(ids));
-        let (replica_nodes, adding) = match &self.placement {
-            Some(placement) => (replicas(placement), ids(&placement.adding)),
-            None => (everywhere.to_vec(), Vec::new()),
-        };
-        let (offline_replicas, mut isr_nodes): (Vec<i32>, Vec<i32>) =
-            replica_nodes.iter().partition(|id| nodes.dead.contains(id));
-        // Without a word from the leader, only dead nodes and new copies are known to be behind.
-        isr_nodes.retain(|node| {
-            Some(*node) == id || in_sync.as_ref().map_or(!adding.contains(node), |ids| ids.contains(node))
-        });
-        MetadataResponsePartition {
-            error_code: id.map_or(codes::LEADER_NOT_AVAILABLE, |_| codes::NONE),
-            partition_index: index,
-            leader_id: id.unwrap_or(-1),
-            leader_epoch: id.and(self.leader).map_or(-1, |(_, term)| broker.epoch(term)),
-            replica_nodes,
-            isr_nodes,
-            offline_replicas,
-        }
-    }
-}
-
-/// The log of a partition. Waits until `deadline` for it to have a leader.
-async fn elected(broker: &Broker, name: &str, partition: i32, deadline: Instant) -> Option<ReplicatedLog> {
-    let log = broker.topics.partition(name, partition).await.ok()?;
-    while log.leader().is_none() && Instant::now() < deadline {
-        sleep(Duration::from_millis(10)).await;
-    }
-    Some(log)
 }

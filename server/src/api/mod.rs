@@ -129,6 +129,10 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
             let answer = metadata::metadata(caller, request).await;
             caller.header.frame(&answer.map_err(|refusal| Hangup(refusal.message))?)
         },
+        Request::DescribeTopicPartitions(request) => {
+            let answer = Box::pin(metadata::describe_topic_partitions(caller, request)).await;
+            caller.header.frame(&answer.map_err(|refusal| Hangup(refusal.message))?)
+        },
         Request::ApiVersions(request) => {
             let own = Some((&caller.broker.cluster_id[..], caller.broker.registry.own));
             caller.header.frame(&session::api_versions(&caller.header, &request, own))

@@ -76,6 +76,7 @@ apis! {
     46 ListPartitionReassignments(ListPartitionReassignmentsRequest) 0..=0, flexible 0;
     47 OffsetDelete(OffsetDeleteRequest) 0..=0, flexible NEVER;
     60 DescribeCluster(DescribeClusterRequest) 0..=2, flexible 0;
+    75 DescribeTopicPartitions(DescribeTopicPartitionsRequest) 0..=0, flexible 0;
 }
 
 #[derive(Debug, Clone, Default)]

@@ -12,6 +12,8 @@ use Kind::{Boolean, GzipLevel, Int, Long, OneOf, Policies, Ratio, Replicas};
 
 /// The configs of all topics must fit into the registry, beside the groups.
 const VALUE_BYTES: usize = 2048;
+/// During a move, tools list each replica of a topic. This is the longest text of Kafka's protocol.
+const REPLICAS_BYTES: usize = i16::MAX as usize;
 
 /// The numbers of the types in Kafka's answers.
 pub mod types {
@@ -223,8 +225,9 @@ impl Definition {
     /// Checks a client's value for a topic with this many copies. Returns the value to store.
     pub fn accept(&self, value: &str, nodes: usize) -> Answer<String> {
         let name = self.name;
-        if value.len() > VALUE_BYTES {
-            return Err(invalid(format!("the value of {name} can have at most {VALUE_BYTES} bytes")));
+        let most = if matches!(self.kind, Replicas) { REPLICAS_BYTES } else { VALUE_BYTES };
+        if value.len() > most {
+            return Err(invalid(format!("the value of {name} can have at most {most} bytes")));
         }
         let normal = self.kind.normal(value.trim());
         let normal =
@@ -267,7 +270,8 @@ mod tests {
             ("compression.type", "none", None),
             ("leader.replication.throttled.replicas", "0:1, 1:2", Some("0:1,1:2")),
             ("leader.replication.throttled.replicas", "0:1,*", None),
-            ("leader.replication.throttled.replicas", &["0:1"; 600].join(","), None),
+            ("leader.replication.throttled.replicas", &["0:1"; 8192].join(","), Some("0:1")),
+            ("leader.replication.throttled.replicas", &["0:1"; 8193].join(","), None),
             ("log.retention.ms", "1", None),
         ];
         for (name, value, expected) in cases {

@@ -206,8 +206,10 @@ class ThreeNodes(AdminCase):
         def shows(admin, live, dead):
             answer = admin.ask("Metadata", 13, Topics=None)
             partitions = [it for topic in answer.get("Topics", []) for it in topic["Partitions"]]
-            lists = [(it["ReplicaNodes"], it["IsrNodes"], it["OfflineReplicas"]) for it in partitions]
+            keys = "ReplicaNodes", "IsrNodes", "OfflineReplicas"
+            lists = [tuple(sorted(it[key]) for key in keys) for it in partitions]
             is_led = all(it["LeaderId"] in live and it["LeaderEpoch"] >= 0 for it in partitions)
+            self.assertTrue(all(it["LeaderId"] in (-1, it["ReplicaNodes"][0]) for it in partitions))
             brokers = [it["NodeId"] for it in answer.get("Brokers", [])]
             return is_led and (brokers, lists) == (live, [([1, 2, 3], live, dead)] * 4)
 

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import jvm
-from differential import acls, admin, compacted, frames, groups, logs, permissions
+from differential import acls, admin, compacted, frames, groups, logs, permissions, tools
 from differential.compare import compare
 from differential.intended import INTENDED, RULES, WITH_PERMISSIONS
 from differential.session import Session, codes, offered, warm_up, with_schemas
@@ -22,7 +22,8 @@ from harness import Cluster
 
 REPLAY = os.environ.get("STONELOG_SEED")
 SEEDS = [int(REPLAY)] if REPLAY else range(1, 21 if os.environ.get("STONELOG_FULL") == "1" else 2)
-SEQUENCES = logs.SEQUENCES + admin.SEQUENCES + groups.SEQUENCES + compacted.SEQUENCES + frames.SEQUENCES
+SEQUENCES = logs.SEQUENCES + admin.SEQUENCES + groups.SEQUENCES + compacted.SEQUENCES
+SEQUENCES += frames.SEQUENCES + tools.SEQUENCES
 ACLS = {"CreateAcls", "DescribeAcls", "DeleteAcls"}
 # On a port without SASL, these can only fail.
 SASL = {"SaslHandshake", "SaslAuthenticate"}

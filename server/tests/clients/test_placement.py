@@ -16,7 +16,7 @@ import programs
 from differential.records import batch
 from harness import PATIENCE, STONELOGD, until
 from placing import Placing, on_disk
-from test_admin import BROKER, SET, new
+from test_admin import BROKER, BROKER, SET, new
 from test_fetch import NOT_LEADER, filled, parts, wish
 
 REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
@@ -66,7 +66,7 @@ class FiveNodes(Placing):
         ]
         self.assertEqual(racks, [["a", "b", "c"]] * 7)
         self.assertEqual(admin.replicas("t")[:3], [[3, 4, 5], [2, 1, 3], [5, 1, 2]])
-        self.assertEqual([admin.replicas("all"), admin.replicas("sole")], [[[1, 2, 3, 4, 5]], [[2]]])
+        self.assertEqual([sorted(*admin.replicas("all")), admin.replicas("sole")], [[1, 2, 3, 4, 5], [[2]]])
         (disk,) = admin.ask("DescribeLogDirs", 4, Topics=[{"Topic": "t", "Partitions": [0, 1, 2]}])["Results"]
         self.assertEqual([it["PartitionIndex"] for it in disk["Topics"][0]["Partitions"]], [1, 2])
 
@@ -161,10 +161,6 @@ class Reassignments(Placing):
         self.assertEqual(self.cluster.produce("t", [b"a"]), [None])
         proposed = self.said("--generate", "--broker-list", "2,3,4", topics=[{"topic": "t"}])
         plan = json.loads(proposed.splitlines()[-1])["partitions"]
-        throttled = self.tool("--execute", "--throttle", "1000", partitions=plan)
-        self.assertEqual(
-            (throttled.returncode, "--move-rate" in throttled.stdout), (1, True), throttled.stdout
-        )
 
         until("node 1 leads", lambda: [it["LeaderId"] for it in admin.partitions("t")] == [1])
         self.assertIn(
@@ -173,13 +169,16 @@ class Reassignments(Placing):
         )
         waiting = self.connect(first)
         waiting.send("Fetch", 12, wish({"FetchOffset": 1}, MinBytes=1, MaxWaitMs=30_000))
-        self.assertIn("Successfully started", self.said("--execute", partitions=plan))
+        self.assertIn("Successfully started", self.said("--execute", "--throttle", "99999", partitions=plan))
+        rate = "leader.replication.throttled.rate"
+        self.assertEqual(self.connect(first).describe("1", BROKER)[rate]["Value"], "99999")
         self.assertEqual([it["ErrorCode"] for it in parts(waiting.receive())], [NOT_LEADER])
 
         verified = until(
             "the move ends", lambda: "progress" not in (it := self.said("--verify", partitions=plan)) and it
         )
         self.assertRegex(verified, "t-0 is completed(.|\n)*Clearing topic-level throttles")
+        self.assertNotIn(rate, self.connect(first).describe("1", BROKER))
         self.assertEqual((admin.replicas("t"), admin.own("t")), ([plan[0]["replicas"]], {}))
         until(
             "node 1 forgets the log",
@@ -262,7 +261,7 @@ class Shares(Placing):
         for topic in "old", "t":
             self.assertEqual(self.cluster.produce(topic, values, partition=3), [None] * 2)
         self.assertEqual(set(map(len, admin.replicas("t"))), {3})
-        until("the old topic is on every node", lambda: admin.replicas("old") == [[1, 2, 3, 4]] * 4)
+        until("it is on every node", lambda: [*map(sorted, admin.replicas("old"))] == [[1, 2, 3, 4]] * 4)
 
         for words, answer in [
             (("no", 3), "no such topic"),

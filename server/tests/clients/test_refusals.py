@@ -25,7 +25,7 @@ RECORD = "hush record"
 CODES = {
     None: "ApiVersions DescribeCluster ListGroups",
     29: "Produce Fetch ListOffsets Metadata OffsetForLeaderEpoch DeleteRecords CreateTopics DeleteTopics "
-    "CreatePartitions DescribeConfigs AlterConfigs IncrementalAlterConfigs",
+    "CreatePartitions DescribeConfigs AlterConfigs IncrementalAlterConfigs DescribeTopicPartitions",
     30: "FindCoordinator JoinGroup SyncGroup Heartbeat LeaveGroup OffsetCommit OffsetFetch OffsetDelete "
     "DescribeGroups DeleteGroups",
     31: "InitProducerId DescribeLogDirs AlterPartitionReassignments ListPartitionReassignments DescribeAcls "

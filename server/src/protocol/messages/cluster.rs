@@ -1,6 +1,7 @@
 //! The requests that describe the cluster, and their answers.
 
-use crate::protocol::wire::{Uuid, answer, request};
+use crate::protocol::codec::Decoded;
+use crate::protocol::wire::{Decode, Encode, Input, Output, Uuid, answer, request};
 
 request! {
     struct MetadataRequest {
@@ -111,5 +112,65 @@ answer! {
         partition_size: i64,
         offset_lag: i64,
         is_future_key: bool,
+    }
+}
+
+request! {
+    struct DescribeTopicPartitionsRequest {
+        topics: Vec<TopicRequest>,
+        response_partition_limit: i32,
+        cursor: Option<Cursor>,
+    }
+    struct TopicRequest {
+        name: String,
+    }
+    struct Cursor {
+        topic_name: String,
+        partition_index: i32,
+    }
+}
+
+answer! {
+    struct DescribeTopicPartitionsResponse {
+        throttle_time_ms: i32,
+        topics: Vec<DescribeTopicPartitionsResponseTopic>,
+        next_cursor: Option<NextCursor>,
+    }
+    struct DescribeTopicPartitionsResponseTopic {
+        error_code: i16,
+        name: String,
+        topic_id: Uuid,
+        is_internal: bool,
+        partitions: Vec<DescribeTopicPartitionsResponsePartition>,
+        topic_authorized_operations: i32 = i32::MIN,
+    }
+    struct DescribeTopicPartitionsResponsePartition {
+        error_code: i16,
+        partition_index: i32,
+        leader_id: i32,
+        leader_epoch: i32,
+        replica_nodes: Vec<i32>,
+        isr_nodes: Vec<i32>,
+        eligible_leader_replicas: Vec<i32>,
+        last_known_elr: Vec<i32>,
+        offline_replicas: Vec<i32>,
+    }
+    struct NextCursor {
+        topic_name: String,
+        partition_index: i32,
+    }
+}
+
+/// A struct that can be null begins with a byte, which is negative for null.
+impl Decode for Option<Cursor> {
+    fn decode(input: &mut Input<'_>) -> Decoded<Option<Cursor>> {
+        (i8::decode(input)? >= 0).then(|| Cursor::decode(input)).transpose()
+    }
+}
+
+impl Encode for Option<NextCursor> {
+    fn encode(&self, out: &mut Output) {
+        self.as_ref().map_or(-1_i8, |_| 1).encode(out);
+        self.iter().for_each(|cursor| cursor.encode(out));
     }
 }

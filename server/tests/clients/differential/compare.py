@@ -33,6 +33,7 @@ SETS = {("DescribeAcls", "Resources"), ("DescribeAcls", "Acls"), ("DeleteAcls", 
 # The lists in which a server may name what belongs to other sequences.
 LISTINGS = {
     ("Metadata", "Topics"): "Name",
+    ("DescribeTopicPartitions", "Topics"): "Name",
     ("ListGroups", "Groups"): "GroupId",
     ("DescribeLogDirs", "Topics"): "Name",
 }

@@ -62,6 +62,8 @@ def missing_configs(d):
 
 
 def broker_configs(d):
+    if d.step.note == "a throttle":
+        return False
     is_refused = d.step.api != "DescribeConfigs" and answers(d, {0}, {42})
     return d.near("ResourceType") == BROKER and (is_refused or (d.path[-1], d.ours) == ("ReadOnly", True))
 
@@ -221,7 +223,8 @@ INTENDED = {
         transactions,
         describe_configs_0,
     ],
-    "Some topic configs are [refused](#topics), and groups have none. A broker has only some configs, all read-only. "
+    "Some topic configs are [refused](#topics), and groups have none. A broker has only some configs. "
+    "All are read-only but its throttles, which limit nothing. "
     "A default can have other synonyms and another source. CreateTopics reports `TRUE` as `true`.": [
         refused_configs,
         missing_configs,

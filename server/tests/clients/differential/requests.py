@@ -37,6 +37,7 @@ def about_topics(s, topics):
     keys = {"ResourceType": acls.TOPIC, "ConfigurationKeys": ["retention.ms"]}
     return {
         "Metadata": {"Topics": named, "AllowAutoTopicCreation": s.chance(0.5), **OPERATIONS},
+        "DescribeTopicPartitions": {"Topics": named},
         "CreateTopics": {"Topics": [new_topic(name) for name in topics], "validateOnly": s.chance(0.3)},
         "DeleteTopics": {"TopicNames": topics, "Topics": named, **WAIT},
         "CreatePartitions": {"Topics": [{**it, "Count": 2, "Assignments": None} for it in named], **WAIT},
@@ -96,6 +97,7 @@ def unnamed(s, topics, groups):
     offsets = {"GroupId": groups[0], "Topics": None}
     return [
         ("all topics", "Metadata", 1, {"Topics": None, **OPERATIONS}),
+        ("all topics", "DescribeTopicPartitions", 0, {}),
         ("all topics", "DescribeLogDirs", 0, {"Topics": None}),
         ("all topics", "ListPartitionReassignments", 0, {"Topics": None}),
         (
