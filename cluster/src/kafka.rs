@@ -16,6 +16,7 @@ use crate::api::reports::survey::ask_all;
 use crate::config::Config;
 use crate::format::kafka::check::{Checked, check, frame};
 use crate::format::messages::wire::Proposed;
+use crate::format::names::split;
 use crate::replica::storage::store::Store;
 use crate::support::compaction::{Compaction, WHOLE};
 use crate::support::error::Result;
@@ -28,6 +29,7 @@ pub use crate::format::kafka::codecs::Codec;
 pub use crate::format::parts::kept::COMPACTION_LEVEL;
 pub use crate::format::parts::placement::PLACEMENT_LEVEL;
 pub use crate::net::tls::{ChainCheck, trim_pem};
+pub use crate::support::compaction::ActiveSegment;
 
 /// The format level from which a log stores batches as they are.
 pub const LEVEL: u32 = 5;
@@ -36,8 +38,16 @@ pub const HIGHEST_LEVEL: u32 = crate::format::operation::LEVEL;
 
 /// The time for tombstones, the least and the most lag in milliseconds, and the dirty ratio.
 pub fn options_of(compaction: &Compaction) -> ([u64; 3], f64) {
-    let Compaction { tombstone_millis, min_lag_millis, max_lag_millis, ratio } = *compaction;
+    let Compaction { tombstone_millis, min_lag_millis, max_lag_millis, ratio, .. } = *compaction;
     ([tombstone_millis, min_lag_millis, max_lag_millis], f64::from(ratio) / f64::from(WHOLE))
+}
+
+/// The names of the logs that this node leads, and compacts without an [`ActiveSegment`].
+pub fn without_active_segment(node: &Node) -> Vec<String> {
+    let (mut groups, own) = (node.host.logs.groups(), node.host.shared.peers.raft());
+    groups.retain(|group| group.applied.state().kept.policy.is_some_and(|policy| policy.active.is_none()));
+    groups.retain(|group| group.leader() == Some(own));
+    groups.iter().map(|group| split(&group.name).0.to_string()).collect()
 }
 
 /// The reports of all nodes that answer, by their ids. A node with an older protocol is never asked.

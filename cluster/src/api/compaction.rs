@@ -7,7 +7,7 @@ use std::sync::PoisonError;
 use crate::api::log::ReplicatedLog;
 use crate::format::messages::inquiry::OwnLimits;
 use crate::format::operation::Operation;
-use crate::format::parts::kept::{bytes_of, from_offset};
+use crate::format::parts::kept::{COMPACTION_LEVEL, bytes_of, from_offset, level_of};
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::host::router::unexpected;
 use crate::replica::group::Group;
@@ -125,17 +125,22 @@ impl ReplicatedLog {
         limits: Option<(u64, Option<Retention>)>,
     ) -> Result<bool> {
         policy.as_ref().map_or(Ok(()), Compaction::check)?;
-        let (operation, deadline) = (Operation::Compact(Box::new((policy, limits))), self.deadline());
-        // An older leader cannot even refuse the operation.
-        if operation.level() > self.host().shared.peers.level() {
+        let (mut level, deadline) = (self.host().shared.peers.level(), self.deadline());
+        if level < level_of(policy) {
             let (catalogue, _) = self.host().router.latest(CATALOGUE, deadline).await?;
-            if catalogue.applied.state().catalogue.level() < Some(operation.level()) {
-                let why =
-                    "a member runs an older version of Stonelog, which cannot compact. Upgrade all members";
-                return Err(Error::Refused(why.to_string()));
-            }
+            level = catalogue.applied.state().catalogue.level().unwrap_or(level);
         }
-        match self.operate(operation, deadline).await? {
+        // An older leader cannot even refuse the operation.
+        if level < COMPACTION_LEVEL {
+            let why = "a member runs an older version of Stonelog, which cannot compact. Upgrade all members";
+            return Err(Error::Refused(why.to_string()));
+        }
+        // Topics must stay usable during an upgrade. `stonelogd` adds the active segment afterwards.
+        let policy = match level < level_of(policy) {
+            true => policy.map(|policy| Compaction { active: None, ..policy }),
+            false => policy,
+        };
+        match self.operate(Operation::Compact(Box::new((policy, limits))), deadline).await? {
             Outcome::Done => Ok(true),
             Outcome::Moved(_) => Ok(false),
             outcome => Err(unexpected(&outcome)),

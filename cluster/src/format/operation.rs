@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::parts::ages::Ages;
-use crate::format::parts::kept::{COMPACTION_LEVEL, Keep, policy, put_policy};
+use crate::format::parts::kept::{COMPACTION_LEVEL, Keep, level_of, policy, put_policy};
 use crate::format::parts::placement::{PLACEMENT_LEVEL, Spread};
 use crate::format::parts::senders::Sequence;
 use crate::format::parts::values::{Pair, pairs, put_pairs};
@@ -20,7 +20,7 @@ use crate::support::retention::{Limits, Retention};
 /// The highest encoding level (format version) that this build can read. Raise the level when you
 /// add a kind of operation or change the entry format. The catalogue stores each member's level, so
 /// that leaders write only what all members can read.
-pub(crate) const LEVEL: u32 = 7;
+pub(crate) const LEVEL: u32 = 8;
 
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,6 +89,8 @@ const COMPACT: u8 = 19;
 pub(crate) const KEEP: u8 = 20;
 const SPREAD: u8 = 21;
 const AGES: u8 = 22;
+/// It has the fields of `COMPACT`. With this tag, an older release asks for an upgrade.
+const COMPACT_WITH_ACTIVE: u8 = 23;
 
 const WRITE: u8 = 1;
 const REGISTER: u8 = 2;
@@ -143,7 +145,8 @@ impl Operation {
             Operation::Send { .. } | Operation::Put { .. } => 3,
             Operation::RetainIf { .. } => 4,
             Operation::Kafka { .. } | Operation::Clock { .. } => 5,
-            Operation::Compact(_) | Operation::Keep(_) => COMPACTION_LEVEL,
+            Operation::Compact(cleanup) => level_of(cleanup.0),
+            Operation::Keep(_) => COMPACTION_LEVEL,
             Operation::Spread(_) | Operation::Ages(_) => PLACEMENT_LEVEL,
         }
     }
@@ -287,7 +290,7 @@ impl Operation {
                 unpacked: reader.u32()?,
             },
             CLOCK => Operation::Clock { millis: reader.u64()? },
-            COMPACT => Operation::Compact(Box::new(cleanup(reader)?)),
+            COMPACT | COMPACT_WITH_ACTIVE => Operation::Compact(Box::new(cleanup(reader)?)),
             KEEP => Operation::Keep(Box::new(Keep::decode(reader)?)),
             SPREAD => Spread::decode(reader)?.into(),
             AGES => Operation::Ages(Ages::decode(reader)?),
@@ -309,7 +312,8 @@ fn tagged(bytes: &mut Vec<u8>, tag: u8) -> &mut Vec<u8> {
 }
 
 fn put_cleanup(bytes: &mut Vec<u8>, (policy, limits): &Cleanup) {
-    put_policy(tagged(bytes, COMPACT), *policy);
+    let tag = if level_of(*policy) > COMPACTION_LEVEL { COMPACT_WITH_ACTIVE } else { COMPACT };
+    put_policy(tagged(bytes, tag), *policy);
     bytes.put_option(limits.map(|(version, _)| version));
     limits.iter().for_each(|(_, retention)| put_retention(bytes, *retention));
 }

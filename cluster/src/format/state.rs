@@ -34,9 +34,9 @@ pub(crate) const CATALOGUE: &str = "_catalogue";
 /// The newest format version of an encoded `State`. Version 2 appends the retention and the
 /// deletions, and version 3 the senders, the latest timestamp and the values. Version 4 appends the
 /// version of the limits, version 5 the times of the senders, version 6 the compaction, and version 7
-/// the placements and the ages. A state has the lowest version that fits, because older members must read
-/// its snapshot.
-const VERSION: u8 = 7;
+/// the placements and the ages. In version 8, the compaction can have an active segment. A state has the
+/// lowest version that fits, because older members must read its snapshot.
+const VERSION: u8 = 8;
 
 /// The replicated state of one producer. The leader uses this data to deduplicate retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -293,8 +293,10 @@ impl State {
     }
 
     fn version(&self) -> u8 {
-        if self.catalogue.is_placing() || !self.ages.0.is_empty() {
+        if self.kept.policy.is_some_and(|policy| policy.active.is_some()) {
             VERSION
+        } else if self.catalogue.is_placing() || !self.ages.0.is_empty() {
+            7
         } else if self.kept.is_used() {
             6
         } else if self.senders.has_times() {

@@ -26,12 +26,44 @@ pub struct Compaction {
     pub(crate) min_lag_millis: u64,
     pub(crate) max_lag_millis: u64,
     pub(crate) ratio: u32,
+    pub(crate) active: Option<ActiveSegment>,
+}
+
+/// The newest records of a topic, which no pass touches. Programs rely on Kafka not compacting its active
+/// segment. This has nothing to do with the files of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ActiveSegment {
+    /// A record leaves at this age, or at the age of [`Compaction::max_lag`].
+    pub millis: u64,
+    /// It also leaves when records of this size follow it.
+    pub bytes: u64,
+}
+
+impl ActiveSegment {
+    /// The format level from which a log can have one.
+    pub const LEVEL: u32 = 8;
+
+    /// That of these options. Only `stonelogd` sets one.
+    pub fn of(compaction: Compaction) -> Option<ActiveSegment> {
+        compaction.active
+    }
+
+    /// Adds this to options that have none.
+    pub fn add_to(self, compaction: Compaction) -> Compaction {
+        Compaction { active: compaction.active.or(Some(self)), ..compaction }
+    }
 }
 
 impl Default for Compaction {
     fn default() -> Compaction {
         let day = 24 * 60 * 60 * 1000;
-        Compaction { tombstone_millis: day, min_lag_millis: 0, max_lag_millis: u64::MAX, ratio: WHOLE / 2 }
+        Compaction {
+            tombstone_millis: day,
+            min_lag_millis: 0,
+            max_lag_millis: u64::MAX,
+            ratio: WHOLE / 2,
+            active: None,
+        }
     }
 }
 

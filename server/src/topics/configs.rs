@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use stonelog_cluster::kafka::{self, Codec};
+use stonelog_cluster::kafka::{self, ActiveSegment, Codec};
 use stonelog_cluster::{Compaction, Retention};
 
 use super::layout::Layout;
@@ -20,6 +20,8 @@ const POLICY: &str = "cleanup.policy";
 const TOMBSTONES: &str = "delete.retention.ms";
 const MIN_LAG: &str = "min.compaction.lag.ms";
 const MAX_LAG: &str = "max.compaction.lag.ms";
+const SEGMENT_MILLIS: &str = "segment.ms";
+const SEGMENT_BYTES: &str = "segment.bytes";
 const IN_SYNC: &str = "min.insync.replicas";
 const RATIO: &str = "min.cleanable.dirty.ratio";
 
@@ -169,6 +171,12 @@ impl Configs {
         self.has_policy("compact") && !self.has_policy("delete")
     }
 
+    pub fn active_segment(&self) -> ActiveSegment {
+        let number =
+            |name| self.number(name).or_else(|| find(name).ok()?.default.parse().ok()).unwrap_or(u64::MAX);
+        ActiveSegment { millis: number(SEGMENT_MILLIS), bytes: number(SEGMENT_BYTES) }
+    }
+
     /// The retention limits `kept` count only with the policy `delete`.
     pub fn cleanup(&self, kept: Kept) -> Cleanup {
         let (time, mut it) = (|name| self.number(name).map(Duration::from_millis), Compaction::new());
@@ -177,7 +185,7 @@ impl Configs {
         it = time(MAX_LAG).map_or(it, |age| it.max_lag(age));
         it = self.number(RATIO).map_or(it, |ratio| it.min_dirty_ratio(ratio));
         let kept = if self.has_policy("delete") { kept } else { Kept::ALL };
-        Cleanup { kept, compaction: self.has_policy("compact").then_some(it) }
+        Cleanup { kept, compaction: self.has_policy("compact").then(|| self.active_segment().add_to(it)) }
     }
 
     /// The configs of a topic whose logs have this compaction. `deletes` says if they have limits too.
@@ -185,12 +193,15 @@ impl Configs {
         self.0.remove(POLICY);
         let Some(compaction) = compaction else { return self };
         let ([tombstones, min_lag, max_lag], ratio) = kafka::options_of(&compaction);
+        let active = ActiveSegment::of(compaction).unwrap_or_else(|| self.active_segment());
         let long = |millis: u64| millis.min(i64::MAX.unsigned_abs()).to_string();
         for (name, value) in [
             (POLICY, if deletes { "compact,delete" } else { "compact" }.to_string()),
             (TOMBSTONES, long(tombstones)),
             (MIN_LAG, long(min_lag)),
             (MAX_LAG, long(max_lag)),
+            (SEGMENT_MILLIS, long(active.millis)),
+            (SEGMENT_BYTES, long(active.bytes)),
             (RATIO, format!("{ratio:?}")),
         ] {
             match find(name).is_ok_and(|config| config.default == value) {
@@ -321,13 +332,16 @@ mod tests {
     fn the_policy_decides_what_a_log_removes() {
         let (kept, millis) = (DEFAULTS.kept, Duration::from_millis);
         let cleanup = |policy| set(&[(POLICY, policy)], DEFAULTS).unwrap().cleanup(kept);
-        let compaction = Some(Compaction::new());
+        let compaction =
+            Some(ActiveSegment { millis: 604_800_000, bytes: 1 << 30 }.add_to(Compaction::new()));
         assert_eq!(cleanup("compact"), Cleanup { kept: Kept::ALL, compaction });
         assert_eq!(cleanup("delete, compact"), Cleanup { kept, compaction });
         assert_eq!(cleanup(""), Cleanup::NOTHING);
 
         let pairs = [(POLICY, "compact"), (TOMBSTONES, "1"), (MIN_LAG, "2"), (MAX_LAG, "3"), (RATIO, "0.25")];
         let own = Compaction::new().delete_retention(millis(1)).min_lag(millis(2)).max_lag(millis(3));
+        let pairs = [&pairs[..], &[(SEGMENT_MILLIS, "4"), (SEGMENT_BYTES, "5000000")]].concat();
+        let own = ActiveSegment { millis: 4, bytes: 5_000_000 }.add_to(own);
         let (own, configs) = (Some(own.min_dirty_ratio(0.25)), set(&pairs, DEFAULTS).unwrap());
         assert_eq!(configs.cleanup(kept).compaction, own);
         assert_eq!(Configs::default().with_compaction(own, false), configs);

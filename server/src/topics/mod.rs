@@ -16,6 +16,7 @@ mod room;
 mod settling;
 pub mod table;
 pub mod topic;
+mod upgrade;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -197,12 +198,13 @@ impl Topics {
     /// Drops the handles of deleted topics. The registry's leader also finishes interrupted changes.
     pub async fn tidy(&self) -> Answer<()> {
         self.opened().retain(|name, _| self.known(name) != Ok(None));
+        let upgraded = self.upgrade_compaction().await;
         if self.registry.term_in(&self.registry.log).is_some() {
             let all = self.all()?;
             let unsettled = all.iter().filter(|(_, it)| it.phase != topic::Phase::Settled);
             let names: Vec<&str> = unsettled.map(|(name, _)| name.as_str()).collect();
             return self.settle(&names).await.into_iter().collect();
         }
-        Ok(())
+        upgraded
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use stonelog_cluster::kafka::ActiveSegment;
 use stonelog_cluster::{Change, Compaction, Health, Retention};
 
 use super::configs::{Configs, Kept};
@@ -45,6 +46,16 @@ struct Witness {
     /// `None` also if the partitions disagree.
     compaction: Option<Compaction>,
     has_limits: bool,
+}
+
+/// What all partitions show. Before level 8, a log had no active segment. That is no disagreement, with
+/// other logs or with the topic's `configs`.
+fn agreed(partitions: &[Witness], configs: &Configs) -> Option<Witness> {
+    let active = partitions.iter().find_map(|partition| ActiveSegment::of(partition.compaction?));
+    let active = active.unwrap_or_else(|| configs.active_segment());
+    let mut policies = partitions.iter().map(|partition| Some(active.add_to(partition.compaction?)));
+    let compaction = policies.next()?.filter(|first| policies.all(|other| other == Some(*first)));
+    Some(Witness { compaction, has_limits: partitions.iter().any(|partition| partition.has_limits) })
 }
 
 /// The configs that the topic must get, if its compaction is not that of its logs. A program above a
@@ -102,17 +113,18 @@ impl Topics {
             let count = (0..).find(|index| !logs.contains(&format!("{prefix}{index}"))).unwrap_or(0);
             let intact = (0..count).map(|index| format!("{prefix}{index}"));
             let intact = intact.filter(|log| !doubtful.contains_key(log));
+            let configs = stored.map(|stored| stored.configs.clone()).unwrap_or_default();
             let evidence = Evidence {
                 logs: count,
                 has_lost_limits: doubtful.keys().any(|log| partition_of(log, &prefix).is_some()),
                 may_be_outdated,
-                witness: self.witness(intact).await?,
+                witness: agreed(&self.witnesses(intact).await?, &configs),
             };
             let id = ids.get(name).copied().unwrap_or_else(random_id);
             let empty = Topic { id, phase: Phase::Settled, partitions: 0, wanted: 0, kept: Kept::ALL };
             let factor = placements.of_topic(name).get(&0).map(|first| first.factor);
             let layout = Layout::of_factor(factor.filter(|factor| *factor < u32::MAX));
-            let old = stored.cloned().unwrap_or(Stored { topic: empty, configs: Configs::default(), layout });
+            let old = stored.cloned().unwrap_or(Stored { topic: empty, configs, layout });
             let Some(new) = recovered(&old, evidence) else { continue };
             self.registry.log.change(swap(Change::default(), name, stored, Some(&new))).await?;
             tell(name, stored, &new);
@@ -120,7 +132,7 @@ impl Topics {
         Ok(())
     }
 
-    async fn witness(&self, logs: impl Iterator<Item = String>) -> Answer<Option<Witness>> {
+    async fn witnesses(&self, logs: impl Iterator<Item = String>) -> Answer<Vec<Witness>> {
         let ask = async |name: &str| {
             let log = self.node.existing_log(name).await?;
             let has_limits = log.retention().await?.is_some_and(|limits| limits != Retention::new());
@@ -140,13 +152,7 @@ impl Topics {
             Err(_) if is_stopped(&name) => None,
             asked => Some(asked),
         };
-        let all: Vec<Witness> =
-            join_all(logs.map(patiently)).await.into_iter().flatten().collect::<Answer<_>>()?;
-        let agreed = |one: Witness, other: Witness| Witness {
-            compaction: one.compaction.filter(|_| one.compaction == other.compaction),
-            has_limits: one.has_limits || other.has_limits,
-        };
-        Ok(all.into_iter().reduce(agreed))
+        join_all(logs.map(patiently)).await.into_iter().flatten().collect()
     }
 }
 
@@ -192,7 +198,10 @@ mod tests {
 
     #[test]
     fn a_doubt_never_starts_a_compaction_or_a_limit() {
-        let (kept, on) = (Kept { millis: 5, bytes: -1 }, Some(Compaction::new()));
+        let (kept, on) = (
+            Kept { millis: 5, bytes: -1 },
+            Some(Configs::default().active_segment().add_to(Compaction::new())),
+        );
         let fix = |phase, own, logs: Option<Option<Compaction>>, may_be_outdated| {
             let topic = Topic { id: 1, phase, partitions: 1, wanted: 1, kept };
             let old = Stored {
@@ -214,6 +223,19 @@ mod tests {
         assert_eq!(fix(Phase::Settled, on, Some(None), false), Some(None));
         assert_eq!(fix(Phase::Settled, None, Some(on), false), Some(None));
         assert_eq!(fix(Phase::Changing, on, Some(None), false), Some(on));
+    }
+
+    #[test]
+    fn a_log_without_an_active_segment_agrees_with_any() {
+        let old = Compaction::new();
+        let [own, other] = [1, 2].map(|millis| ActiveSegment { millis, bytes: 1 << 20 }.add_to(old));
+        let configs = Configs::default().with_compaction(Some(own), false);
+        let agree = |policies: [Compaction; 2]| {
+            let partitions = policies.map(|policy| Witness { compaction: Some(policy), has_limits: false });
+            agreed(&partitions, &configs).unwrap().compaction
+        };
+        let cases = [[old, old], [old, other], [own, other], [own, old.min_dirty_ratio(0.1)]];
+        assert_eq!(cases.map(agree), [Some(own), Some(other), None, None]);
     }
 
     #[test]

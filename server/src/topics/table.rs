@@ -118,10 +118,10 @@ pub static TABLE: [Definition; 37] = [
     config("remote.storage.enable", "", Boolean, "false", Limited(no_remote_storage)),
     config("retention.bytes", "log.retention.bytes", Long(i64::MIN), "", Honoured),
     config("retention.ms", "log.retention.ms", Long(-1), "", Honoured),
-    config("segment.bytes", "log.segment.bytes", Int(1 << 20, MOST), "1073741824", AlreadyTrue),
+    config("segment.bytes", "log.segment.bytes", Int(1 << 20, MOST), "1073741824", Honoured),
     config("segment.index.bytes", "log.index.size.max.bytes", Int(4, MOST), "10485760", AlreadyTrue),
     config("segment.jitter.ms", "log.roll.jitter.ms", Long(0), "0", AlreadyTrue),
-    config("segment.ms", "log.roll.ms", Long(1), "604800000", AlreadyTrue),
+    config("segment.ms", "log.roll.ms", Long(1), "604800000", Honoured),
     config("unclean.leader.election.enable", "unclean.leader.election.enable", Boolean, "false", AlreadyTrue),
 ];
 

@@ -113,6 +113,7 @@ class Compacted(AdminCase):
     def test_the_policy_and_the_lags_decide_what_goes(self):
         everything = list(range(LEFT[-1] + 1))
         self.fill("young", **{"cleanup.policy": "compact", "min.compaction.lag.ms": "86400000"})
+        self.fill("plain", **{"cleanup.policy": "compact"})
         self.fill("whole", **{"cleanup.policy": "", "retention.ms": "1"})
         self.fill("back", **SOON), self.wait_for("back", LEFT)
         self.assertEqual(self.admin.alter("back", ("cleanup.policy", DELETE, None)), 0)
@@ -134,6 +135,12 @@ class Compacted(AdminCase):
         self.wait_for("aged", [])
         self.assertEqual([self.offsets(it) for it in ("young", "whole")], [everything] * 2)
         self.assertEqual(self.offsets("back"), LEFT + [21 + it for it in everything])
+
+        waits = r"leads plain-0: .*\n +compaction waits: the new records wait for segment.ms"
+        until("the newest records stay", lambda: re.search(waits, self.node.get("/status")))
+        self.assertEqual(self.offsets("plain"), everything)
+        self.assertEqual(self.admin.alter("plain", ("segment.ms", SET, "1000")), 0)
+        self.wait_for("plain", LEFT)
 
     def test_a_topic_stays_compacted_after_a_restore_and_after_repairs(self):
         def goes_on(start):

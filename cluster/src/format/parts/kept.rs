@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::format::codec::{Malformed, Put, Reader, length};
-use crate::support::compaction::Compaction;
+use crate::support::compaction::{ActiveSegment, Compaction};
 use crate::support::rules::{Rule, broken};
 
 /// The format level from which a log can be compacted.
@@ -289,17 +289,39 @@ fn pair(reader: &mut Reader) -> Result<Option<(u64, u64)>, Malformed> {
     reader.option()?.map(|first| Ok((first, reader.u64()?))).transpose()
 }
 
+/// The format level that a node needs to read this policy.
+pub(crate) fn level_of(policy: Option<Compaction>) -> u32 {
+    policy.and_then(ActiveSegment::of).map_or(COMPACTION_LEVEL, |_| ActiveSegment::LEVEL)
+}
+
 pub(crate) fn put_policy(bytes: &mut Vec<u8>, policy: Option<Compaction>) {
-    bytes.put_option(policy.map(|policy| policy.tombstone_millis));
-    if let Some(policy) = policy {
-        bytes.put_u64(policy.min_lag_millis);
-        bytes.put_u64(policy.max_lag_millis);
-        bytes.put_u32(policy.ratio);
+    let Some(policy) = policy else { return bytes.put_u8(0) };
+    bytes.put_u8(if policy.active.is_some() { 2 } else { 1 });
+    bytes.put_u64(policy.tombstone_millis);
+    bytes.put_u64(policy.min_lag_millis);
+    bytes.put_u64(policy.max_lag_millis);
+    bytes.put_u32(policy.ratio);
+    if let Some(active) = policy.active {
+        bytes.put_u64(active.millis);
+        bytes.put_u64(active.bytes);
     }
 }
 
 pub(crate) fn policy(reader: &mut Reader) -> Result<Option<Compaction>, Malformed> {
-    let Some(tombstone_millis) = reader.option()? else { return Ok(None) };
-    let (min_lag_millis, max_lag_millis) = (reader.u64()?, reader.u64()?);
-    Ok(Some(Compaction { tombstone_millis, min_lag_millis, max_lag_millis, ratio: reader.u32()? }))
+    let has_active = match reader.u8()? {
+        0 => return Ok(None),
+        form @ (1 | 2) => form == 2,
+        _ => return Err(Malformed("policy of compaction")),
+    };
+    Ok(Some(Compaction {
+        tombstone_millis: reader.u64()?,
+        min_lag_millis: reader.u64()?,
+        max_lag_millis: reader.u64()?,
+        ratio: reader.u32()?,
+        active: if has_active {
+            Some(ActiveSegment { millis: reader.u64()?, bytes: reader.u64()? })
+        } else {
+            None
+        },
+    }))
 }

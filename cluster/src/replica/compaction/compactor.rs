@@ -1,10 +1,11 @@
-//! Decides when the leader compacts a log, runs the pass, and says why it waits.
+//! Runs a pass on the leader of a log when one is due, and says why it waits.
 //!
 //! Invariant: the state decides whether a piece counts (`Kept::take`). So a pass may end at any step,
 //! and any leader may resume it. Invariant: a node runs one pass at a time.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -14,20 +15,18 @@ use crate::config::Config;
 use crate::files::space::Space;
 use crate::format::messages::wire::{Answer, Proposed};
 use crate::format::operation::Operation;
-use crate::format::parts::kept::{Kept, THIS_PASS, bytes_of, from_offset, share};
+use crate::format::parts::kept::{Kept, bytes_of};
 use crate::format::state::Outcome;
 use crate::replica::compaction::pass::Pass;
+use crate::replica::compaction::schedule::{Due, IN_ACTIVE_SEGMENT, Schedule};
+use crate::replica::compaction::tally::Tally;
 use crate::replica::consensus::admission::Proposal;
 use crate::replica::storage::machine::{Activity, Applied, Progress, Raft};
 use crate::replica::storage::store::Store;
-use crate::support::compaction::{Compaction, WHOLE};
 use crate::support::io::is_damage;
 use crate::support::rules::{Rule, broken};
 use crate::support::seed::small_in_tests;
 
-/// A pass leaves the records of this many milliseconds alone, so that a reader at the end of the log
-/// sees every one. It spares no more than a segment of them.
-const HEAD_MILLIS: u64 = if cfg!(test) { 200 } else { 5000 };
 /// The size of a piece while a few appends wait behind it. See [`piece_bytes`].
 fn usual_piece_bytes() -> u64 {
     small_in_tests(256, 256 << 10)
@@ -47,6 +46,7 @@ pub(crate) struct Compactor {
     pub(crate) store: Arc<Store>,
     pub(crate) space: Arc<Space>,
     pub(crate) proposer: mpsc::Sender<Box<Proposal>>,
+    pub(crate) tally: Arc<Mutex<Tally>>,
 }
 
 impl From<io::Error> for Activity {
@@ -91,37 +91,70 @@ impl Compactor {
         *self.applied.progress().borrow()
     }
 
-    async fn plan(&self) -> Result<Pass, Activity> {
+    fn tally(&self) -> MutexGuard<'_, Tally> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn look(&self) -> Result<(Due, Kept, Progress), Activity> {
         self.term()?;
         let (kept, now) = {
             let state = self.applied.state();
             (state.kept.clone(), Progress::of(&state))
         };
         let policy = kept.policy.filter(|_| !now.is_partial).ok_or(Activity::Unknown)?;
-        let (store, config, start) = (self.store.clone(), self.config.clone(), self.store.indexes().start);
-        let planned = self.store.io.run(move || {
-            let goal = goal(&store, &config, &kept, policy, now)?;
-            Ok(goal.map(|goal| Pass::new(kept, now, goal, &*config.disk)))
+        let (store, config, space) = (self.store.clone(), self.config.clone(), self.space.clone());
+        let (tally, start) = (self.tally().clone(), self.store.indexes().start);
+        let looked = self.store.io.run(move || {
+            let (store, config, space, tally) = (&*store, &*config, &*space, &tally);
+            let due = Schedule { store, config, space, tally, kept: &kept, policy, now }.due()?;
+            Ok((due, kept, now))
         });
-        match planned.await {
-            // A purge has removed an entry under the plan.
+        match looked.await {
+            // A purge has removed an entry meanwhile.
             Err(_) if self.store.indexes().start != start => Err(Activity::Unknown),
-            planned => planned?.map_err(Activity::Waits),
+            looked => Ok(looked?),
+        }
+    }
+
+    async fn count(&self, indexes: Range<u64>, limit: u64) -> Result<(), Activity> {
+        while !self.tally().has_counted(indexes.end, limit) {
+            self.store.io.latency().await;
+            self.term()?;
+            let (tally, store, indexes) = (self.tally().clone(), self.store.clone(), indexes.clone());
+            let tally = self.store.io.run(move || tally.step(&store, indexes, limit)).await?;
+            *self.tally() = tally;
+        }
+        Ok(())
+    }
+
+    /// A count can read as much as a pass, so this needs the node's turn too.
+    async fn plan(&self) -> Result<Pass, Activity> {
+        let (mut due, mut kept, mut now) = self.look().await?;
+        if let Due::Count { indexes, limit } = due {
+            self.count(indexes, limit).await?;
+            (due, kept, now) = self.look().await?;
+        }
+        let disk = self.config.disk.clone();
+        match due {
+            Due::Pass(goal) => Ok(self.store.io.run(move || Ok(Pass::new(kept, now, goal, &*disk))).await?),
+            Due::Count { .. } => Err(Activity::Waits(IN_ACTIVE_SEGMENT)),
+            Due::Nothing(why) => Err(Activity::Waits(why)),
         }
     }
 
     /// Sets `begun` when the work begins.
     async fn compact(&self, begun: &mut Option<Instant>) -> Result<(), Activity> {
-        let mut pass = self.plan().await?;
+        if let (Due::Nothing(why), ..) = self.look().await? {
+            return Err(Activity::Waits(why));
+        }
         let _turn = match self.space.passes.try_lock() {
             Ok(turn) => turn,
             Err(_) => {
                 self.show_attempt(Activity::Waits("this node compacts another log"));
-                let turn = self.space.passes.lock().await;
-                pass = self.plan().await?;
-                turn
+                self.space.passes.lock().await
             }
         };
+        let mut pass = self.plan().await?;
         let (started, term) = (*begun.insert(Instant::now()), self.term()?);
         self.check_room(pass.needs()).await?;
         while !pass.is_mapped() {
@@ -239,63 +272,5 @@ fn piece_bytes(appended: Option<u64>) -> u64 {
         None => usual_piece_bytes(),
         Some(0) => 4 * usual_piece_bytes(),
         Some(bytes) => bytes.saturating_mul(2).clamp(usual_piece_bytes(), 16 * usual_piece_bytes()),
-    }
-}
-
-/// Estimates the size of this many records that no pass has seen.
-pub(crate) fn dirty_bytes(store: &Store, kept: &Kept, records: u64) -> u64 {
-    if kept.dirty.1 > 0 || records == 0 {
-        return share(kept.dirty.0, records, kept.dirty.1);
-    }
-    let (all, offsets) =
-        (store.segments().iter().map(|segment| segment.length).sum::<u64>(), store.offsets());
-    share(all.saturating_sub(bytes_of(&kept.pieces)), records, offsets.end - offsets.start).max(records)
-}
-
-/// The offset up to which a pass should go now, or why none is due.
-fn goal(
-    store: &Store,
-    config: &Config,
-    kept: &Kept,
-    policy: Compaction,
-    now: Progress,
-) -> io::Result<Result<u64, &'static str>> {
-    let (pieces, millis) = (from_offset(&kept.pieces, now.first_offset), config.disk.now_millis());
-    let tombstone =
-        pieces.iter().find_map(|piece| piece.tombstone).filter(|(at, _)| at + 1 < now.next_offset);
-    let has_expired = tombstone.is_some_and(|(_, first_kept)| {
-        let first_kept = if first_kept == THIS_PASS { kept.millis } else { first_kept };
-        first_kept.max(1).saturating_add(policy.tombstone_millis) <= millis
-    });
-    let (is_urgent, front) = (has_expired || !kept.pending.is_empty(), now.front());
-    let is_worth = |end: u64| {
-        let dirty = dirty_bytes(store, kept, end.saturating_sub(front));
-        let is_dirty =
-            dirty > share(dirty.saturating_add(bytes_of(pieces)), policy.ratio.into(), WHOLE.into());
-        end > front && (kept.has_more || is_dirty)
-    };
-    let older_than = |age: u64| match millis.checked_sub(age) {
-        Some(time) if age > 0 => store.written_since(Duration::from_millis(time)),
-        time => Ok(if time.is_some() { now.end } else { 0 }),
-    };
-    // A damaged entry here only delays the pass.
-    let offset = |index| store.offset_at(index, now).map(|offset| offset.max(front));
-    if !is_urgent && front >= now.next_offset {
-        return Ok(Err("there are no new records"));
-    }
-    let is_late = offset(older_than(policy.max_lag_millis)?)? > front;
-    if !is_urgent && !is_late && !is_worth(now.next_offset) {
-        return Ok(Err("the new records are below the dirty ratio"));
-    }
-    let mut behind = store.segments().iter().map(|segment| segment.length).sum::<u64>();
-    let sealed = store.segments().into_iter().take_while(|segment| {
-        behind = behind.saturating_sub(segment.length);
-        behind >= config.segment_bytes
-    });
-    let head = older_than(HEAD_MILLIS.min(policy.max_lag_millis))?.max(sealed.last().map_or(0, |it| it.end));
-    let lag = if broken(Rule::YoungRecordsStay) { 0 } else { policy.min_lag_millis };
-    match offset(head.min(older_than(lag)?))? {
-        goal if is_urgent || (is_late && goal > front) || is_worth(goal) => Ok(Ok(goal)),
-        _ => Ok(Err("the new records are too young")),
     }
 }

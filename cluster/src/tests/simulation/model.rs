@@ -284,6 +284,8 @@ async fn configure(log: ReplicatedLog, model: Arc<Model>, truncates: bool) {
     loop {
         let policy = Compaction::new().delete_retention(between(0, 2000)).min_lag(between(0, 400));
         let policy = policy.min_dirty_ratio([0.0, 0.2, 0.5][random() as usize % 3]);
+        let active = crate::kafka::ActiveSegment { millis: random() % 3000, bytes: random() % 20_000 };
+        let policy = if chance(2) { active.add_to(policy) } else { policy };
         drop(log.set_compaction((!chance(8)).then_some(policy)).await);
         sleep(between(500, 6000)).await;
         if let (true, Ok(offsets)) = (truncates, log.offsets().await) {

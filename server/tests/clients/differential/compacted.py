@@ -89,6 +89,19 @@ def compaction(s):
         compare_read(s, name, removed, end)
 
 
+def newest_segment(s):
+    """The pass over the second topic shows that the first one has had its chance."""
+    small = s.create("small", 1, {"cleanup.policy": "compact"})
+    large = s.create("large", 1, {"cleanup.policy": "compact", "segment.bytes": str(LARGE)})
+    for name in small, large:
+        for key in b"a", b"b", b"a", b"c":
+            produce(s, [(name, 0, batch([(s.now, key, b"v", [])]))])
+    for key, size in (b"x", 600_000), (b"y", 600_000), (b"z", 1), (b"z", 1):
+        produce(s, [(large, 0, batch([(s.now, key, bytes(size), [])]))])
+    wait_for_pass(s, large, 8, 7)
+    compare_read(s, small, 0, 4), compare_read(s, large, 0, 8)
+
+
 def policies(s):
     name = s.create("a", 1, {"cleanup.policy": "compact"})
     describe(s, name, OPTIONS, IncludeSynonyms=True)
@@ -115,4 +128,4 @@ def policies(s):
     alter(s, name, ("cleanup.policy", None, DELETE)), describe(s, name, OPTIONS)
 
 
-SEQUENCES = [compaction, policies]
+SEQUENCES = [compaction, newest_segment, policies]

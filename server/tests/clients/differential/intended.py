@@ -211,8 +211,8 @@ INTENDED = {
     "timestamp. By default a batch may have 16 MiB, and a time in the future.": [defaults, future_times],
     "Space is freed in whole segments, so a partition takes 1 to 1.5 times `retention.bytes`. "
     "An empty partition has a size too.": [empty_partitions],
-    "Compaction waits for no full segment, so `segment.ms` does not delay it. It keeps the last record of "
-    "a partition, and records without a key.": [],
+    "Compaction applies `segment.ms` and `segment.bytes` to each record, also on an idle topic. It keeps "
+    "the last record of a partition, and records without a key.": [],
     "A replication factor below 3 is raised, and -1 means every node by default. Partitions with a factor "
     "move by themselves. A move that would break `min.insync.replicas` is refused.": [],
     "A node leaves the brokers and the in-sync replicas after about 6 seconds of silence. A replica also "

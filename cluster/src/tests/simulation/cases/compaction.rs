@@ -1,5 +1,7 @@
 //! Compaction under all faults, and its bad days one by one.
 
+mod active_segment;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,6 +161,23 @@ impl Keyed {
     fn stop(mut self) {
         assert_eq!(self.scene.world.history.violation(), None);
         (1..=3).for_each(|id| self.scene.world.crash(id, false));
+    }
+
+    /// Stops node 3, and gives it this level. Returns the log on node 1.
+    async fn with_older_member(&mut self, level: u32) -> ReplicatedLog {
+        let hosts: Vec<_> =
+            self.scene.world.machines.iter().map(|it| it.node().unwrap().host.clone()).collect();
+        // Only a cluster that has an old member accepts one.
+        let raft = hosts[2].shared.peers.raft();
+        for group in hosts.iter().flat_map(|host| host.logs.groups()) {
+            group.applied.state().catalogue.members.entry(3).and_modify(|member| member.level = level);
+        }
+        self.scene.world.crash(3, false);
+        let join = Operation::Join { member: 3, raft, address: "3".into(), level, replaces: None };
+        let log = self.scene.logs[0].clone();
+        hosts[0].router.operate(crate::format::state::CATALOGUE, join, log.deadline()).await.unwrap();
+        sleep(SECOND).await;
+        log
     }
 
     /// Flips a bit in an entry of a running node.
@@ -537,18 +556,7 @@ fn a_pass_writes_faster_than_a_producer_that_never_pauses() {
 fn an_older_member_keeps_compaction_off_and_everything_else_working() {
     seeded(1, async {
         let mut keyed = Keyed::new(1).await;
-        let hosts: Vec<_> =
-            keyed.scene.world.machines.iter().map(|it| it.node().unwrap().host.clone()).collect();
-        // Only a cluster that has an old member accepts one.
-        let raft = hosts[2].shared.peers.raft();
-        for group in hosts.iter().flat_map(|host| host.logs.groups()) {
-            group.applied.state().catalogue.members.entry(3).and_modify(|member| member.level = 5);
-        }
-        keyed.scene.world.crash(3, false);
-        let join = Operation::Join { member: 3, raft, address: "3".into(), level: 5, replaces: None };
-        let log = keyed.scene.logs[0].clone();
-        hosts[0].router.operate(crate::format::state::CATALOGUE, join, log.deadline()).await.unwrap();
-        sleep(SECOND).await;
+        let log = keyed.with_older_member(5).await;
         let refused = log.set_compaction(Some(eager())).await;
         assert!(matches!(refused, Err(Error::Refused(why)) if why.contains("Upgrade all members")));
         log.set_compaction(None).await.unwrap();
