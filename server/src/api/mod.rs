@@ -115,6 +115,7 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         DeleteRecords => topics::delete_records,
         AlterPartitionReassignments => reassignments::alter,
         ListPartitionReassignments => reassignments::list,
+        ElectLeaders => reassignments::elections::elect_leaders,
         DescribeConfigs => configs::describe,
         AlterConfigs => configs::alter,
         IncrementalAlterConfigs => configs::alter_incrementally,

@@ -3,6 +3,8 @@
 //! Invariant: an answer comes from a current catalogue. Otherwise, a tool could take a move that has
 //! just begun for a finished one.
 
+pub mod elections;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

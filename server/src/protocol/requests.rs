@@ -71,6 +71,7 @@ apis! {
     36 SaslAuthenticate(SaslAuthenticateRequest) 0..=2, flexible 2;
     37 CreatePartitions(CreatePartitionsRequest) 0..=3, flexible 2;
     42 DeleteGroups(DeleteGroupsRequest) 0..=3, flexible 2;
+    43 ElectLeaders(ElectLeadersRequest) 0..=2, flexible 2;
     44 IncrementalAlterConfigs(IncrementalAlterConfigsRequest) 0..=1, flexible 1;
     45 AlterPartitionReassignments(AlterPartitionReassignmentsRequest) 0..=1, flexible 0;
     46 ListPartitionReassignments(ListPartitionReassignmentsRequest) 0..=0, flexible 0;

@@ -27,6 +27,7 @@ SEQUENCES += frames.SEQUENCES + tools.SEQUENCES
 ACLS = {"CreateAcls", "DescribeAcls", "DeleteAcls"}
 # On a port without SASL, these can only fail.
 SASL = {"SaslHandshake", "SaslAuthenticate"}
+ELECTION_NOT_NEEDED = 84
 KAFKA = {
     # Nothing may expire during a run.
     "offsets.retention.check.interval.ms": 2_000_000_000,
@@ -41,6 +42,8 @@ KAFKA = {
 
 
 def has_worked(step):
+    if step.api == "ElectLeaders":
+        return ELECTION_NOT_NEEDED in codes(step.answer)
     return step.answer not in (None, CLOSED) and (codes(step.answer) == {0} or step.api in SASL)
 
 

@@ -144,6 +144,36 @@ class FiveNodes(Placing):
         self.check_two_lost_disks()
 
 
+class Elections(Placing):
+    def test_the_first_replica_leads_after_an_election(self):
+        def elect(topic, kind=0):
+            named = [{"Topic": topic, "Partitions": [0]}]
+            answer = admin.ask("ElectLeaders", 2, ElectionType=kind, TopicPartitions=named)
+            return answer["ReplicaElectionResults"][0]["PartitionResult"][0]["ErrorCode"]
+
+        def is_elected():
+            # The balancer does the same, and may be quicker.
+            order.append(order.pop(0))
+            self.assertEqual(admin.move("t", 0, order), 0)
+            return elect("t") == 0
+
+        self.cluster.start(3)
+        admin, order = self.connect(self.cluster.nodes[0]), [1, 2, 3]
+        self.wait_for_level(admin)
+        made = admin.create(new("t", lists=[(0, order)]), new("sole", lists=[(0, [3])]))
+        self.assertEqual(made, {"t": 0, "sole": 0})
+        until("an election changes the leader", is_elected)
+        self.assertEqual((admin.partitions("t")[0]["LeaderId"], elect("t")), (order[0], 84))
+
+        self.assertEqual(admin.move("t", 0, [3, 1, 2]), 0)
+        flags = f"--bootstrap-server {self.cluster.servers} --election-type preferred --topic t --partition 0"
+        said = programs.lines(programs.main("org.apache.kafka.tools.LeaderElectionCommand", *flags.split()))
+        self.assertRegex(said[0], "(Successfully completed|already elected).* t-0")
+        until("node 3 leads", lambda: [it["LeaderId"] for it in admin.partitions("t")] == [3])
+        self.cluster.nodes[2].stop()
+        until("node 3 is missed", lambda: [elect("t"), elect("t", 1), elect("sole", 1)] == [80, 84, 83])
+
+
 class Reassignments(Placing):
     def tool(self, *words, **plan):
         with open(path := f"{self.cluster.home}/plan.json", "w") as file:

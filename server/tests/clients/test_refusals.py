@@ -29,7 +29,7 @@ CODES = {
     30: "FindCoordinator JoinGroup SyncGroup Heartbeat LeaveGroup OffsetCommit OffsetFetch OffsetDelete "
     "DescribeGroups DeleteGroups",
     31: "InitProducerId DescribeLogDirs AlterPartitionReassignments ListPartitionReassignments DescribeAcls "
-    "CreateAcls DeleteAcls",
+    "CreateAcls DeleteAcls ElectLeaders",
     34: "SaslHandshake SaslAuthenticate",
 }
 REFUSALS = {api: {code} - {None} for code, apis in CODES.items() for api in apis.split()}
@@ -158,7 +158,8 @@ class Refusals(Guarded):
         before, self.lists_all_groups = self.state(), True
         allowed = ["DescribeLogDirs", "ListPartitionReassignments", "InitProducerId"]
         allowed += ["DescribeAcls", "CreateAcls", "DeleteAcls"]
-        self.try_everything(REFUSALS | dict.fromkeys(allowed, set()) | {"AlterPartitionReassignments": {29}})
+        hidden = {"AlterPartitionReassignments": {29}, "ElectLeaders": {29}}
+        self.try_everything(REFUSALS | dict.fromkeys(allowed, set()) | hidden)
         for path in PAGES:
             self.read("bob", path)
         for path in "/status", "/status?brief", "/metrics":

@@ -14,7 +14,7 @@ from .session import UNKNOWN_ID, Step
 
 MISSING = "<missing>"
 FOR_PEOPLE = {"ErrorMessage", "BatchIndexErrorMessage", "Documentation"}
-PARTITION_KEYS = ("PartitionIndex", "Partition", "Index")
+PARTITION_KEYS = ("PartitionIndex", "PartitionId", "Partition", "Index")
 KEYS = (
     "Offset",
     "BatchIndex",
@@ -34,6 +34,7 @@ SETS = {("DescribeAcls", "Resources"), ("DescribeAcls", "Acls"), ("DeleteAcls", 
 LISTINGS = {
     ("Metadata", "Topics"): "Name",
     ("DescribeTopicPartitions", "Topics"): "Name",
+    ("ElectLeaders", "ReplicaElectionResults"): "Topic",
     ("ListGroups", "Groups"): "GroupId",
     ("DescribeLogDirs", "Topics"): "Name",
 }
@@ -88,7 +89,8 @@ class Names:
         if (step.api, key) == ("Fetch", "Responses"):
             value = merged(value)
         if isinstance(value, list):
-            if (name := LISTINGS.get((step.api, key))) and not step.request.get("Topics"):
+            names_topics = step.request.get("Topics") or step.request.get("TopicPartitions")
+            if (name := LISTINGS.get((step.api, key))) and not names_topics:
                 value = [item for item in value if item[name].startswith(self.session.prefix)]
             items = [self.walk(step, key + "[]", item, topic, partition) for item in value]
             return sorted(items, key=str) if (step.api, key) in SETS else items

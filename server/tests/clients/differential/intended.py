@@ -181,6 +181,10 @@ def hidden_sizes(d):
 
 
 def hidden_moves(d):
+    if d.field == "ElectLeaders.ReplicaElectionResults":
+        return d.ours == MISSING and is_hidden(d, d.kafka["Topic"])
+    if d.step.api == "ElectLeaders":
+        return answers(d, {3, 84}, {29}) and is_hidden(d, d.near("Topic"))
     is_move = d.step.api == "AlterPartitionReassignments"
     return is_move and answers(d, {0, 3}, {29}) and is_hidden(d, d.near("Name"))
 
@@ -215,6 +219,7 @@ INTENDED = {
     "the last record of a partition, and records without a key.": [],
     "A replication factor below 3 is raised, and -1 means every node by default. Partitions with a factor "
     "move by themselves. A move that would break `min.insync.replicas` is refused.": [],
+    "An unclean election never takes place. On a topic that is on every node, any leader is preferred.": [],
     "A node leaves the brokers and the in-sync replicas after about 6 seconds of silence. A replica also "
     "leaves the in-sync replicas when it is 10 seconds behind.": [],
     "APIs and feature flags that the server lacks are not offered, so clients report them as unsupported. A "
@@ -259,7 +264,7 @@ INTENDED = {
     ],
     "After a static leader has restarted with JoinGroup 8 or older, any member's join starts a "
     "rebalance. A request that names a group twice gets one answer for it.": [untold_leader, repeated_groups],
-    "Log dirs, reassignments and the members of a group show no topic that the user may not describe. An ACL's "
+    "Log dirs, moves, elections and a group's members show no topic that the user may not describe. An ACL's "
     "host must be an address or a range. A malformed ACL or filter fails alone. A replica id changes no "
     "right.": WITH_PERMISSIONS,
     "More errors have a message, and a bad request never gets `UNKNOWN_SERVER_ERROR`.": [

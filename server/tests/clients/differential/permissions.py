@@ -17,7 +17,7 @@ from .session import codes
 ADMIN, USERS = "admin", ["bob", "eve"]
 FORBIDDEN_TOPIC = 29
 # Kafka answers these without a look at the rights to the topic.
-REVEALING = {"DescribeLogDirs", "AlterPartitionReassignments", "ListPartitionReassignments"}
+REVEALING = {"DescribeLogDirs", "AlterPartitionReassignments", "ListPartitionReassignments", "ElectLeaders"}
 
 
 def login(client):

@@ -45,6 +45,7 @@ def about_topics(s, topics):
         "AlterConfigs": {"Resources": changed},
         "IncrementalAlterConfigs": {"Resources": changed},
         "DescribeLogDirs": {"Topics": partitions(s, topics, 0, name_key="Topic")},
+        "ElectLeaders": {"TopicPartitions": partitions(s, topics, 0, name_key="Topic")},
         "AlterPartitionReassignments": {"Topics": partitions(s, topics, {"Replicas": [1]})},
         "ListPartitionReassignments": {"Topics": partitions(s, topics, 0, "PartitionIndexes")},
     }
@@ -98,6 +99,7 @@ def unnamed(s, topics, groups):
     return [
         ("all topics", "Metadata", 1, {"Topics": None, **OPERATIONS}),
         ("all topics", "DescribeTopicPartitions", 0, {}),
+        ("all topics", "ElectLeaders", 0, {"TopicPartitions": None}),
         ("all topics", "DescribeLogDirs", 0, {"Topics": None}),
         ("all topics", "ListPartitionReassignments", 0, {"Topics": None}),
         (

@@ -1,6 +1,6 @@
 """Sequences about what admin tools need around a move."""
 
-from .admin import APPEND, BAD_NAMES, BROKER, DELETE, SET, describe, resource
+from .admin import APPEND, BAD_NAMES, BROKER, DELETE, SET, describe, new_topic, resource
 
 RATES = [f"{side}.replication.throttled.rate" for side in ("leader", "follower")]
 RATES += ["replica.alter.log.dirs.io.max.bytes.per.second"]
@@ -45,4 +45,21 @@ def throttles(s):
         describe(s, topic, [key])
 
 
-SEQUENCES = [pages, throttles]
+def elections(s):
+    """On one node no leader can change, so this compares the checks."""
+    placed, everywhere = s.create("a", 2), s.name("b")
+    s.ask("CreateTopics", Topics=[new_topic(everywhere, 2, -1)])
+    for version in s.versions["ElectLeaders"]:
+        for note, named in {
+            "all partitions": None,
+            "no topics": [],
+            "no partitions": [(placed, [])],
+            "they have their leaders": [(placed, [0, 1, 1]), (everywhere, [1])],
+            "unknown partitions": [(placed, [-1, 2]), (s.name("none"), [0]), ("bad name!", [0])],
+        }.items():
+            listed = named and [{"Topic": name, "Partitions": indexes} for name, indexes in named]
+            for kind in 0, 1, 2:
+                s.ask("ElectLeaders", version, note, ElectionType=kind, TopicPartitions=listed)
+
+
+SEQUENCES = [elections, pages, throttles]
