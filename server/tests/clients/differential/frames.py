@@ -23,7 +23,8 @@ def patched(frame, place, mask):
     return bytes(changed)
 
 
-def of_any_codec(pack):
+def of_any_codec(codec):
+    pack = PACK[codec]
     whole, empty = pack(BODY), pack(b"")
     yield "plain", whole
     yield "nothing", b""
@@ -37,7 +38,8 @@ def of_any_codec(pack):
         yield f"{count} zeros follow", whole + bytes(count)
         yield f"{count} letters follow", whole + b"x" * count
         yield f"{count} bytes of another follow", whole + whole[:count]
-    for place in *range(16), *range(-8, 0):
+    # With zstd, the record itself begins at byte 10.
+    for place in *range(10 if CODECS[codec] == "zstd" else 16), *range(-8, 0):
         for mask in 0x01, 0x80:
             yield f"byte {place} differs by {mask}", patched(whole, place, mask)
 
@@ -103,7 +105,7 @@ def of_zstd():
 def frames(s):
     for codec, special in enumerate([of_gzip, of_snappy, of_lz4, of_zstd], 1):
         name, taken = s.create(CODECS[codec], 1), 0
-        for note, packed in *of_any_codec(PACK[codec]), *special():
+        for note, packed in *of_any_codec(codec), *special():
             data = batch([(s.now, b"key", VALUE, [])], codec, packed=packed)
             answer = produce(s, [(name, 0, data)], s.version("Produce", 7), f"{CODECS[codec]}: {note}")
             taken += codes(answer) == {0}

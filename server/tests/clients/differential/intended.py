@@ -248,8 +248,8 @@ INTENDED = {
         unknown_producers,
         time_of_a_repeat,
     ],
-    "Each batch of a request is judged alone, also two for one partition. Stray bytes after a batch "
-    "and a producer without an epoch are refused. Wrong offset deltas are corrected.": [
+    "Each batch of a request is judged alone, also two for one partition. Stray bytes after a batch, "
+    "a record with a wrong length and a producer without an epoch are refused. Wrong offset deltas are corrected.": [
         neighbours,
         repeated_partitions,
         odd_batches,
