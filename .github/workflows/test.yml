@@ -18,8 +18,6 @@ jobs:
     timeout-minutes: 90
     env:
       CARGO_INCREMENTAL: 0
-      CARGO_PROFILE_DEV_DEBUG: 0
-      CARGO_PROFILE_TEST_DEBUG: 0
     steps:
       - uses: actions/checkout@v4
       - run: rustup update stable --no-self-update

@@ -7,6 +7,7 @@ mod fb34738d;
 #[path = "../../../tests/releases/data.rs"]
 mod data;
 mod f9fe43e2;
+mod levels;
 #[path = "5e246bc1.rs"]
 mod release_5e246bc1;
 mod stored;
