@@ -213,6 +213,8 @@ class Connection:
         self.login, self.tls = login, tls
 
     def connect(self):
+        # The first call can wait for Maven, and a server hangs up if the login comes late.
+        schemas()
         self.socket = socket.create_connection(self.place, PATIENCE)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self.tls:
