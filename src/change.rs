@@ -29,6 +29,8 @@ pub struct Change {
     /// The expected current values. If the log's current values differ, the log rejects the change.
     pub(crate) expected: Vec<(String, Option<Vec<u8>>)>,
     pub(crate) lazy: bool,
+    /// Set for a consumer's commit. The log checks its position when the change takes its turn.
+    pub(crate) is_commit: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

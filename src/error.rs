@@ -4,26 +4,24 @@
 //! [`Error::NoSpace`] always means a full disk or quota. `Error` implements `Clone`, so that a
 //! failed sync can return the same error to every waiting thread.
 
-use std::fmt;
+mod message;
+
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::format::frame::MAX_PAYLOAD_BYTES;
-use crate::format::names::shell;
 use crate::position::{InvalidPosition, Misfit, Position};
 
 /// The result of a call that can fail with a Stonelog [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The reason why a call failed. An `Error` can be converted into a `std::io::Error`.
-#[derive(Debug, Clone, thiserror::Error)]
+#[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Error {
     /// The operating system returned an error. The message shows that error, and tells the user
     /// what to do.
-    #[error("{action} {} failed{}: {source}. {}", shell(path), At(*position), advice(source))]
     Io {
         /// The failed operation, such as "reading".
         action: &'static str,
@@ -37,11 +35,6 @@ pub enum Error {
 
     /// The disk is full, or the quota is exhausted. The log stays open, and keeps all records that
     /// it has accepted. Free some space, and then retry the call.
-    #[error(
-        "no space left: {} needs {needed} more bytes. No accepted record is lost. Free some space, for example \
-         with truncate_front. Then try again",
-        shell(path)
-    )]
     NoSpace {
         /// The file that needed more space.
         path: PathBuf,
@@ -49,21 +42,13 @@ pub enum Error {
         needed: u64,
     },
 
-    /// The directory contains no log. To create a log, open the directory for writing.
-    #[error(
-        "there is no log in {}. Check the path. To create a log, open the directory for writing",
-        shell(directory)
-    )]
+    /// The directory contains no log. [`Log::open`](crate::Log::open) creates one.
     NoLog {
         /// The directory.
         directory: PathBuf,
     },
 
     /// Another process, or another handle of this process, has opened the log for writing.
-    #[error(
-        "{} has the log open for writing, and holds the lock {}. Close the log there, or open it read-only here",
-        Holder(*pid), shell(path)
-    )]
     Locked {
         /// The lock file.
         path: PathBuf,
@@ -72,29 +57,21 @@ pub enum Error {
     },
 
     /// Acknowledged data has changed or is missing.
-    #[error("{0}")]
     Damaged(Box<Damage>),
 
     /// A repair marked this record as lost. No other record will get the same offset.
-    #[error("record {offset} is lost: a repair could not recover this record. Continue with the next offset")]
     Lost {
         /// The record's offset.
         offset: u64,
     },
 
     /// The log lacks its first records, and has no snapshot that replaces them.
-    #[error(
-        "the log begins at offset {}, and has no snapshot of the earlier records. Restore a backup, or \
-         start from the first record and save a snapshot",
-        offsets.start
-    )]
     NoSnapshot {
         /// The offsets that can be read.
         offsets: Range<u64>,
     },
 
-    /// There is no readable record at this offset.
-    #[error("there is no record at offset {offset}: the log contains offsets {}..{}", offsets.start, offsets.end)]
+    /// There is no readable record at this offset. By default, a record is readable once it is synced.
     OutOfRange {
         /// The requested offset.
         offset: u64,
@@ -103,7 +80,6 @@ pub enum Error {
     },
 
     /// A saved position cannot be used with this log.
-    #[error("reading cannot continue at position {position}: {why}")]
     PositionMismatch {
         /// The position.
         position: Position,
@@ -112,15 +88,10 @@ pub enum Error {
     },
 
     /// A string or byte slice could not be parsed as a `Position`.
-    #[error(transparent)]
-    InvalidPosition(#[from] InvalidPosition),
+    InvalidPosition(InvalidPosition),
 
     /// `truncate_back` shortened the log to an offset below the reader's position. The reader
     /// cannot continue, because it would miss new records that reuse the removed offsets.
-    #[error(
-        "truncate_back removed all records from offset {end} on, but this reader was at offset {offset}. Start a \
-         new reader at offset {end}"
-    )]
     Truncated {
         /// The reader's position.
         offset: u64,
@@ -130,7 +101,6 @@ pub enum Error {
     },
 
     /// A record, a batch, or a named value is larger than its limit.
-    #[error("the {} has {bytes} bytes, but the limit is {limit}. {}", in_todays_terms(what), size_advice(what, *limit))]
     TooLarge {
         /// What is too large, such as "record" or "batch".
         what: &'static str,
@@ -141,10 +111,6 @@ pub enum Error {
     },
 
     /// The offset passed to `append_at` is not the log's next offset. Nothing was appended.
-    #[error(
-        "append_at expected offset {expected}, but the next record gets {next}. Nothing was appended. \
-         Read the new records, then try again at {next}"
-    )]
     UnexpectedOffset {
         /// The expected offset.
         expected: u64,
@@ -154,9 +120,6 @@ pub enum Error {
 
     /// A named value differs from the value that a [`Change`](crate::Change) expected. The log
     /// rejected the change.
-    #[error(
-        "the value of {key:?} is not the expected value. Nothing was changed. Read the current value before you try again"
-    )]
     UnexpectedValue {
         /// The key of the named value.
         key: String,
@@ -164,10 +127,6 @@ pub enum Error {
 
     /// Another worker has changed the consumer's position since the caller read it. The log
     /// rejected this commit.
-    #[error(
-        "another worker has committed for consumer {consumer:?}. Continue at the committed position, {}",
-        position.map_or("the start of the log".to_string(), |position| position.to_string())
-    )]
     StaleCommit {
         /// The consumer's name.
         consumer: String,
@@ -177,10 +136,6 @@ pub enum Error {
 
     /// `truncate_front` failed, because a consumer still needs some of the records. No record was
     /// removed.
-    #[error(
-        "cannot remove all records below offset {offset}: consumer {consumer:?} still needs the records from \
-         offset {position} on. Truncate only to offset {position}, or remove the consumer"
-    )]
     HeldBack {
         /// The requested first offset.
         offset: u64,
@@ -191,31 +146,20 @@ pub enum Error {
     },
 
     /// Nothing was appended, because the call would have to wait for the disk.
-    #[error("the log must wait for the disk, so nothing was appended. Try again later, or use submit")]
     WouldBlock,
 
     /// A failure left the log's files in an unknown state. You can still read the durable records.
     /// Before you append again, reopen the log to run recovery.
-    #[error(
-        "the log accepts no more changes, because of an earlier error ({cause}). You can still read durable \
-         records. To continue, drop this handle and open the log again"
-    )]
     Poisoned {
         /// The first failure.
         cause: Arc<Error>,
     },
 
     /// The log was closed.
-    #[error("the log is closed. Open it again")]
     Closed,
 
     /// A forked child process tried to use a log that its parent opened. Only the parent can use
     /// that log.
-    #[error(
-        "the parent process opened the log in {}, so this forked child cannot use it. Wait until the parent has \
-         closed the log, then open it here. Or use open_read_only",
-        shell(directory)
-    )]
     Forked {
         /// The log directory.
         directory: PathBuf,
@@ -223,14 +167,12 @@ pub enum Error {
 
     /// The log accepts no changes. The usual reason is that the log was opened read-only. A log is
     /// also read-only if it has lost an unknown number of records.
-    #[error("the log is read-only: {why}")]
     ReadOnly {
         /// The reason, and what to do next.
         why: &'static str,
     },
 
     /// An option has an invalid value, or does not match the existing log.
-    #[error("option {option}: {why}")]
     InvalidOption {
         /// The option's name.
         option: &'static str,
@@ -239,11 +181,6 @@ pub enum Error {
     },
 
     /// A newer version of Stonelog wrote the files.
-    #[error(
-        "{} has format version {version}, but this program reads only version {supported}. Use a newer version of \
-         Stonelog",
-        shell(path)
-    )]
     UnsupportedVersion {
         /// The file.
         path: PathBuf,
@@ -255,11 +192,6 @@ pub enum Error {
 
     /// A repair was interrupted, or an attempt to undo a repair was interrupted. No data is lost.
     /// To finish the operation, run the command shown in the error message.
-    #[error(
-        "{what} of {} was interrupted. To finish it, run: log-repair {command} {} --apply",
-        shell(directory),
-        shell(directory)
-    )]
     RepairUnfinished {
         /// The log directory.
         directory: PathBuf,
@@ -270,14 +202,12 @@ pub enum Error {
     },
 
     /// The requested repair is not possible. The call changed nothing.
-    #[error("{why}")]
     RepairRefused {
         /// The reason, and what to do next.
         why: String,
     },
 
     /// A backup, a restore or a prune was refused. The call changed no backup and no log.
-    #[error("{}", refusal(directory, why))]
     BackupRefused {
         /// The directory.
         directory: PathBuf,
@@ -286,19 +216,12 @@ pub enum Error {
     },
 
     /// The backup in this directory was interrupted and is not complete.
-    #[error(
-        "the backup in {} is unfinished. To finish it, make the backup again. If a restore wrote it, restore again. \
-         If the original log is lost, run: log-repair salvage {} --out DEST",
-        shell(directory),
-        shell(directory)
-    )]
     BackupUnfinished {
         /// The directory of the backup.
         directory: PathBuf,
     },
 
     /// Another process kept changing the directory during the read.
-    #[error("{} kept changing while it was read. Try again", shell(path))]
     Busy {
         /// The log directory.
         path: PathBuf,
@@ -306,18 +229,12 @@ pub enum Error {
 
     /// The path of a read-only log now names another directory. The log has shown all records that
     /// it can see in the old directory.
-    #[error(
-        "{} is no longer the directory that this log was opened in. To read the new directory, open the log \
-         again",
-        shell(directory)
-    )]
     Replaced {
         /// The path that the log was opened with.
         directory: PathBuf,
     },
 
     /// Stonelog reached a state that should be impossible. This error always means a bug.
-    #[error("internal error in {}: {what}. Open the log again, and please report this bug", shell(path))]
     Internal {
         /// The affected file, or the log directory.
         path: PathBuf,
@@ -344,63 +261,15 @@ pub struct Damage {
     pub proof: Option<String>,
 }
 
-impl fmt::Display for Damage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "damage in {}{}", self.file.display(), At(self.position))?;
-        match &self.offsets {
-            Some(offsets) if offsets.end.saturating_sub(offsets.start) == 1 => {
-                write!(f, ", the record at offset {}", offsets.start)?;
-            }
-            Some(offsets) => write!(f, ", records {}..{}", offsets.start, offsets.end)?,
-            None => {}
-        }
-        write!(f, ": {}", self.what)?;
-        if let Some(proof) = &self.proof {
-            write!(f, " ({proof})")?;
-        }
-        // A description of several sentences gives its own advice.
-        if self.what.contains(". ") {
-            return Ok(());
-        }
-        write!(
-            f,
-            ". Nothing was changed. To see all damage, run: log-repair check {}",
-            shell(&self.directory)
-        )
-    }
-}
-
 impl std::error::Error for Damage {}
 
-/// The message of [`Error::BackupRefused`]. The reason of a restore or a prune names its own
-/// action.
-fn refusal(directory: &Path, why: &str) -> String {
-    if why.starts_with("cannot ") {
-        why.to_string()
-    } else {
-        format!("cannot back up to {}: {why}", shell(directory))
-    }
-}
-
-/// Prints " at byte N", or nothing if there is no position.
-struct At(Option<u64>);
-
-impl fmt::Display for At {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(position) => write!(f, " at byte {position}"),
-            None => Ok(()),
-        }
-    }
-}
-
-struct Holder(Option<u32>);
-
-impl fmt::Display for Holder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(pid) => write!(f, "process {pid}"),
-            None => f.write_str("another process"),
+/// A derived `source` would be the `Arc`, which does not downcast to `io::Error`.
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Error::Io { source, .. } => Some(&**source),
+            Error::Poisoned { cause } => cause.source(),
+            _ => None,
         }
     }
 }
@@ -411,75 +280,6 @@ const SYNCING: &str = "syncing";
 /// Whether the disk or the quota is full.
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
-
-/// Programs may compare `what`, so it keeps the words of the first release.
-fn in_todays_terms(what: &str) -> &str {
-    match what {
-        "metadata key" => "key of the named value",
-        "metadata value" => "named value",
-        "metadata" => "set of named values",
-        _ => what,
-    }
-}
-
-/// Returns the advice for [`Error::TooLarge`]. Only the limit for records has an option.
-fn size_advice(what: &str, limit: u64) -> &'static str {
-    match what {
-        "record" if limit < u64::from(MAX_PAYLOAD_BYTES) => {
-            "Split the record, or raise Options::max_record_bytes"
-        }
-        "record" => "Split the record",
-        "batch" => "Append the records in several batches",
-        "metadata key" | "name of a consumer" => "Choose a shorter name",
-        "metadata value" => "Append large data as a record, and store the record's offset as the value",
-        "metadata" => "Remove named values or consumers that you no longer need",
-        "manifest" => "Remove old records with truncate_front, and raise Options::segment_bytes",
-        _ => "Split the data",
-    }
-}
-
-/// Returns advice that tells the user how to fix an OS error.
-fn advice(error: &io::Error) -> &'static str {
-    use io::ErrorKind as Kind;
-    // `std::io::ErrorKind` has no variants for these three errno values. The values are the same on
-    // all unix systems.
-    const EIO: i32 = 5;
-    const ENFILE: i32 = 23;
-    const EMFILE: i32 = 24;
-    #[cfg(feature = "object-store")]
-    if error.get_ref().is_some_and(|inner| inner.is::<object_store::Error>()) {
-        return "Check the address of the object storage, the credentials, and the network. Then try again";
-    }
-    match (error.kind(), error.raw_os_error().filter(|_| cfg!(unix))) {
-        (_, Some(EMFILE)) => {
-            "This process has too many open files. Close some files, or raise the limit (ulimit -n). Then try again"
-        }
-        (_, Some(ENFILE)) => {
-            "The system has too many open files. Close some files in any process. Then try again"
-        }
-        (_, Some(EIO)) => "The disk or its connection failed. Read the kernel log (dmesg)",
-        (Kind::StorageFull | Kind::QuotaExceeded, _) => "The disk or the quota is full. Free some space",
-        (Kind::FileTooLarge, _) => {
-            "Files of this size are not allowed here: check ulimit -f and the filesystem"
-        }
-        (Kind::OutOfMemory, _) => {
-            "The system has no memory left for this process. Free some memory. Then try again"
-        }
-        (Kind::PermissionDenied, _) => {
-            "This process has no permission. Check which user runs it. Then check the owner and mode of the file \
-             and its directory"
-        }
-        (Kind::ReadOnlyFilesystem, _) => {
-            "The filesystem is read-only. If it was writable before, the disk failed. Read the kernel log (dmesg)"
-        }
-        (Kind::StaleNetworkFileHandle, _) => {
-            "The file server replaced or removed the file. First mount the filesystem again. Then open the log again"
-        }
-        (Kind::NotADirectory, _) => "Check the path. A log is a directory, not a single file",
-        (Kind::NotFound, _) => "Check the path. Find out whether somebody moved or removed files",
-        _ => "Check that the disk works and is mounted. Then try again",
-    }
 }
 
 impl Error {
@@ -541,6 +341,12 @@ impl Error {
             Error::ReadOnly { .. } => io::ErrorKind::PermissionDenied,
             _ => io::ErrorKind::Other,
         }
+    }
+}
+
+impl From<InvalidPosition> for Error {
+    fn from(invalid: InvalidPosition) -> Error {
+        Error::InvalidPosition(invalid)
     }
 }
 

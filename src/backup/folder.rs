@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use super::bytes::Bytes;
 use super::part::{Copy, Part};
-use crate::disk::{self, Disk, DiskFile, DiskLock, Entered, LockAttempt, OpenMode};
+use crate::disk::{self, Disk, DiskFile, DiskLock, Entered, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::format::scan::Source;
 use crate::manifest::State;
 use crate::manifest::file::{ManifestFile, remove_if_present};
-use crate::manifest::log_directory::{durable_directory, enter};
+use crate::manifest::log_directory::{durable_directory, enter, lock};
 use crate::recovery::{self, Listing};
 use crate::segment::index::MemoryIndex;
 use crate::segment::{self, Place, SealedEnd};
@@ -63,13 +63,7 @@ impl Folder {
     }
 
     pub(super) fn lock(&mut self) -> Result<()> {
-        let path = self.path(names::LOCK);
-        match disk::retry_interrupted(|| self.disk.lock(&path))
-            .map_err(|error| Error::io_or_no_space("locking", &path, 1, error))?
-        {
-            LockAttempt::Acquired(lock) => self.lock = Some(lock),
-            LockAttempt::Held { pid } => return Err(Error::Locked { path, pid }),
-        }
+        self.lock = Some(lock(self.disk.as_ref(), &self.directory)?);
         Ok(())
     }
 

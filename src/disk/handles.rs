@@ -139,6 +139,10 @@ impl Disk for Closing {
         self.pool.with_room(|| self.disk.exists(path))
     }
 
+    fn free_space(&self, directory: &Path) -> io::Result<Option<u64>> {
+        self.disk.free_space(directory)
+    }
+
     fn is_replaced(&self) -> bool {
         self.disk.is_replaced()
     }

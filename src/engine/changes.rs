@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::change::{Change, Truncation};
 use crate::disk::Background;
 use crate::engine::shared::Shared;
-use crate::engine::upkeep::Upkeep;
+use crate::engine::upkeep::{Replaces, Upkeep};
 use crate::engine::values::{Batch, Values};
 use crate::engine::wait::commit_delay::Arrivals;
 use crate::engine::wait::group::Group;
@@ -19,6 +19,7 @@ use crate::engine::wait::wait_or_lead;
 use crate::engine::wait::wakes::{Holding, ManifestGuard};
 use crate::engine::write::Writer;
 use crate::error::Result;
+use crate::manifest::Edit;
 use crate::manifest::snapshots::Entry;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, MutexGuard, TryLockError, lock};
@@ -75,17 +76,24 @@ impl Changes {
         }
     }
 
-    /// Lists a finished snapshot. If `truncates`, the same batch removes the records below it.
-    pub(crate) fn publish_snapshot(&self, entry: Entry, truncates: bool, damaged: &[u64]) -> Result<()> {
+    /// Lists a finished snapshot. The same batch removes the records that it replaces.
+    pub(crate) fn publish_snapshot(&self, entry: Entry, replaces: Replaces, damaged: &[u64]) -> Result<()> {
         let writing = self.write_values();
         let stored = self.upkeep.changing().and_then(|mut manifest| {
             let mut store = |outside| {
-                let publication = self.upkeep.prepare_snapshot(&mut manifest, entry, outside, damaged)?;
+                let publication =
+                    self.upkeep.prepare_snapshot(&mut manifest, entry, replaces, outside, damaged)?;
                 self.writer.put(&publication.change)?;
-                let outcome = self.store_truncation(&mut manifest, Truncation::Front(publication.front));
+                let outcome = self
+                    .take_values(&mut manifest)
+                    .and_then(|values| self.upkeep.store_snapshot(&mut manifest, &publication, values));
                 Ok((outcome, publication.replaced))
             };
-            if truncates { self.upkeep.outside().while_deleting(|it| store(Some(it))) } else { store(None) }
+            if replaces == Replaces::Nothing {
+                store(Vec::new())
+            } else {
+                self.upkeep.outside().while_deleting(store)
+            }
         });
         let published = match stored {
             Ok((outcome, replaced)) => self.finish_truncation(writing, outcome).map(|()| replaced),
@@ -103,14 +111,24 @@ impl Changes {
         published.map(drop)
     }
 
-    /// Stores a truncation together with all queued values.
-    fn store_truncation(&self, manifest: &mut ManifestGuard<'_>, truncation: Truncation) -> Result<()> {
+    /// Waits until a change that another thread is storing shows its named values.
+    pub(crate) fn await_running(&self) {
+        self.write_values().release();
+    }
+
+    /// Takes the queued values, and makes the records before them durable.
+    fn take_values(&self, manifest: &mut ManifestGuard<'_>) -> Result<Vec<Edit>> {
         let Batch { edits: mut values, needs_sync } = self.values.take();
         if mutant::on(Mutant::ValuesApart) {
             self.upkeep.edit(manifest, std::mem::take(&mut values))?;
         }
         let records = if needs_sync { self.writer.sync_for_batch() } else { Ok(()) };
-        records.and_then(|()| match truncation {
+        records.map(|()| values)
+    }
+
+    /// Stores a truncation together with all queued values.
+    fn store_truncation(&self, manifest: &mut ManifestGuard<'_>, truncation: Truncation) -> Result<()> {
+        self.take_values(manifest).and_then(|values| match truncation {
             Truncation::Front(offset) => self.upkeep.truncate_front(manifest, offset, values),
             Truncation::Back(end) => self.upkeep.truncate_back(manifest, end, values),
             Truncation::Reset(offset) => self.upkeep.reset_to(manifest, offset, values),

@@ -49,6 +49,7 @@ pub(crate) use self::core::{Core, CoreRef};
 pub(crate) use capture::Capture;
 pub(crate) use shared::view::View;
 pub(crate) use tail::{Hashed, batch_bytes};
+pub(crate) use upkeep::Replaces;
 pub(crate) use wait::followers::{Fetch, Place};
 pub(crate) use wait::group::{Group, Waiter, Work};
 pub(crate) use write::Counters;

@@ -9,12 +9,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::disk::{self, Disk, DiskLock, LockAttempt, OpenMode};
+use crate::disk::{Disk, DiskLock, OpenMode};
 use crate::engine::core::Parts;
 use crate::engine::shared::view::View;
 use crate::engine::tail::{Active, Gate, Sizes, Tail};
 use crate::error::{Error, Result};
-use crate::format::names;
 use crate::manifest::file::ManifestFile;
 use crate::manifest::log_directory::{self, durable_directory};
 use crate::manifest::{Epoch, Reading, State};
@@ -40,21 +39,24 @@ pub(crate) struct Opened {
 
 /// Opens a log for reading and writing.
 pub(crate) fn open(options: &Options, directory: &Path) -> Result<Opened> {
-    durable_directory(options.disk_to_use().as_ref(), directory)?;
+    let no_log = || Error::NoLog { directory: directory.to_path_buf() };
+    if options.creates {
+        durable_directory(options.disk_to_use().as_ref(), directory)?;
+    } else if !recovery::unfinished::exists(options.disk.as_ref(), directory)? {
+        return Err(no_log());
+    }
     let (options, directory) = &enter(options, directory)?;
     let disk = options.disk.as_ref();
-    let lock_path = directory.join(names::LOCK);
-    let held = match disk::retry_interrupted(|| disk.lock(&lock_path))
-        .map_err(|error| Error::io_or_no_space("locking", &lock_path, 1, error))?
-    {
-        LockAttempt::Acquired(held) => held,
-        LockAttempt::Held { pid } => return Err(Error::Locked { path: lock_path, pid }),
-    };
+    if !options.creates && is_without_log(disk, directory)? {
+        return Err(no_log());
+    }
+    let held = log_directory::lock(disk, directory)?;
     if !mutant::on(Mutant::RepairOpenUnrefused) {
         refuse_unfinished(disk, directory)?;
     }
     let findings = recovery::inspect(disk, directory, Depth::Opening)?;
     let (parts, recovery) = match recovery::plan(&findings, options.on_damage)? {
+        Planned::Begin if !options.creates => return Err(no_log()),
         Planned::Begin => begin(options, directory)?,
         Planned::Proceed(plan) => recover(options, directory, &findings, *plan)?,
         Planned::ReadsOnly(damage) => {
@@ -66,6 +68,13 @@ pub(crate) fn open(options: &Options, directory: &Path) -> Result<Opened> {
     };
     tracing::info!(directory = %directory.display(), %recovery, "opened");
     Ok(Opened { parts, recovery, lock: Some(held) })
+}
+
+/// Whether `directory` has no trace of a log. Call this before taking the lock, which writes a file.
+fn is_without_log(disk: &dyn Disk, directory: &Path) -> Result<bool> {
+    let listing = recovery::list(disk, directory)?;
+    let has_no_data = listing.stores.is_empty() && listing.indexes.is_empty() && listing.repairs.is_empty();
+    Ok(has_no_data && !listing.manifest && !listing.is_unfinished_backup())
 }
 
 /// Opens `directory`, and creates a `Disk` that can access only this directory. Returns a copy of

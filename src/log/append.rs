@@ -154,6 +154,25 @@ impl Log {
         }
     }
 
+    /// Makes all records durable, and seals the active segment. The next record starts a new file.
+    /// Does nothing more if that segment has no record.
+    ///
+    /// # Errors
+    /// See [`Log::put_meta`].
+    pub fn seal(&self) -> Result<()> {
+        let sealed = self.core()?.seal();
+        self.core()?.run_background();
+        sealed
+    }
+
+    /// For `stonelog-cluster`, and not promised: the first offset of the newest durable records that
+    /// have at most `bytes` together.
+    #[doc(hidden)]
+    pub fn newest_within(&self, bytes: u64) -> Result<u64> {
+        let end = self.durable_end();
+        Ok(self.core()?.shared.view_to_keep().newest_within(bytes, end))
+    }
+
     /// Computes the checksums of the records. Calls `as_ref` only once per record, because a second
     /// call could return different bytes. Holds no lock, because `as_ref` is user code and could
     /// panic.

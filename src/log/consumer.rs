@@ -107,7 +107,10 @@ impl Consumer {
     /// [`Consumer::position`]). When this call returns, the new position is durable.
     ///
     /// # Errors
-    /// Returns [`Error::StaleCommit`] if another worker has changed the position. For other errors,
+    /// Returns [`Error::StaleCommit`] if another worker has changed the position. Returns
+    /// [`Error::OutOfRange`] if the log has never reached `to`, and [`Error::PositionMismatch`] if
+    /// `to` belongs to another log. The old position then stays. A position from before a
+    /// `truncate_back` or a restore is accepted. For other errors,
     /// see [`Log::put_meta`](crate::Log::put_meta).
     pub fn commit(&self, from: Option<Position>, to: Position) -> Result<()> {
         if let Some(file) = &self.file {
@@ -136,7 +139,7 @@ impl Consumer {
 
     fn commit_change(&self, from: Option<Position>, to: Position) -> Change {
         let key = position_key(&self.name);
-        let change = Change::values().put(&key, to.to_bytes());
+        let change = Change { is_commit: true, ..Change::values() }.put(&key, to.to_bytes());
         if mutant::on(Mutant::StaleCommitTaken) {
             return change;
         }
@@ -160,6 +163,7 @@ impl Consumer {
 
     /// If `holds` is `true`, `truncate_front` can remove only the records below this consumer's
     /// committed position. The call makes the setting durable before it returns.
+    /// [`Log::reset_to`](crate::Log::reset_to) removes held records anyway, and warns.
     ///
     /// # Errors
     /// Returns [`Error::InvalidOption`] if the program keeps a named value of its own under the

@@ -47,6 +47,7 @@ impl ConsumerFile {
     }
 
     pub(super) fn commit(&self, from: Option<Position>, to: Position) -> Result<()> {
+        self.core.check()?.check_commit(to)?;
         let before = self.change(|consumer| match consumer.position.replace(to) {
             position if position == from => Ok(()),
             position => Err(Error::StaleCommit { consumer: self.name.clone(), position }),

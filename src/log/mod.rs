@@ -39,6 +39,7 @@ use crate::manifest::ConsumerInfo;
 use crate::options::Options;
 use crate::position::Position;
 use crate::recovery::Recovery;
+use crate::recovery::verdict::Verdict;
 use crate::support::metrics::Timer;
 use crate::support::sync::{Mutex, lock};
 
@@ -193,6 +194,8 @@ impl Log {
     /// Iterates over the records in a range of offsets. If the range has no start, the iteration
     /// begins at the first record. If the start is before the first record, the iterator returns
     /// [`Error::OutOfRange`]. For a range of times, see [`Log::records_between`].
+    ///
+    /// `rev` reads backwards, and `last` does not scan the log.
     pub fn records(&self, range: impl RangeBounds<u64>) -> Records {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
@@ -315,6 +318,9 @@ impl Log {
     /// segment has no records left, a background thread deletes its files. On a full disk, the
     /// files are deleted immediately instead.
     ///
+    /// Once the active segment has 4 MiB of removed records, this call seals it, or copies the few
+    /// remaining records to a new file. So a queue needs little more space than its backlog.
+    ///
     /// # Errors
     /// Returns [`Error::OutOfRange`] if `offset` is beyond the end of the log. To restart the log
     /// at an offset beyond its end, use [`Log::reset_to`]. Returns [`Error::HeldBack`] if
@@ -337,7 +343,7 @@ impl Log {
         removed
     }
 
-    /// Reads all sealed segments at a limited rate, and reports any damage. Call it regularly, so
+    /// Reads all durable records at a limited rate, and reports any damage. Call it regularly, so
     /// that you find damage while a backup or replica still has the records.
     ///
     /// ```
@@ -368,6 +374,9 @@ impl Log {
     /// Removes all records, and restarts the log at `offset`. The change is durable when this call
     /// returns.
     ///
+    /// A [hold](Consumer::hold) does not stop this call: the log only warns, and names the consumer.
+    /// [`Log::install_snapshot`] respects holds.
+    ///
     /// # Errors
     /// Returns [`Error::InvalidOption`] if `offset` is above [`MAX_OFFSET`](crate::MAX_OFFSET). For
     /// other errors, see [`Log::truncate_front`].
@@ -388,6 +397,21 @@ impl Log {
 
     /// Removes a named value. The change is durable when this call returns.
     ///
+    /// The log keeps its consumers and its list of snapshots as named values too. This call removes
+    /// them with a warning. To remove only your own values:
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// # let log = stonelog::Log::open(directory.path())?;
+    /// let own = ["consumer/", "hold/", "retention/clock", "snapshots/list"];
+    /// for key in log.meta_keys("")? {
+    ///     if !own.iter().any(|prefix| key.starts_with(prefix)) {
+    ///         log.remove_meta(&key)?;
+    ///     }
+    /// }
+    /// # Ok::<(), stonelog::Error>(())
+    /// ```
+    ///
     /// # Errors
     /// See [`Log::put_meta`].
     pub fn remove_meta(&self, key: &str) -> Result<()> {
@@ -400,6 +424,7 @@ impl Log {
     /// [`Error::UnexpectedValue`]. For other errors, see [`Log::put_meta`],
     /// [`Log::truncate_front`], and [`Log::truncate_back`].
     pub fn change(&self, change: Change) -> Result<()> {
+        self.core()?.warn_of_own_values(&change);
         let changed = self.core()?.change(&change);
         self.core()?.run_background();
         changed
@@ -415,6 +440,7 @@ impl Log {
     /// [`Error::Poisoned`], [`Error::Closed`], or [`Error::ReadOnly`]. If the change fails later,
     /// or has to wait for an earlier call, the ticket returns the error.
     pub fn start(&self, change: Change) -> Result<Ticket<()>> {
+        self.core()?.warn_of_own_values(&change);
         let (group, work) = self.core()?.start(change, |error| error)?;
         Ok(Ticket::new(self.handle.core.clone(), group, work, ()))
     }
@@ -430,6 +456,20 @@ impl Log {
 
     /// Returns the keys that begin with `prefix`, in sorted order. A key appears only after its
     /// named value is durable. This call does no I/O.
+    ///
+    /// The log's own keys, for consumers, retention and snapshots, are included. To skip them:
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// # let log = stonelog::Log::open(directory.path())?;
+    /// let own = ["consumer/", "hold/", "retention/clock", "snapshots/list"];
+    /// for key in log.meta_keys("")? {
+    ///     if !own.iter().any(|prefix| key.starts_with(prefix)) {
+    ///         log.remove_meta(&key)?;
+    ///     }
+    /// }
+    /// # Ok::<(), stonelog::Error>(())
+    /// ```
     ///
     /// # Errors
     /// [`Error::Forked`].
@@ -499,10 +539,12 @@ impl Log {
 
 impl Options {
     /// Opens the log in `directory` for reading and writing. Creates a new log if the directory
-    /// contains none.
+    /// contains none, unless you turn off [`Options::create_if_missing`].
     ///
     /// # Errors
-    /// Returns [`Error::Locked`], [`Error::Damaged`] (see [`DamagePolicy`](crate::DamagePolicy)),
+    /// Returns [`Error::InvalidOption`] if a new log would overwrite another program's `LOCK` or
+    /// `MANIFEST.next`. Also returns [`Error::NoLog`],
+    /// [`Error::Locked`], [`Error::Damaged`] (see [`DamagePolicy`](crate::DamagePolicy)),
     /// [`Error::NoSpace`], [`Error::InvalidOption`], [`Error::UnsupportedVersion`], or
     /// [`Error::Io`].
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Log> {
@@ -511,6 +553,15 @@ impl Options {
         let log = Log::serve(open::open(&self, directory.as_ref())?, self.disk_to_use())?;
         let recovery = log.recovery();
         log.handle.core.shared.metrics.opened(&opening, !recovery.clean && !recovery.begun);
+        if self.retention.held.any() && !self.retention.usual.any() {
+            tracing::warn!(directory = %directory.as_ref().display(),
+                "max_held_bytes and max_held_age have no effect without another limit. Also set max_bytes, \
+                 max_age or max_records");
+        }
+        // A file with damage or with an unfinished write stays where the report says that it is.
+        if recovery.verdict == Verdict::Clean && recovery.cut.is_empty() && recovery.damaged.is_empty() {
+            log.core()?.reclaim()?;
+        }
         Ok(log)
     }
 

@@ -301,11 +301,37 @@ pub struct Records {
     reader: Reader,
     end: u64,
     failed: bool,
+    /// The sequence number of the last truncation before the first step from the back.
+    back_since: Option<u64>,
 }
 
 impl Records {
     pub(crate) fn new(reader: Reader, end: u64) -> Records {
-        Records { reader, end, failed: false }
+        Records { reader, end, failed: false, back_since: None }
+    }
+
+    fn read_last(&mut self) -> Result<Option<Record>> {
+        self.reader.core.check()?;
+        if self.reader.is_behind_a_truncation() {
+            self.reader.look_for_truncation()?;
+        }
+        let core = &self.reader.core;
+        let (since, end) = match self.back_since {
+            Some(since) => (since, self.end),
+            None => (self.reader.truncations, self.end.min(core.shared.visible_end())),
+        };
+        let Some(offset) = end.checked_sub(1).filter(|last| *last >= self.reader.next) else {
+            return Ok(None);
+        };
+        (self.back_since, self.end) = (Some(since), offset);
+        let read = core.reads.read(offset);
+        // Check after the read, because a new record may have got this offset meanwhile.
+        match core.shared.truncations.lowest_since(since) {
+            Some(end) if end <= offset && !mutant::on(Mutant::BackwardsAcrossCut) => {
+                Err(Error::Truncated { offset, end: end.max(core.shared.view().front) })
+            }
+            _ => Ok(Some(Record::new(offset, read?))),
+        }
     }
 }
 
@@ -322,5 +348,29 @@ impl Iterator for Records {
         // iteration.
         self.failed = matches!(next, Some(Err(_))) && self.reader.next == before;
         next
+    }
+
+    fn last(mut self) -> Option<Result<Record>> {
+        // The first step reports a start before the front, as a scan would.
+        let first = self.next()?;
+        self.next_back().or(Some(first))
+    }
+}
+
+/// Each step is one [`Log::read`](crate::Log::read). The first step from the back fixes the end, so
+/// later appends do not appear.
+impl DoubleEndedIterator for Records {
+    fn next_back(&mut self) -> Option<Result<Record>> {
+        if self.failed {
+            return None;
+        }
+        let last = self.read_last();
+        // As from the front, the iteration goes on only after an error about one record.
+        self.failed = match &last {
+            Ok(_) | Err(Error::Damaged(_) | Error::Lost { .. }) => false,
+            Err(Error::Io { source, .. }) => disk::is_refusal(source),
+            Err(_) => true,
+        };
+        last.transpose()
     }
 }

@@ -1,4 +1,4 @@
-//! Reads sealed segments at a limited rate, to find damage before a reader needs the records.
+//! Reads the durable records at a limited rate, to find damage before a reader needs the records.
 //!
 //! A scrub bypasses the page cache if possible, because the cache can hide damage on the disk. A
 //! scrub never reports damage in records that were truncated or marked as lost. After finding
@@ -9,11 +9,10 @@ mod mend;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::disk::Background;
-use crate::engine::{Core, CoreRef};
+use crate::engine::{Core, CoreRef, View};
 use crate::error::{Damage, Error, Result};
 use crate::format::scan::{self, Extent, Source};
 use crate::manifest::OffsetRanges;
@@ -26,11 +25,11 @@ use crate::support::sync::thread;
 /// The default for [`Scrub::max_rate`], in bytes per second.
 const DEFAULT_RATE: u64 = 32 << 20;
 
-/// Reads every sealed segment once, and returns any damage. See [`Log::scrub`](crate::Log::scrub).
+/// Reads every segment once, and returns any damage. See [`Log::scrub`](crate::Log::scrub).
 #[derive(Debug)]
 pub struct Scrub {
     core: CoreRef,
-    /// The scrub has read all sealed segments below this offset.
+    /// The scrub has read all records below this offset.
     next: u64,
     /// The scrub reads no segment that begins at or after this offset.
     end: u64,
@@ -38,12 +37,23 @@ pub struct Scrub {
     bytes: u64,
     found: VecDeque<Damage>,
     has_failed: bool,
+    /// Whether the last step has read the active segment. Without this, a busy log would have no end.
+    has_caught_up: bool,
 }
 
 impl Scrub {
     pub(crate) fn new(core: CoreRef) -> Scrub {
         let (end, found) = (u64::MAX, VecDeque::new());
-        Scrub { core, next: 0, end, rate: DEFAULT_RATE, bytes: 0, found, has_failed: false }
+        Scrub {
+            core,
+            next: 0,
+            end,
+            rate: DEFAULT_RATE,
+            bytes: 0,
+            found,
+            has_failed: false,
+            has_caught_up: false,
+        }
     }
 
     /// Starts the scrub at this offset. To continue an earlier scrub, pass the offset that
@@ -69,7 +79,7 @@ impl Scrub {
         self
     }
 
-    /// The scrub has read all sealed segments below this offset.
+    /// The scrub has read all records below this offset.
     pub fn offset(&self) -> u64 {
         self.next
     }
@@ -79,31 +89,40 @@ impl Scrub {
         self.bytes
     }
 
-    /// Reads the next sealed segment, or returns `false` after the last one.
+    /// Reads the next segment, or returns `false` after the last one.
     fn read_next(&mut self) -> Result<bool> {
         let core = self.core.check()?;
+        if std::mem::take(&mut self.has_caught_up) {
+            return Ok(false);
+        }
+        let (ends, truncations) = (&core.shared.ends, core.shared.truncations.epoch());
+        let durable_end = if mutant::on(Mutant::ScrubUnsealed) { ends.next() } else { ends.durable() };
         let view = core.shared.view_to_keep();
         let from = self.next.max(view.front);
-        let is_next = |segment: &&Arc<Segment>| end_of(core, segment).is_some_and(|end| end > from);
-        let segment = view.segments.iter().find(is_next).filter(|segment| segment.base < self.end);
-        let Some(segment) = segment else { return Ok(false) };
-        let end = end_of(core, segment).unwrap_or(from);
+        let next = with_ends(&view, durable_end).find(|(_, end)| *end > from);
+        let Some((segment, end)) = next.filter(|(segment, _)| segment.base < self.end) else {
+            return Ok(false);
+        };
         let found = look(core, segment, from.max(segment.base)..end, self.rate)?;
-        if !found.is_empty() {
-            // The writer of a read-only log may have removed the segment. If the MANIFEST cannot tell,
-            // the damage stands.
-            let _ = core.reads.refresh_if_truncated();
+        if let Some(damage) = found.first() {
+            // The writer of a read-only log may have removed the segment, and then this call loads a
+            // new view. If the MANIFEST cannot tell, the damage stands.
+            core.reads.is_outdated(&view, &damage.clone().into());
         }
+        self.has_caught_up = segment.sealed.is_none() && end == durable_end;
 
         // Discard the result if the segment was truncated during the scrub. Otherwise, the scrub
         // would report the removed records as damaged.
         let view = core.shared.view_to_keep();
-        let same = view.segments.iter().any(|now| now.id == segment.id && now.sealed == segment.sealed);
-        if same {
+        let same = view
+            .segments
+            .iter()
+            .any(|now| now.id == segment.id && now.sealed.is_none_or(|sealed| sealed.next_offset >= end));
+        if same && core.shared.truncations.lowest_since(truncations).is_none_or(|cut| cut >= end) {
             self.found.extend(found.iter().flat_map(|damage| still_wanted(damage, view.front, &view.lost)));
         }
         self.found.iter().for_each(|damage| tracing::warn!(%damage, "a scrub found damage"));
-        let bytes = segment.sealed.map_or(0, |sealed| sealed.length);
+        let bytes = segment.bytes();
         core.shared.metrics.scrubbed(bytes, self.found.len());
         self.bytes += bytes;
         self.next = end;
@@ -114,7 +133,7 @@ impl Scrub {
 impl Iterator for Scrub {
     type Item = Result<Damage>;
 
-    /// Reads segments until it finds damage. Returns `None` after the last sealed segment. An error
+    /// Reads segments until it finds damage. Returns `None` after the last segment. An error
     /// also ends the iteration.
     fn next(&mut self) -> Option<Result<Damage>> {
         loop {
@@ -136,10 +155,12 @@ impl Iterator for Scrub {
     }
 }
 
-/// Returns the offset after the last record of a sealed segment.
-fn end_of(core: &Core, segment: &Segment) -> Option<u64> {
-    let sealed = segment.sealed.map(|sealed| sealed.next_offset);
-    if mutant::on(Mutant::ScrubUnsealed) { sealed.or(Some(core.shared.offsets().end)) } else { sealed }
+/// The segments with durable records, each with the offset after the last of them.
+fn with_ends(view: &View, durable_end: u64) -> impl Iterator<Item = (&Segment, u64)> {
+    view.segments_below(durable_end).map(|(segment, count)| {
+        let durable = segment.base.saturating_add(u64::from(count));
+        (&**segment, segment.sealed.map_or(durable, |sealed| sealed.next_offset))
+    })
 }
 
 /// Reads one segment, and returns the damage in it. A missing record counts as damage if its offset
@@ -170,7 +191,7 @@ fn look(core: &Core, segment: &Segment, wanted: Range<u64>, rate: u64) -> Result
     let extent = Extent {
         seed: store.seed(),
         start: FIRST_FRAME,
-        end: segment.sealed.map_or(u64::MAX, |sealed| sealed.length),
+        end: segment.bytes(),
         base: Some(segment.base),
         ordinal_end: u32::try_from(wanted.end.saturating_sub(segment.base)).ok(),
     };

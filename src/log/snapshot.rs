@@ -5,6 +5,7 @@
 
 use std::io::{self, BufRead, Read, Write};
 
+use crate::engine::Replaces;
 use crate::error::{Damage, Error, Result};
 use crate::log::{Log, Records};
 use crate::manifest::snapshot_file::{self, File, Writer};
@@ -56,7 +57,29 @@ impl Log {
             return Err(Error::OutOfRange { offset, offsets: self.offsets() });
         }
         let writer = Writer::create(&core.shared.place.disk, &core.shared.place.directory, epoch, offset)?;
-        Ok(SnapshotWriter { writer: Ok(writer), log: self.clone() })
+        Ok(SnapshotWriter { writer: Ok(writer), log: self.clone(), installs: false })
+    }
+
+    /// Starts a snapshot that replaces the whole log, as a Raft follower gets one from its leader.
+    /// `offset` lies at or beyond the end of the log.
+    ///
+    /// The [commit](SnapshotWriter::commit) removes all records and earlier snapshots, and the next
+    /// record gets `offset`. Named values stay. A crash leaves the old log or the new one.
+    ///
+    /// # Errors
+    /// This call and the commit return [`Error::InvalidOption`] if the log ends after `offset`. The
+    /// commit returns [`Error::HeldBack`] if a consumer holds a record. For other errors, see
+    /// [`Log::put_meta`].
+    pub fn install_snapshot(&self, offset: u64) -> Result<SnapshotWriter> {
+        let core = self.core()?;
+        core.await_earlier_calls();
+        core.check_writable()?;
+        core.check_install(offset)?;
+        // The file names the epoch that the commit will begin. So if a crash leaves only the file, no
+        // repair takes it for a snapshot of the old records.
+        let place = &core.shared.place;
+        let writer = Writer::create(&place.disk, &place.directory, place.disk.random(), offset)?;
+        Ok(SnapshotWriter { writer: Ok(writer), log: self.clone(), installs: true })
     }
 
     /// Returns the newest intact snapshot, and the records after it. Without a snapshot, returns all
@@ -81,6 +104,10 @@ impl Log {
         for _ in 0..MOST_ATTEMPTS {
             let entries = snapshots::valid(before.1.as_deref(), &core.shared.view().history);
             let loaded = self.load_newest(&entries);
+            if loaded.is_err() {
+                // A commit on another thread shows its truncation before its snapshot.
+                core.await_running_change();
+            }
             let after = look()?;
             let is_whole = matches!(&loaded, Ok((snapshot, _)) if snapshot.as_ref().map(|it| &it.entry) == entries.last());
             // A file that a newer snapshot has replaced looks like damage.
@@ -151,6 +178,8 @@ pub struct SnapshotWriter {
     /// After an error, the file is gone, so a full disk has its space back.
     writer: Result<Writer>,
     log: Log,
+    /// Whether [`Log::install_snapshot`] has started it.
+    installs: bool,
 }
 
 impl SnapshotWriter {
@@ -162,7 +191,7 @@ impl SnapshotWriter {
     /// has removed records below the snapshot, and [`Error::OutOfRange`] if the log has moved past it
     /// or has a snapshot at a higher offset. For other errors, see [`Log::put_meta`].
     pub fn commit(self) -> Result<()> {
-        self.publish(false)
+        self.publish(Replaces::Nothing)
     }
 
     /// Like [`commit`](Self::commit), and removes the records below the snapshot in the same durable
@@ -171,14 +200,15 @@ impl SnapshotWriter {
     /// # Errors
     /// See [`commit`](Self::commit).
     pub fn commit_and_truncate(self) -> Result<()> {
-        self.publish(true)
+        self.publish(Replaces::EarlierRecords)
     }
 
-    fn publish(self, truncates: bool) -> Result<()> {
+    fn publish(self, replaces: Replaces) -> Result<()> {
+        let replaces = if self.installs { Replaces::WholeLog } else { replaces };
         let (mut writer, core) = (self.writer?, self.log.core()?);
         let entry = writer.finish(&core.shared.place.uuid)?;
         let damaged = lock(&self.log.handle.damaged_snapshots).clone();
-        let published = core.publish_snapshot(entry, truncates, &damaged);
+        let published = core.publish_snapshot(entry, replaces, &damaged);
         core.run_background();
         published
     }

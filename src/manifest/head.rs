@@ -2,7 +2,7 @@
 //!
 //! All functions are pure. Invariant: `Head::parse` rejects a header with a wrong checksum.
 
-const MAGIC: [u8; 8] = *b"STONEMAN";
+pub(super) const MAGIC: [u8; 8] = *b"STONEMAN";
 pub(super) const HEAD_BYTES: usize = 52;
 pub(super) const SECTOR: usize = 512;
 

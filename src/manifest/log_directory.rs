@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use crate::disk::{self, DirectoryEntry, Disk, Entered, Identity};
+use crate::disk::{self, DirectoryEntry, Disk, DiskLock, Entered, Identity, LockAttempt};
 use crate::error::{Error, Result};
 use crate::format::names;
-use crate::manifest;
+use crate::manifest::{self, foreign};
 use crate::support::mutant::{self, Mutant};
 
 /// Opens a log directory. New files get the same owner and permissions as the MANIFEST. If there is
@@ -28,6 +28,17 @@ pub(crate) fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Entered> {
         }
     }
     Ok(entered)
+}
+
+/// Takes the lock of a log's directory, unless the directory belongs to another program.
+pub(crate) fn lock(disk: &dyn Disk, directory: &Path) -> Result<Box<dyn DiskLock>> {
+    foreign::refuse_foreign(disk, directory)?;
+    let path = directory.join(names::LOCK);
+    let attempt = disk::retry_interrupted(|| disk.lock(&path));
+    match attempt.map_err(|error| Error::io_or_no_space("locking", &path, 1, error))? {
+        LockAttempt::Acquired(lock) => Ok(lock),
+        LockAttempt::Held { pid } => Err(Error::Locked { path, pid }),
+    }
 }
 
 /// Creates the log directory and its missing parents, and makes their names durable.

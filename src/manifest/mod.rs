@@ -9,6 +9,7 @@ pub(crate) mod catalog;
 pub(crate) mod consumers;
 pub mod edit;
 pub(crate) mod file;
+mod foreign;
 mod head;
 mod history;
 pub(crate) mod log_directory;

@@ -86,6 +86,7 @@ pub enum DamagePolicy {
 pub struct Options {
     pub(crate) segment_bytes: u64,
     pub(crate) saves_space: bool,
+    pub(crate) creates: bool,
     pub(crate) durability: Durability,
     pub(crate) max_unsynced_bytes: u64,
     pub(crate) max_record_bytes: u32,
@@ -113,6 +114,7 @@ impl Options {
         Options {
             segment_bytes: 64 << 20,
             saves_space: false,
+            creates: true,
             durability: Durability::Always,
             max_unsynced_bytes: UNSYNCED_BYTES,
             max_record_bytes: 16 << 20,
@@ -127,9 +129,16 @@ impl Options {
         }
     }
 
+    /// Sets whether [`open`](Options::open) creates a missing log, which is the default. With `false`,
+    /// a wrong path or a disk that is not mounted gives [`Error::NoLog`], and no file is created.
+    pub fn create_if_missing(mut self, create: bool) -> Options {
+        self.creates = create;
+        self
+    }
+
     /// When a segment reaches this size, the log starts a new segment. The size must be between
     /// [`MIN_SEGMENT_BYTES`] and [`MAX_SEGMENT_BYTES`]. You can choose another size each time you
-    /// open the log.
+    /// open the log. Segments are smaller on a small disk, and with [`Retention::max_bytes`].
     pub fn segment_bytes(mut self, bytes: u64) -> Options {
         self.segment_bytes = bytes;
         self

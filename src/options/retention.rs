@@ -65,9 +65,8 @@ impl Retention {
         Retention::default()
     }
 
-    /// Sets the maximum total size of all segments, in bytes. The log deletes only whole segments,
-    /// and always keeps the active segment. To keep the log's size close to the limit, make
-    /// `segment_bytes` much smaller than the limit.
+    /// Sets the maximum total size of all segments, in bytes. The newest records stay, and always the
+    /// last one. A segment then has at most a quarter of this size, or 1 MiB if that is more.
     #[must_use]
     pub fn max_bytes(mut self, bytes: u64) -> Retention {
         self.usual.bytes = Some(bytes);
@@ -93,6 +92,7 @@ impl Retention {
     /// limits `max_bytes`, `max_age` and `max_records` do not apply to held records. Once the log
     /// is larger than `bytes`, these limits apply to held records too. Set this limit or
     /// [`max_held_age`](Retention::max_held_age), so that a stopped consumer cannot fill the disk.
+    /// Without one of those three limits, both have no effect, and opening the log warns.
     #[must_use]
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
         self.held.bytes = Some(bytes);

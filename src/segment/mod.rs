@@ -273,6 +273,12 @@ impl Segment {
         }
     }
 
+    /// The size of the frames before the record at `offset`. `None` if the index cannot tell.
+    pub(crate) fn bytes_before(&self, offset: u64) -> Option<u64> {
+        let position = self.position(u32::try_from(offset.checked_sub(self.base)?).ok()?).ok()??;
+        position.checked_sub(FIRST_FRAME).filter(|_| position <= self.bytes())
+    }
+
     /// Reads the record at `offset`, which must belong to this segment. Also returns the byte range
     /// of the record's frame.
     #[inline]

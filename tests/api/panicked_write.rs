@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use stonelog::disk::Background;
 use stonelog::disk::sim::Loss;
-use stonelog::{Durability, Options};
+use stonelog::{Durability, Error, Options};
 
 use testkit::gated::Gated;
 
@@ -56,25 +56,24 @@ fn a_commit_does_not_acknowledge_records_of_a_panicked_write() {
         log.append([b'x'; 500]).unwrap();
     }
     has_entered.recv().unwrap();
-    let late = log.append(b"late").unwrap();
-    let synced = std::thread::scope(|scope| {
-        let syncing = scope.spawn(|| log.sync());
-        // Another thread is writing, so `sync` must wait. Give `sync` time to begin waiting.
-        std::thread::sleep(Duration::from_millis(100));
-        SLOW.store(true, Ordering::Relaxed);
-        drop(release);
-        syncing.join().unwrap()
-    });
+    log.append(b"late").unwrap();
+    // Another thread is writing, so `sync` must wait.
+    let other = log.clone();
+    let syncing = testkit::waits::spawn_blocked(move || other.sync());
+    SLOW.store(true, Ordering::Relaxed);
+    drop(release);
+    let synced = syncing.join().unwrap();
     SLOW.store(false, Ordering::Relaxed);
-    let durable = log.durable_end();
-    println!("synced: {synced:?}, durable end {durable}, late is {late}");
+    assert!(matches!(synced, Err(Error::Poisoned { .. })), "G6: {synced:?}");
+    assert_eq!(log.durable_end(), 1, "G1: records were acknowledged, but never written");
     disk.inner.power_loss(Loss::Nothing);
     drop(log);
-    if synced.is_ok() {
-        let log = Options::new().disk(Arc::new(disk)).open("/log").expect("G5: what a crash leaves opens");
-        println!("found after a power cut: {:?}", log.offsets());
-        for offset in 0..durable {
-            assert!(log.read(offset).is_ok(), "G1: {offset} was acknowledged: {:?}", log.read(offset));
-        }
-    }
+    let log = Options::new().disk(Arc::new(disk)).open("/log").expect("G5: what a crash leaves opens");
+    assert_eq!((log.offsets(), &*log.read(0).unwrap()), (0..1, &b"first"[..]));
+}
+
+#[test]
+#[ignore = "starts a process for each mutant; .ci/deep runs it"]
+fn every_mutant_is_caught() {
+    testkit::mutants::every_mutant_is_caught(testkit::mutants::Suite::Api);
 }

@@ -43,3 +43,25 @@ fn a_position_can_come_from_a_text_file() {
     }
     assert!(format!("{position}\n{position}").parse::<Position>().is_err());
 }
+
+#[test]
+fn reading_an_unsynced_record_says_what_to_call() {
+    let log = testkit::common::manual(&stonelog::disk::SimDisk::new(1)).open("/log").unwrap();
+    let error = log.read(log.append("one").unwrap()).unwrap_err();
+    assert!(error.to_string().contains("not synced yet: call Log::sync"), "{error}");
+    assert!(matches!(error, stonelog::Error::OutOfRange { offset: 0, offsets } if offsets == (0..0)));
+}
+
+#[test]
+fn the_source_of_an_error_is_the_error_of_the_system() {
+    let disk = stonelog::disk::SimDisk::new(1);
+    let log = testkit::common::open(&disk);
+    let missing = testkit::common::options(&disk).open("/log/MANIFEST").unwrap_err();
+    disk.inject(stonelog::disk::sim::Fault::sync_error(1));
+    for error in [missing, log.append("fails").unwrap_err(), log.append("poisoned").unwrap_err()] {
+        assert!(
+            std::error::Error::source(&error).is_some_and(|source| source.is::<std::io::Error>()),
+            "{error:?}"
+        );
+    }
+}

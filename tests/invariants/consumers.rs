@@ -2,10 +2,10 @@
 //! committed position survives crashes. The log does not remove records that a consumer still
 //! needs.
 
-use stonelog::Error;
 use stonelog::disk::sim::SimDisk;
+use stonelog::{Error, Misfit};
 
-use testkit::common::{append, killed, open};
+use testkit::common::{DIRECTORY, append, killed, manual, open, options};
 
 #[test]
 fn a_stale_commit_fails() {
@@ -97,4 +97,41 @@ fn a_value_of_the_program_is_no_consumer() {
     consumer.hold(false).unwrap();
     consumer.remove().unwrap();
     keys.iter().for_each(|key| assert_eq!(log.meta(key).unwrap().unwrap(), b"awaiting payment"));
+}
+
+#[test]
+fn a_position_that_the_log_never_had_is_refused() {
+    let disk = SimDisk::new(1);
+    let (log, other) = (open(&disk), open(&SimDisk::new(2)));
+    let beside = options(&disk).open_read_only(DIRECTORY).unwrap();
+    append(&log, 3);
+    for consumer in [log.consumer("a"), log.outside_consumer("b"), beside.outside_consumer("c")] {
+        let (consumer, old) = (consumer.unwrap(), log.position(3));
+        consumer.commit(None, old).unwrap();
+        let beyond = consumer.commit(Some(old), log.position(4));
+        assert!(matches!(beyond, Err(Error::OutOfRange { offset: 4, .. })), "{beyond:?}");
+        let foreign = consumer.start_commit(Some(old), other.position(0));
+        assert!(matches!(foreign, Err(Error::PositionMismatch { why: Misfit::OtherLog, .. })), "{foreign:?}");
+        assert_eq!(consumer.position().unwrap(), Some(old));
+    }
+}
+
+#[test]
+fn a_position_that_is_unsynced_overtaken_or_older_than_a_restore_is_accepted() {
+    let disk = SimDisk::new(1);
+    let log = manual(&disk).open(DIRECTORY).unwrap();
+    append(&log, 3);
+    log.backup_to("/backup").unwrap();
+    append(&log, 7);
+    let tenth = log.position(10);
+    log.consumer("unsynced").unwrap().commit(None, tenth).unwrap();
+    log.truncate_back(5).unwrap();
+    log.consumer("overtaken").unwrap().commit(None, tenth).unwrap();
+    let unopened = options(&disk).open_read_only("/backup").unwrap();
+    unopened.outside_consumer("early").unwrap().commit(None, tenth).unwrap();
+    let restored = options(&disk).open("/backup").unwrap();
+    let consumer = restored.consumer("restored").unwrap();
+    consumer.commit(None, tenth).unwrap();
+    consumer.commit(Some(tenth), log.position(5)).unwrap();
+    assert_eq!(consumer.position().unwrap(), Some(log.position(5)));
 }

@@ -1,4 +1,4 @@
-//! Tests the scrub, which searches complete segments for damage. The scrub reports exactly the
+//! Tests the scrub, which searches the segments for damage. The scrub reports exactly the
 //! damage that readers would find in these segments.
 
 use stonelog::disk::sim::SimDisk;
@@ -86,5 +86,21 @@ fn a_scrub_can_be_resumed() {
     let mut second = log.scrub().starting_at(first.offset());
     assert_eq!(second.next().unwrap().unwrap().file, std::path::Path::new(&path(&stores[3].name)));
     assert!(second.next().is_none());
-    assert_eq!(Some(second.offset()), stores.last().unwrap().seal);
+    assert_eq!(second.offset(), 200);
+}
+
+#[test]
+fn a_scrub_reads_the_active_segment_once() {
+    let disk = SimDisk::new(1);
+    let log = open(&disk);
+    append(&log, 5);
+    let read_only = options(&disk).open_read_only("/log").unwrap();
+    let store = take_apart(&disk).stores.remove(0);
+    disk.flip_bit(path(&store.name), store.frames[4].position + 17, 1).unwrap();
+    for mut scrub in [log.scrub(), read_only.scrub()] {
+        assert_eq!(scrub.next().unwrap().unwrap().offsets, Some(4..5));
+        append(&log, 1);
+        assert!(scrub.next().is_none() && scrub.bytes() > 1024);
+        assert_eq!(scrub.offset(), 5);
+    }
 }

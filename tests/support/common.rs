@@ -278,3 +278,17 @@ pub fn load(log: &Log) -> stonelog::Result<(Option<u64>, Range<u64>)> {
     }
     Ok((offset, start..end))
 }
+
+/// Installs a snapshot with the bytes of [`state`].
+pub fn install(log: &Log, offset: u64) -> stonelog::Result<()> {
+    let mut snapshot = log.install_snapshot(offset)?;
+    let _ = std::io::Write::write_all(&mut snapshot, &state(offset));
+    snapshot.commit()
+}
+
+/// Runs a world, given as text. Tries every crash from the operation `from` on, which counts from 1.
+pub fn crash_everywhere(world: &str, from: usize) {
+    let world: crate::world::World = world.parse().unwrap();
+    let search = crate::explore::Search::new(crate::explore::Reach::deep(0));
+    search.run(&world.setup, &world.ops, from).unwrap_or_else(|why| panic!("{why}"));
+}

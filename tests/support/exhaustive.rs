@@ -13,7 +13,7 @@ use super::run::Setup;
 /// The operations that a sequence can contain. The list has at least one operation of each kind.
 /// Some appends stay in the active segment, and others start a new segment. One operation is a
 /// fault that the disk does not report, so the log must detect it.
-pub const ALPHABET: [Op; 18] = [
+pub const ALPHABET: [Op; 20] = [
     Op::Append(30),
     Op::Append(1500),
     Op::Batch(3, 40),
@@ -28,6 +28,8 @@ pub const ALPHABET: [Op; 18] = [
     Op::PutMeta(0, 1),
     Op::PutLazy(0, 2),
     Op::Snapshot(6, true),
+    Op::Install,
+    Op::Seal,
     Op::Backup,
     Op::Reopen,
     Op::Kill,

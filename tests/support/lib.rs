@@ -19,6 +19,7 @@ pub mod property;
 pub mod run;
 mod skip;
 pub mod snapshots;
+pub mod waits;
 pub mod world;
 
 pub use property::size;

@@ -289,6 +289,11 @@ impl Model {
         if listed != offsets.clone().collect::<Vec<_>>() {
             return Err(format!("G2: records() gives {listed:?} of {offsets:?}"));
         }
+        let backwards = log.records(..).rev().take(3).map(|record| record.ok().map(|record| record.to_vec()));
+        if !backwards.eq(offsets.clone().rev().take(3).map(|offset| self.record(offset).map(<[u8]>::to_vec)))
+        {
+            return Err(format!("G2: reading {offsets:?} backwards gives other records"));
+        }
         check_times(log)?;
         self.snapshots.check(log, reset || cut)?;
         self.check_positions(log, reset || cut)?;

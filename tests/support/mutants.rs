@@ -16,12 +16,16 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// A test binary that must catch certain mutants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Suite {
-    /// tests/invariants, which catches all mutants except those of the two suites below.
+    /// tests/invariants, which catches all mutants except those of the suites below.
     Invariants,
     /// tests/repair, which catches the mutants whose names begin with `repair-`.
     Repair,
     /// tests/objects, which catches the mutants whose names begin with `object-`.
     Objects,
+    /// tests/api, which catches the mutants whose names begin with `panic-`.
+    Api,
+    /// tests/files, which catches the mutants whose names begin with `wake-`.
+    Files,
 }
 
 impl Suite {
@@ -29,6 +33,8 @@ impl Suite {
         match mutant.split('-').next() {
             Some("repair") => Suite::Repair,
             Some("object") => Suite::Objects,
+            Some("panic") => Suite::Api,
+            Some("wake") => Suite::Files,
             _ => Suite::Invariants,
         }
     }

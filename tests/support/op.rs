@@ -28,6 +28,12 @@ pub enum Op {
     PutLazy(u8, u8),
     /// Save a snapshot at n/8 of the log. `true` removes the records below it.
     Snapshot(u8, bool),
+    /// Install a snapshot beyond the end.
+    Install,
+    Seal,
+    /// Move to a disk with this many free pages more than a log needs. Fill it, remove all records,
+    /// and append again.
+    SmallDisk(u8),
     /// Make a backup. All backups use the same directory.
     Backup,
     /// Close the log cleanly, and open it again.
@@ -88,6 +94,9 @@ impl fmt::Display for Op {
             Op::PutMeta(key, value) => write!(f, "meta:{key}:{value}"),
             Op::PutLazy(key, value) => write!(f, "lazy:{key}:{value}"),
             Op::Snapshot(eighths, truncates) => write!(f, "snapshot:{eighths}:{}", u8::from(*truncates)),
+            Op::Install => f.write_str("install"),
+            Op::Seal => f.write_str("seal"),
+            Op::SmallDisk(pages) => write!(f, "small:{pages}"),
             Op::Backup => f.write_str("backup"),
             Op::Reopen => f.write_str("reopen"),
             Op::Kill => f.write_str("kill"),
@@ -123,6 +132,9 @@ impl FromStr for Op {
             "meta" => Op::PutMeta(small(1)?, small(2)?),
             "lazy" => Op::PutLazy(small(1)?, small(2)?),
             "snapshot" => Op::Snapshot(small(1)?, small(2)? > 0),
+            "install" => Op::Install,
+            "seal" => Op::Seal,
+            "small" => Op::SmallDisk(small(1)?),
             "backup" => Op::Backup,
             "reopen" => Op::Reopen,
             "kill" => Op::Kill,

@@ -1,6 +1,8 @@
 //! Runs operations on a log on a simulated disk. Reports the expected state of the log after each
 //! step.
 
+mod steps;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -325,6 +327,9 @@ impl Running<'_> {
                 put?;
             }
             Op::Snapshot(eighths, truncates) => self.snapshot(eighths, truncates, model, observer)?,
+            Op::Install => self.install(model, observer)?,
+            Op::Seal => self.seal(model, observer)?,
+            Op::SmallDisk(pages) => self.small_disk(pages, model, observer)?,
             Op::Backup => {
                 model.backups_under_way.push(model.copied());
                 let made = self.log.backup_to(BACKUP);
@@ -365,30 +370,6 @@ impl Running<'_> {
             }
             Op::Heal => self.heal(),
         }
-        Ok(())
-    }
-
-    fn snapshot(
-        &mut self,
-        eighths: u8,
-        truncates: bool,
-        model: &mut Model,
-        observer: &mut Observer<'_>,
-    ) -> Result<(), Trouble> {
-        self.step(Op::Sync, model, observer)?;
-        let (offset, bytes) =
-            (share(self.log.offsets(), eighths).max(model.snapshots.lowest()), model.content(700));
-        model.snapshots.begin(offset, bytes.clone());
-        model.front_under_way = truncates.then_some(offset);
-        let saved = self.log.save_snapshot(offset).and_then(|mut snapshot| {
-            // A commit reports the error of a write.
-            let _ = std::io::Write::write_all(&mut snapshot, &bytes);
-            if truncates { snapshot.commit_and_truncate() } else { snapshot.commit() }
-        });
-        self.tell(model, observer)?;
-        saved?;
-        model.snapshots.acknowledge();
-        model.front = model.front_under_way.take().unwrap_or(model.front);
         Ok(())
     }
 
@@ -439,7 +420,7 @@ impl Running<'_> {
     fn reopen(&mut self, model: &mut Model, observer: &mut Observer<'_>) -> Result<(), Trouble> {
         self.tickets.clear();
         self.disk.set_now_millis(EARLY_MILLIS);
-        let mut opened = self.setup.options(self.disk).open(DIRECTORY);
+        let mut opened = self.setup.options(self.disk).create_if_missing(false).open(DIRECTORY);
         if opened.is_err() && self.faulty && !self.disk.has_crashed() {
             // A fault may have prevented the log from opening. Without faults, the log must open.
             self.heal();

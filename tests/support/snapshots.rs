@@ -13,6 +13,8 @@ struct Saved {
     bytes: Arc<[u8]>,
     /// Whether the log must return this snapshot or a newer one, while it has the records after it.
     is_promised: bool,
+    /// Whether the log is about to restart at this snapshot. It must do both or neither.
+    is_installing: bool,
 }
 
 /// The snapshots that the log may return, oldest first.
@@ -26,11 +28,17 @@ impl Snapshots {
     }
 
     pub fn begin(&mut self, offset: u64, bytes: Arc<[u8]>) {
-        self.0.push(Saved { offset, bytes, is_promised: false });
+        self.0.push(Saved { offset, bytes, is_promised: false, is_installing: false });
+    }
+
+    pub fn begin_install(&mut self, offset: u64, bytes: Arc<[u8]>) {
+        self.0.push(Saved { offset, bytes, is_promised: false, is_installing: true });
     }
 
     pub fn acknowledge(&mut self) {
-        self.0.last_mut().unwrap().is_promised = true;
+        if let Some(newest) = self.0.last_mut() {
+            (newest.is_promised, newest.is_installing) = (true, false);
+        }
     }
 
     /// Withdraws the snapshots above `end`. They may have replaced the older ones.
@@ -62,6 +70,11 @@ impl Snapshots {
     /// Checks a log after a crash. `is_cutting` says that a truncation at the back was under way.
     pub fn check(&self, log: &Log, is_cutting: bool) -> Result<(), String> {
         let found = self.find(log)?;
+        let installed =
+            self.0.iter().position(|saved| saved.is_installing && saved.offset == log.offsets().start);
+        if found < installed {
+            return Err("the log has restarted, but lacks the installed snapshot".to_string());
+        }
         let promised =
             self.0.iter().rposition(|saved| saved.is_promised && saved.offset >= log.offsets().start);
         if found < promised && !is_cutting {
@@ -74,7 +87,7 @@ impl Snapshots {
     pub fn adopt(&mut self, log: &Log) {
         if !self.0.is_empty() {
             self.0.truncate(self.find(log).unwrap().map_or(0, |found| found + 1));
-            self.0.last_mut().into_iter().for_each(|newest| newest.is_promised = true);
+            self.acknowledge();
         }
     }
 }

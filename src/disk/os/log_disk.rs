@@ -317,6 +317,12 @@ impl Disk for Directory {
         }
     }
 
+    fn free_space(&self, _directory: &Path) -> io::Result<Option<u64>> {
+        let status = rustix::fs::fstatvfs(&*self.handle.file)?;
+        // Some FUSE filesystems report no size at all.
+        Ok((status.f_blocks > 0).then(|| status.f_bavail.saturating_mul(status.f_frsize)))
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let (parent, name) = self.parent(path)?;
         let file = match mode {

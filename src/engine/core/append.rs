@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crate::disk::Background;
 use crate::engine::core::Core;
 use crate::engine::tail::{self, Hashed};
+use crate::engine::upkeep::Space;
 use crate::engine::wait::group::Group;
 use crate::engine::write::accept::{Accepted, Obstacle};
 use crate::error::Result;
@@ -108,10 +109,13 @@ impl Core {
         }
     }
 
-    /// Deletes expired records immediately, to free space on a full disk. Returns whether any space
+    /// Deletes removed and expired records at once, to free space on a full disk. Returns whether any space
     /// was freed. For `before`, see `Upkeep::free_space`.
     fn remove_expired(&self, before: u64) -> bool {
-        self.shared.options.retention.usual.any() && self.retain().is_ok() && self.upkeep.free_space(before)
+        let has_freed = |outcome: Result<()>| outcome.is_ok() && self.upkeep.free_space(before);
+        let retain = || self.upkeep.retain(Space::Exhausted, || self.changes.demand_values()).map(drop);
+        has_freed(self.upkeep.reclaim_all())
+            || self.shared.options.retention.usual.any() && has_freed(retain())
     }
 
     /// Like `Writer::try_accept`, for a caller that takes a ticket. Also asks the background tasks

@@ -11,14 +11,17 @@ use crate::engine::capture::{self, Capture};
 use crate::engine::core::Core;
 use crate::engine::core::order::Rest;
 use crate::engine::core::turns::Delays;
+use crate::engine::upkeep::{Replaces, Space};
 use crate::engine::values::check_sizes;
 use crate::engine::wait::group::{Group, Work};
 use crate::engine::write::Counters;
 use crate::error::{Error, Result};
 use crate::manifest::ConsumerInfo;
-use crate::manifest::snapshots::Entry;
+use crate::manifest::consumers::owner_of;
+use crate::manifest::snapshots::{self, Entry};
 use crate::options::MIN_SEGMENT_BYTES;
 use crate::options::retention::Held;
+use crate::position::Position;
 
 impl Core {
     /// Applies `change` and waits until it is durable. A lazy change does not wait for the disk.
@@ -128,9 +131,54 @@ impl Core {
     }
 
     /// See [`SnapshotWriter::commit`](crate::SnapshotWriter::commit).
-    pub(crate) fn publish_snapshot(&self, entry: Entry, truncates: bool, damaged: &[u64]) -> Result<()> {
+    pub(crate) fn publish_snapshot(&self, entry: Entry, replaces: Replaces, damaged: &[u64]) -> Result<()> {
         self.await_earlier_calls();
-        self.changes.publish_snapshot(entry, truncates, damaged)
+        self.changes.publish_snapshot(entry, replaces, damaged)
+    }
+
+    /// Returns an error if the log has passed `offset`, so that no snapshot can be installed there.
+    pub(crate) fn check_install(&self, offset: u64) -> Result<()> {
+        self.upkeep.check_install(offset, None)
+    }
+
+    /// See `Changes::await_running`.
+    pub(crate) fn await_running_change(&self) {
+        self.changes.await_running();
+    }
+
+    /// See [`Log::seal`](crate::Log::seal).
+    pub(crate) fn seal(&self) -> Result<()> {
+        self.await_earlier_calls();
+        self.upkeep.seal_active(&mut *self.upkeep.changing()?)
+    }
+
+    /// Frees the space of the records that were removed before the log was opened.
+    pub(crate) fn reclaim(&self) -> Result<()> {
+        self.upkeep.reclaim_all()
+    }
+
+    /// Returns an error if a consumer with a file of its own must not commit `position`.
+    pub(crate) fn check_commit(&self, position: Position) -> Result<()> {
+        self.await_earlier_calls();
+        let end = if self.reads.is_live() { self.reads.end_for(position)? } else { self.writer.tail().end() };
+        self.writer.check_commit(position, end)
+    }
+
+    /// Warns if a change of the program removes or replaces one of the log's own named values.
+    pub(crate) fn warn_of_own_values(&self, change: &Change) {
+        // All keys of the log have a slash, so most changes need no lookup.
+        for (key, new) in change.values.iter().filter(|(key, _)| key.contains('/')) {
+            let is_own = |value: &[u8]| {
+                owner_of(key, value).is_some()
+                    || snapshots::is_list(key, value)
+                    || self.writer.is_clock_value(key, value)
+            };
+            if self.values.latest(key).as_deref().is_some_and(is_own) && !new.as_deref().is_some_and(is_own) {
+                tracing::warn!(directory = %self.shared.place.directory.display(), key,
+                    "the program removes a named value in which the log keeps a consumer, its snapshots or the \
+                     age of records. Log::meta_keys shows how to skip these keys");
+            }
+        }
     }
 
     /// See [`Log::shrink_to_fit`](crate::Log::shrink_to_fit).
@@ -139,7 +187,7 @@ impl Core {
         if self.shared.options.saves_space && !self.upkeep.large_spares().is_empty() {
             let core = self.clone();
             // Nobody waits for the outcome, because unused space does no harm.
-            self.run_job(move || core.upkeep.shrink_spares());
+            self.run_job(move || core.upkeep.changing().map(|manifest| core.upkeep.shrink_spares(&manifest)));
         }
     }
 
@@ -164,7 +212,7 @@ impl Core {
 
     /// See [`Log::retain`](crate::Log::retain).
     pub(crate) fn retain(&self) -> Result<Range<u64>> {
-        self.upkeep.retain(|| self.changes.demand_values())
+        self.upkeep.retain(Space::Available, || self.changes.demand_values())
     }
 
     /// See [`Log::close`](crate::Log::close). Afterwards, no thread changes the log's files, even

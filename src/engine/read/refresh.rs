@@ -13,6 +13,7 @@ use crate::engine::shared::view::View;
 use crate::engine::wait::wakes::Wakes;
 use crate::error::{Error, Result};
 use crate::manifest::{self, Reading, State};
+use crate::position::Position;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{lock, thread};
 
@@ -53,6 +54,25 @@ impl Reads {
             return Err(Error::Replaced { directory: self.shared.place.directory.clone() });
         }
         refreshed
+    }
+
+    /// How far the writer of a read-only log has come, including records that are not durable yet.
+    /// Reads the files only if `position` is beyond the known end.
+    pub(crate) fn end_for(&self, position: Position) -> Result<Position> {
+        let (uuid, epoch) = (self.shared.place.uuid, self.shared.view().history.current().id);
+        let known = Position { uuid, epoch, offset: self.shared.ends.next() };
+        if position.offset <= known.offset {
+            return Ok(known);
+        }
+        self.refresh()?;
+        let files = self.files();
+        let Some(files) = files.as_deref().and_then(Option::as_ref) else {
+            return Err(Error::Busy { path: self.shared.place.directory.clone() });
+        };
+        let written = files.growing().iter().map(|growing| growing.written_end().0);
+        // A restored log stays in the epoch of the longer original, until a writer opens it.
+        let least = if files.state.copied.is_some() { u64::MAX } else { files.durable_end() };
+        Ok(Position { uuid, epoch: files.state.history.current().id, offset: written.fold(least, u64::max) })
     }
 
     /// Refreshes the log if another process has truncated it. Otherwise, reads only the MANIFEST,

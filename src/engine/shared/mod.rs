@@ -149,10 +149,8 @@ impl Shared {
     pub(super) fn report_segments(&self) {
         if metrics::ON {
             let view = self.view.load();
-            // Use a saturating sum, because a damaged manifest could contain huge sizes.
-            let bytes = view.segments.iter().fold(0, |sum: u64, segment| sum.saturating_add(segment.bytes()));
             let ends = (self.ends.next_relaxed(), self.durable_end());
-            self.metrics.changed(view.front, ends, view.segments.len(), bytes);
+            self.metrics.changed(view.front, ends, view.segments.len(), view.bytes());
         }
     }
 

@@ -63,6 +63,36 @@ impl View {
         })
     }
 
+    /// The size of all segments, without reserved space.
+    pub(crate) fn bytes(&self) -> u64 {
+        // A damaged manifest can contain huge sizes.
+        self.segments.iter().fold(0, |sum: u64, segment| sum.saturating_add(segment.bytes()))
+    }
+
+    /// Returns the first offset of the newest records that have at most `most` bytes together. The
+    /// record before `end` is always among them.
+    pub(crate) fn newest_within(&self, most: u64, end: u64) -> u64 {
+        let (mut excess, mut first) = (self.bytes().saturating_sub(most), self.front);
+        for (segment, count) in self.segments_below(end) {
+            first = segment.base.saturating_add(u64::from(count));
+            if let Some(left) = excess.checked_sub(segment.bytes()) {
+                excess = left;
+                continue;
+            }
+            let mut low = segment.base;
+            while low < first {
+                let middle = low + (first - low) / 2;
+                // If the index cannot tell, more records stay.
+                match segment.bytes_before(middle) {
+                    Some(before) if before < excess => low = middle + 1,
+                    _ => first = middle,
+                }
+            }
+            break;
+        }
+        first.min(end.saturating_sub(1)).max(self.front)
+    }
+
     /// Returns the time when the record at `offset` was written, or `None` if the time is unknown.
     pub(crate) fn written_at(&self, offset: u64, verify: bool) -> Result<Option<u64>> {
         let Some(segment) = self.segment_of(offset) else { return Ok(None) };

@@ -23,6 +23,7 @@ use crate::format::frame::{self, PayloadChecksum};
 use crate::format::names::LARGEST_END;
 use crate::manifest::Epoch;
 use crate::options::MAX_BATCH_BYTES;
+use crate::position::Position;
 use crate::segment::index::MemoryIndex;
 use crate::segment::store::{self, Base, FIRST_FRAME, Store};
 use crate::segment::{Place, SealedEnd, Segment};
@@ -190,6 +191,11 @@ impl Tail {
 
     pub(crate) fn next_offset(&self) -> u64 {
         self.next_offset
+    }
+
+    /// The position of the next record.
+    pub(crate) fn end(&self) -> Position {
+        Position { uuid: self.place.uuid, epoch: self.epoch, offset: self.next_offset }
     }
 
     /// The numbers of records and payload bytes appended since the log was opened.
@@ -490,10 +496,11 @@ impl Tail {
     /// Treats the active segment as full, so that the next record starts a new segment. If the
     /// active segment is empty or does not end at offset `end`, does nothing and returns `false`.
     pub(crate) fn retire(&mut self, end: u64) -> bool {
-        if self.next_offset != end || !self.chunks.is_empty() {
+        if self.next_offset != end {
             return false;
         }
         let Some(old) = self.active.take_if(|active| active.segment.base < end) else { return false };
+        self.forget_leeway();
         self.rolled.push_back(Rolled { segment: old.segment.clone(), end, length: old.position });
         if mutant::on(Mutant::RetiredUsed) {
             self.active = Some(old);

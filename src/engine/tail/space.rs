@@ -19,18 +19,30 @@ const FIRST_SPARES: usize = 1;
 /// The maximum number of bytes to preallocate per spare segment. The log uses this value after it
 /// has filled a quarter of a segment.
 const SPARE_RESERVE: u64 = 16 << 20;
+/// Neither a small disk nor a size limit makes segments smaller than this, because each new segment
+/// costs several syncs.
+const SMALL_SEGMENT: u64 = 1 << 20;
 
 /// The size of segments, and of the space that is reserved in them.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sizes {
+    /// The size at which a segment is full: the lowest of the three limits below.
     pub(super) segment_bytes: u64,
+    by_options: u64,
+    by_program: u64,
+    by_disk: u64,
     /// See [`Options::save_space`].
     saves_space: bool,
 }
 
 impl Sizes {
     pub(crate) fn of(options: &Options) -> Sizes {
-        Sizes { segment_bytes: options.segment_bytes, saves_space: options.saves_space }
+        // Retention runs when a segment is sealed, and frees whole segments.
+        let by_retention =
+            options.retention.usual.bytes.map_or(u64::MAX, |most| (most / 4).max(SMALL_SEGMENT));
+        let by_options = options.segment_bytes.min(by_retention);
+        let (by_program, by_disk) = (u64::MAX, u64::MAX);
+        Sizes { segment_bytes: by_options, by_options, by_program, by_disk, saves_space: options.saves_space }
     }
 
     /// Returns how much space must be reserved after `position`. The amount grows with the store's
@@ -50,8 +62,27 @@ impl Sizes {
 impl Tail {
     /// See [`Log::limit_segments`](crate::Log::limit_segments).
     pub(crate) fn set_segment_bytes(&mut self, bytes: u64) {
+        self.sizes.by_program = bytes;
+        self.apply_limits();
+    }
+
+    /// Keeps segments much smaller than the free space. If one segment filled the disk, the log could
+    /// free none of its records without the newest ones.
+    pub(crate) fn fit_to_disk(&mut self, free_bytes: u64) {
+        // Space that is already reserved stays usable: on a full disk, there is no other.
+        let reserved = self.active.as_ref().map_or(0, |active| active.store.reserved());
+        self.sizes.by_disk = (free_bytes.saturating_add(reserved) / 8).max(SMALL_SEGMENT).max(reserved);
+        self.apply_limits();
+    }
+
+    fn apply_limits(&mut self) {
         self.forget_leeway();
-        self.sizes.segment_bytes = bytes;
+        self.sizes.segment_bytes = self.sizes.by_options.min(self.sizes.by_program).min(self.sizes.by_disk);
+    }
+
+    /// Makes new spare segments small again. Returns whether they were large.
+    pub(crate) fn stop_growing(&mut self) -> bool {
+        std::mem::take(&mut self.grows)
     }
 
     /// The space to reserve in the active segment, if it will soon need more.
@@ -67,7 +98,8 @@ impl Tail {
     /// space if a process opens many idle logs. After a log has filled a quarter of a segment, the
     /// number of spare segments rises.
     pub(crate) fn wants_spares(&self, needed: usize) -> (usize, u64) {
-        let (spares, reserve) = match (self.grows, self.sizes.saves_space) {
+        let saves_space = self.sizes.saves_space || self.sizes.by_disk < self.sizes.by_options;
+        let (spares, reserve) = match (self.grows, saves_space) {
             (false, _) => (FIRST_SPARES, FIRST_RESERVE.min(self.sizes.segment_bytes)),
             (true, false) => (MOST_SPARES, SPARE_RESERVE.min(self.sizes.segment_bytes)),
             (true, true) => (SPARES_TO_ROLL, self.least_spare()),

@@ -48,6 +48,11 @@ impl Upkeep {
         self.holds_of(self.consumers())
     }
 
+    /// The holds that count for a truncation: the queued ones, and those of `outside`.
+    pub(super) fn holds_with(&self, outside: Vec<ConsumerInfo>) -> Vec<(u64, String)> {
+        self.holds_of([self.values.latest_consumers(), outside].concat())
+    }
+
     /// The consumers inside, and the outside ones as they were last read.
     pub(crate) fn consumers(&self) -> Vec<ConsumerInfo> {
         let mut all = self.values.consumers();
@@ -65,7 +70,7 @@ impl Upkeep {
         *lock(&self.outside) = consumers;
     }
 
-    pub(super) fn holds_of(&self, consumers: Vec<ConsumerInfo>) -> Vec<(u64, String)> {
+    fn holds_of(&self, consumers: Vec<ConsumerInfo>) -> Vec<(u64, String)> {
         let view = self.shared.view();
         let holding = consumers.into_iter().filter(|consumer| consumer.holds);
         let held = |consumer: ConsumerInfo| {

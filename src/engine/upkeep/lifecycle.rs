@@ -55,6 +55,9 @@ impl Upkeep {
     /// Reserves space after the last record. Ignores errors. If the disk is full, `append` will
     /// report the error when it needs the space.
     fn reserve_ahead(&self) {
+        if let Ok(Some(free_bytes)) = self.shared.place.disk.free_space(&self.shared.place.directory) {
+            self.writer.tail().fit_to_disk(free_bytes);
+        }
         let lacking = self.writer.tail().lacks_ahead();
         if let Some(space) = lacking {
             let _ = space.store.reserve(space.end, space.most);
@@ -68,8 +71,7 @@ impl Upkeep {
     }
 
     /// Frees the space in spare segments that a recovery does not need.
-    pub(crate) fn shrink_spares(&self) -> Result<()> {
-        let _manifest = self.changing()?;
+    pub(crate) fn shrink_spares(&self, _manifest: &Guard<'_>) {
         for spare in self.large_spares() {
             let decide = |lower: &dyn Fn(u64)| {
                 // Under this lock, no append can count on the space that goes.
@@ -79,7 +81,6 @@ impl Upkeep {
             };
             self.writer.cut_space(&spare, || spare.shrink(decide));
         }
-        Ok(())
     }
 
     /// Creates stores for new segments, and syncs the directory. For each store, adds an edit to
@@ -153,6 +154,19 @@ impl Upkeep {
         let directory = &self.shared.place.directory;
         disk::sync_dir(self.shared.place.disk.as_ref(), directory)
             .map_err(|error| Failure::Unknown(Error::failed_sync(directory, error)))
+    }
+
+    /// See [`Log::seal`](crate::Log::seal).
+    pub(crate) fn seal_active(&self, manifest: &mut ManifestFile) -> Result<()> {
+        // A failed write can be rolled back only while its segment is active.
+        self.writer.commit_now()?;
+        {
+            let mut tail = self.writer.tail();
+            let end = tail.next_offset();
+            tail.retire(end);
+        }
+        self.shared.tasks.keep.demand();
+        self.seal_rolled(manifest)
     }
 
     /// Seals all full segments, from the first to the last.

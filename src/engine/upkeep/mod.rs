@@ -9,6 +9,7 @@
 mod age;
 mod holds;
 mod lifecycle;
+mod reclaim;
 mod removal;
 mod retain;
 mod snapshots;
@@ -28,6 +29,8 @@ use crate::support::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::support::sync::{Mutex, lock};
 
 use removal::Removal;
+pub(super) use retain::Space;
+pub(crate) use snapshots::Replaces;
 
 type Guard<'a> = ManifestGuard<'a>;
 

@@ -13,15 +13,22 @@ use crate::options::retention::Limits;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::atomic::Ordering;
 
+/// Whether retention runs because an append has found the disk full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Space {
+    Available,
+    Exhausted,
+}
+
 impl Upkeep {
     /// See [`Log::retain`](crate::Log::retain).
     /// `store_values` must start the write of the queued named values.
-    pub(crate) fn retain(&self, store_values: impl FnOnce()) -> Result<Range<u64>> {
+    pub(crate) fn retain(&self, space: Space, store_values: impl FnOnce()) -> Result<Range<u64>> {
         let mut errors = Vec::new();
         let (removed, has_marks) = {
             // Other truncations wait for this lock, so the offsets stay valid.
             let mut manifest = self.changing()?;
-            (self.retain_now(&mut manifest, &mut errors), self.writer.queue_clock_marks())
+            (self.retain_now(&mut manifest, space, &mut errors), self.writer.queue_clock_marks())
         };
         if has_marks {
             store_values();
@@ -44,7 +51,12 @@ impl Upkeep {
         removed
     }
 
-    fn retain_now(&self, manifest: &mut Guard<'_>, errors: &mut Vec<Error>) -> Result<Range<u64>> {
+    fn retain_now(
+        &self,
+        manifest: &mut Guard<'_>,
+        space: Space,
+        errors: &mut Vec<Error>,
+    ) -> Result<Range<u64>> {
         self.may_expire.store(false, Ordering::Release);
         let front = self.shared.view().front;
         let retention = &self.shared.options.retention;
@@ -52,7 +64,7 @@ impl Upkeep {
             return self.outside().all().map(|outside| self.note_outside(outside)).and(Ok(front..front));
         }
         self.writer.review_clock();
-        let mut expired = self.first_to_keep(&retention.usual, errors);
+        let mut expired = self.first_to_keep(&retention.usual, space, errors);
         if retention.keeps_after_snapshot && !mutant::on(Mutant::RetainPastSnapshot) {
             // The older snapshot is a fallback only with the records after it.
             let mut usable =
@@ -82,31 +94,40 @@ impl Upkeep {
         let retired = end == self.shared.durable_end() && self.writer.tail().retire(end);
         if end > front || retired {
             self.drop_front(manifest, end, Vec::new())?;
+            self.reclaim_after_truncation(manifest)?;
+        }
+        if retired {
+            self.release_spare_space(manifest);
         }
         Ok(front..end)
     }
 
     /// Returns the offset of the oldest record that is still within `limits`.
-    fn first_to_keep(&self, limits: &Limits, errors: &mut Vec<Error>) -> u64 {
+    fn first_to_keep(&self, limits: &Limits, space: Space, errors: &mut Vec<Error>) -> u64 {
         let end = self.shared.durable_end();
         let by_records = limits.records.map_or(0, |most| end.saturating_sub(most));
         let by_age = limits.age.map_or(0, |age| self.older_than(age, errors));
-        let by_bytes = limits.bytes.map_or(0, |most| self.first_within(most));
+        let by_bytes = limits.bytes.map_or(0, |most| self.first_within(most, space));
         by_records.max(by_age).max(by_bytes).min(end)
     }
 
-    /// Returns the first offset to keep. `most` is the log's size limit in bytes. Only whole
-    /// segments can be removed.
-    fn first_within(&self, most: u64) -> u64 {
-        let view = self.shared.view();
-        let mut bytes: u64 = view.segments.iter().map(|segment| segment.bytes()).sum();
-        let mut first = view.front;
+    /// Returns the first offset to keep. `most` is the log's size limit in bytes. Whole segments go,
+    /// unless that would leave less than half of the limit.
+    fn first_within(&self, most: u64, space: Space) -> u64 {
+        let (end, view) = (self.shared.durable_end(), self.shared.view_to_keep());
+        let (mut bytes, mut first) = (view.bytes(), view.front);
         for segment in &view.segments {
-            match segment.sealed {
-                Some(sealed) if bytes > most => first = sealed.next_offset,
-                _ => break,
+            if bytes <= most {
+                break;
             }
-            bytes -= segment.bytes();
+            bytes = bytes.saturating_sub(segment.bytes());
+            let leaves_enough = bytes >= most / 2 || mutant::on(Mutant::NewestExpired);
+            match segment.sealed.filter(|sealed| sealed.next_offset < self.shared.ends.next()) {
+                // A full disk has no room for a copy, so only a whole segment frees space.
+                Some(sealed) if leaves_enough || space == Space::Exhausted => first = sealed.next_offset,
+                _ if leaves_enough => break,
+                _ => return view.newest_within(most, end).max(first),
+            }
         }
         first
     }
@@ -120,7 +141,8 @@ impl Upkeep {
             return expired;
         }
         let limits = &self.shared.options.retention.held;
-        let most = if limits.any() { self.first_to_keep(limits, errors).min(expired) } else { 0 };
+        let most =
+            if limits.any() { self.first_to_keep(limits, Space::Available, errors).min(expired) } else { 0 };
         if most <= position || mutant::on(Mutant::HoldForEver) {
             return position;
         }

@@ -11,17 +11,32 @@ use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest::file::remove_if_present;
 use crate::manifest::snapshots::{self, Entry, KEY};
-use crate::manifest::{ConsumerInfo, snapshot_file};
+use crate::manifest::{ConsumerInfo, Edit, Epoch, snapshot_file};
+use crate::options::MAX_OFFSET;
 use crate::position::{Misfit, Position};
 use crate::recovery;
 use crate::support::mutant::{self, Mutant};
+
+/// The records that go when a snapshot is committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Replaces {
+    Nothing,
+    /// The records below the snapshot, as far as no consumer holds them.
+    EarlierRecords,
+    /// All records. The log restarts at the snapshot, in the snapshot's epoch.
+    WholeLog,
+}
 
 /// What publishes a snapshot.
 pub(crate) struct Publication {
     /// Sets the list.
     pub(crate) change: Change,
+    entry: Entry,
+    replaces: Replaces,
     /// The log's first offset afterwards.
-    pub(crate) front: u64,
+    front: u64,
+    /// The lowest hold, and its consumer.
+    hold: Option<(u64, String)>,
     /// The snapshots whose files the log no longer needs afterwards.
     pub(crate) replaced: Vec<u64>,
 }
@@ -48,26 +63,32 @@ impl Upkeep {
         change.clone().put(KEY, snapshots::encode(&kept))
     }
 
-    /// Checks a finished snapshot, and gives its file a durable name. `outside` is set if the
-    /// records below the snapshot shall go. `damaged` names snapshots that are not worth keeping.
+    /// Checks a finished snapshot, and gives its file a durable name. `outside` has the
+    /// consumers of other processes. `damaged` names snapshots that are not worth keeping.
     pub(crate) fn prepare_snapshot(
         &self,
         manifest: &mut Guard<'_>,
         entry: Entry,
-        outside: Option<Vec<ConsumerInfo>>,
+        replaces: Replaces,
+        outside: Vec<ConsumerInfo>,
         damaged: &[u64],
     ) -> Result<Publication> {
         let (old, mut front) = (self.values.latest(KEY), self.shared.view().front);
         let mut entries = snapshots::valid(old.as_deref(), &manifest.state().history);
         entries.retain(|listed| !damaged.contains(&listed.id));
-        self.check_snapshot(
-            &entry,
-            old.as_deref(),
-            entries.last().map_or(0, |newest| newest.offset).max(front),
-        )?;
-        if let Some(outside) = outside {
-            let holds = self.holds_of([self.values.latest_consumers(), outside].concat());
-            front = holds.into_iter().map(|(offset, _)| offset).fold(entry.offset, u64::min);
+        if old.as_ref().is_some_and(|old| !snapshots::is_list(KEY, old)) {
+            let why = format!("the key {KEY:?} holds a value of the program. Move that value to another key");
+            return Err(Error::InvalidOption { option: "snapshot", why });
+        }
+        let hold = self.holds_with(outside).into_iter().min();
+        if replaces == Replaces::WholeLog {
+            self.check_install(entry.offset, hold.as_ref())?;
+            entries.clear();
+        } else {
+            self.check_snapshot(&entry, entries.last().map_or(0, |newest| newest.offset).max(front))?;
+        }
+        if replaces == Replaces::EarlierRecords {
+            front = hold.as_ref().map_or(entry.offset, |(held, _)| entry.offset.min(*held));
         }
         entries.retain(|listed| listed.offset >= front);
         entries = entries.pop().into_iter().chain([entry]).collect();
@@ -83,15 +104,59 @@ impl Upkeep {
             self.sync_directory().map_err(|failure| self.writer.failed(failure))?;
         }
         let change = Change::values().only_if(KEY, old.as_deref());
-        Ok(Publication { change: change.put(KEY, snapshots::encode(&entries)), front, replaced })
+        Ok(Publication {
+            change: change.put(KEY, snapshots::encode(&entries)),
+            entry,
+            replaces,
+            front,
+            hold,
+            replaced,
+        })
     }
 
-    /// `old` is the value under the list's key. No snapshot may lie below `lowest`.
-    fn check_snapshot(&self, entry: &Entry, old: Option<&[u8]>, lowest: u64) -> Result<()> {
-        if old.is_some_and(|old| !snapshots::is_list(KEY, old)) {
-            let why = format!("the key {KEY:?} holds a value of the program. Move that value to another key");
-            return Err(Error::InvalidOption { option: "snapshot", why });
+    /// Removes the records that a snapshot replaces, in the same step as `edits`, which list it.
+    pub(crate) fn store_snapshot(
+        &self,
+        manifest: &mut Guard<'_>,
+        publication: &Publication,
+        edits: Vec<Edit>,
+    ) -> Result<()> {
+        let Publication { entry, replaces, front, hold, .. } = publication;
+        if *replaces != Replaces::WholeLog {
+            return self.truncate_front(manifest, *front, edits);
         }
+        let epoch = Epoch { id: entry.epoch, start: entry.offset };
+        // Another thread may have appended since the first check.
+        let check = || self.check_install(entry.offset, hold.as_ref());
+        if mutant::on(Mutant::InstallApart) {
+            return self
+                .restart(manifest, epoch, Vec::new(), check)
+                .and_then(|()| self.edit(manifest, edits));
+        }
+        self.restart(manifest, epoch, edits, check)
+    }
+
+    /// Returns an error unless a snapshot at `offset` may replace all records.
+    pub(crate) fn check_install(&self, offset: u64, hold: Option<&(u64, String)>) -> Result<()> {
+        let end = self.shared.ends.next();
+        let refused = |why| Err(Error::InvalidOption { option: "install_snapshot", why });
+        match hold.cloned().filter(|_| !mutant::on(Mutant::InstallPastHold)) {
+            _ if offset > MAX_OFFSET => {
+                refused(format!("{offset} is beyond the largest offset, {MAX_OFFSET}"))
+            }
+            _ if offset < end => refused(format!(
+                "the log ends at {end}, after the snapshot at {offset}. Nothing was changed. To keep the later \
+                 records, use save_snapshot. To give them up, call truncate_back first"
+            )),
+            Some((position, consumer)) if position < end => {
+                Err(Error::HeldBack { offset, consumer, position })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// No snapshot may lie below `lowest`.
+    fn check_snapshot(&self, entry: &Entry, lowest: u64) -> Result<()> {
         let (view, uuid) = (self.shared.view(), self.shared.place.uuid);
         let position = Position { uuid, epoch: entry.epoch, offset: entry.offset };
         let fits: Result<(), Misfit> = view.history.check(&uuid, position, view.front);

@@ -31,7 +31,7 @@ use crate::support::mutant::{self, Mutant};
 /// When the log ends with at least this many small segments, `truncate_back` merges them.
 const MANY_SMALL: usize = 4;
 /// `truncate_back` merges at most `min(MOST_JOINED_BYTES, segment_bytes / 4)` bytes into one store.
-const MOST_JOINED_BYTES: u64 = 8 << 20;
+pub(super) const MOST_JOINED_BYTES: u64 = 8 << 20;
 
 /// The newest segments that `truncate_back` keeps.
 struct Kept {
@@ -78,7 +78,8 @@ impl Upkeep {
                 return Err(Error::OutOfRange { offset, offsets: self.shared.offsets() });
             }
         }
-        self.drop_front(manifest, offset, edits)
+        self.drop_front(manifest, offset, edits)?;
+        self.reclaim_after_truncation(manifest)
     }
 
     /// Removes the records below `offset`. These records must be durable. Removes the segments that
@@ -110,15 +111,39 @@ impl Upkeep {
             view.lost.remove(0..offset);
             view
         });
+        if self.shared.view().segments.is_empty() {
+            self.writer.forget_stores(&dropped);
+        }
         self.let_go(manifest, &dropped);
         tracing::info!(offset, dropped = dropped.len(), "removed the oldest records");
         Ok(())
     }
 
     /// See [`Log::reset_to`](crate::Log::reset_to).
-    pub(crate) fn reset_to(&self, manifest: &mut Guard<'_>, offset: u64, mut edits: Vec<Edit>) -> Result<()> {
+    pub(crate) fn reset_to(&self, manifest: &mut Guard<'_>, offset: u64, edits: Vec<Edit>) -> Result<()> {
         let epoch = Epoch { id: self.shared.options.disk.random(), start: offset };
+        // The holds only decide about a warning, so an unreadable one must not stop the call.
+        let outside = self.outside().all().unwrap_or_default();
+        let (holds, end) = (self.holds_with(outside), self.shared.ends.next());
+        self.restart(manifest, epoch, edits, || Ok(()))?;
+        for (position, consumer) in holds.into_iter().filter(|(position, _)| *position < end) {
+            tracing::warn!(directory = %self.shared.place.directory.display(), consumer, offsets = ?(position..end),
+                "reset_to has removed records that a consumer holds");
+        }
+        Ok(())
+    }
+
+    /// Removes all records, and begins `epoch`. `check` runs while appends wait, and can refuse.
+    pub(super) fn restart(
+        &self,
+        manifest: &mut Guard<'_>,
+        epoch: Epoch,
+        mut edits: Vec<Edit>,
+        check: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let offset = epoch.start;
         let dropped = self.writer.while_written(|_| {
+            check().map_err(Failure::Refused)?;
             let dropped: Vec<u64> = self.shared.view().segments.iter().map(|segment| segment.id).collect();
             edits.extend(drops(&dropped));
             edits.extend([Edit::Epoch(epoch), Edit::TruncateFront { offset }]);
@@ -140,7 +165,7 @@ impl Upkeep {
 
     /// Asks the background task to delete the `dropped` segments and to create new spare segments.
     /// The manifest edits must already be durable.
-    fn let_go(&self, manifest: &mut Guard<'_>, dropped: &[u64]) {
+    pub(super) fn let_go(&self, manifest: &mut Guard<'_>, dropped: &[u64]) {
         self.removal.add(dropped);
         manifest.restock();
         self.keep_ballast(manifest);
@@ -279,7 +304,7 @@ impl Upkeep {
 
     /// Computes the new end offset and length of `segment`. `end` is the log's end after the
     /// truncation.
-    fn shape(&self, segment: &Arc<Segment>, end: u64) -> Result<Rolled> {
+    pub(super) fn shape(&self, segment: &Arc<Segment>, end: u64) -> Result<Rolled> {
         let whole = match segment.sealed {
             Some(SealedEnd { next_offset, length }) => Some((next_offset, length)),
             None => {
@@ -300,7 +325,13 @@ impl Upkeep {
 
     /// Copies small segments into a new store, and syncs the store. On failure, returns `None` and
     /// leaves the small segments unchanged.
-    fn join(&self, manifest: &Guard<'_>, view: &View, kept: &[Rolled], epoch: Epoch) -> Option<Active> {
+    pub(super) fn join(
+        &self,
+        manifest: &Guard<'_>,
+        view: &View,
+        kept: &[Rolled],
+        epoch: Epoch,
+    ) -> Option<Active> {
         let (first, last) = (kept.first()?, kept.last()?);
         // Do not copy truncated records.
         let base = first.segment.base.max(view.front);
@@ -365,6 +396,6 @@ impl Upkeep {
     }
 }
 
-fn drops(ids: &[u64]) -> impl Iterator<Item = Edit> + '_ {
+pub(super) fn drops(ids: &[u64]) -> impl Iterator<Item = Edit> + '_ {
     ids.iter().map(|id| Edit::Drop { id: *id, quarantine: false })
 }

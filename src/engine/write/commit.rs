@@ -36,7 +36,7 @@ impl Writer {
     /// If an earlier write panicked, this function poisons the log. It returns an error for any
     /// poisoned log.
     fn check_whole(&self, stage: &mut WriteStage, wakes: &mut Wakes) -> Result<()> {
-        if std::mem::take(&mut stage.writing) {
+        if std::mem::take(&mut stage.writing) && !mutant::on(Mutant::PanicUnnoticed) {
             let error = self.shared.panicked();
             self.poison(stage, error, wakes);
         }
@@ -416,7 +416,9 @@ impl Writer {
             let _ = self.commit_now();
         }
         // Wake a waiting thread, if any, to lead the next commit.
-        self.hand_over();
+        if !mutant::on(Mutant::LeaderUnwoken) {
+            self.hand_over();
+        }
         outcome
     }
 

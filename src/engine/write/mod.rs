@@ -82,6 +82,16 @@ impl Writer {
         drop(lock(&self.write_stage));
     }
 
+    /// Closes the store of the last write, if it is among `dropped`. An open file keeps its space.
+    pub(crate) fn forget_stores(&self, dropped: &[u64]) {
+        lock(&self.write_stage).mark_place.take_if(|(store, ..)| dropped.contains(&store.id()));
+    }
+
+    /// Whether a named value is the one in which the log keeps the ages of records.
+    pub(crate) fn is_clock_value(&self, key: &str, value: &[u8]) -> bool {
+        key == KEY && ClockMarks::decode(value, &self.shared.view().history).is_some()
+    }
+
     /// Hides the records at or after `end` from readers. This function decreases the end offsets
     /// before it calls `truncations.note`. With this order, a reader that notices the truncation
     /// also sees the decreased offsets.

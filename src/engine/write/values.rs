@@ -7,22 +7,48 @@ use std::sync::Arc;
 use crate::change::Change;
 use crate::engine::wait::group::Group;
 use crate::engine::write::Writer;
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::position::{Misfit, Position};
+use crate::support::mutant::{self, Mutant};
 use crate::support::sync::lock;
 
 impl Writer {
     /// Queues a change of named values.
     pub(crate) fn put(&self, change: &Change) -> Result<Arc<Group>> {
-        self.values.push(change, || self.next_offset_if_open())
+        self.values.push(change, || {
+            let end = self.end_if_open()?;
+            let value =
+                change.values.first().filter(|_| change.is_commit).and_then(|(_, value)| value.as_deref());
+            value
+                .map(Position::from_bytes)
+                .transpose()?
+                .map_or(Ok(()), |position| self.check_commit(position, end))?;
+            Ok(end.offset)
+        })
+    }
+
+    /// Returns an error if a log that ends at `end` never had `position`. A position of another epoch
+    /// may come from before a truncation or a restore. Holds and `resume` deal with that.
+    pub(crate) fn check_commit(&self, position: Position, end: Position) -> Result<()> {
+        if mutant::on(Mutant::CommitUnchecked) {
+            return Ok(());
+        }
+        if position.uuid != end.uuid {
+            return Err(Error::PositionMismatch { position, why: Misfit::OtherLog });
+        }
+        if position.epoch == end.epoch && position.offset > end.offset {
+            return Err(Error::OutOfRange { offset: position.offset, offsets: self.shared.offsets() });
+        }
+        Ok(())
     }
 
     /// Returns an error if the log does not accept changes, for example because it is closed or
     /// poisoned.
-    fn next_offset_if_open(&self) -> Result<u64> {
+    fn end_if_open(&self) -> Result<Position> {
         let tail = lock(&self.tail);
         tail.check_gate()?;
         self.shared.check_poison()?;
-        Ok(tail.next_offset())
+        Ok(tail.end())
     }
 
     /// Makes all earlier records durable.

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::{self, LockAttempt, OpenMode};
+use crate::disk::{self, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::frame::{self, Kind, MAX_PAYLOAD_BYTES, PayloadChecksum, TIMED_EVERY};
 use crate::format::names;
@@ -41,12 +41,7 @@ impl Options {
     pub fn mend<R: AsRef<[u8]>>(self, directory: impl AsRef<Path>, records: &[(u64, R)]) -> Result<u64> {
         let entered = manifest::log_directory::enter(&self.disk_to_use(), directory.as_ref())?;
         let (disk, directory) = (entered.disk, entered.directory);
-        let path = directory.join(names::LOCK);
-        let locked = disk::retry_interrupted(|| disk.lock(&path));
-        let _lock = match locked.map_err(|error| Error::io_or_no_space("locking", &path, 1, error))? {
-            LockAttempt::Acquired(lock) => lock,
-            LockAttempt::Held { pid } => return Err(Error::Locked { path, pid }),
-        };
+        let _lock = manifest::log_directory::lock(disk.as_ref(), &directory)?;
         let (state, generation) = match manifest::read(disk.as_ref(), &directory)? {
             Reading::Whole { state, generation, .. } => (state, generation),
             Reading::Damaged(damage) => return Err(damage.into()),

@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::{self, Disk, DiskLock, Entered, LockAttempt, OpenMode};
+use crate::disk::{self, Disk, DiskLock, Entered, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::frame::{
     HEADER_BYTES, Kind, MAX_PAYLOAD_BYTES, PayloadChecksum, TIMED_EVERY, frame_bytes,
@@ -23,7 +23,7 @@ use crate::format::frame::{
 use crate::format::names::{self, LARGEST_END};
 use crate::manifest::edit::{check_meta_size, check_meta_total};
 use crate::manifest::file::{ManifestFile, remove_if_present};
-use crate::manifest::log_directory::durable_directory;
+use crate::manifest::log_directory::{durable_directory, lock};
 use crate::manifest::snapshot_file::{self, Stored};
 use crate::manifest::snapshots::{self, Entry};
 use crate::manifest::{self, Close, Seal, SegmentState, State};
@@ -142,13 +142,7 @@ impl Importer {
         durable_directory(disk.as_ref(), directory)?;
         let Entered { disk, directory } = disk::enter(&disk, directory)
             .map_err(|error| Error::io("opening directory", directory, None, error))?;
-        let path = directory.join(names::LOCK);
-        let lock = match disk::retry_interrupted(|| disk.lock(&path))
-            .map_err(|error| Error::io_or_no_space("locking", &path, 1, error))?
-        {
-            LockAttempt::Acquired(held) => held,
-            LockAttempt::Held { pid } => return Err(Error::Locked { path, pid }),
-        };
+        let lock = lock(disk.as_ref(), &directory)?;
         // Check again, because another program may have created a log before this program locked
         // the directory.
         check_empty(disk.as_ref(), &directory)?;

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
-use std::time::Duration;
 
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Fault, FaultError, Loss, Operation, SimDisk};

@@ -9,26 +9,19 @@ use super::*;
 /// after the truncation.
 #[test]
 fn a_sync_that_waits_during_a_truncation_is_woken() {
-    // Chance decides which thread is faster. So repeat the test.
-    for _ in 0..10 {
-        let (disk, log) = Gated::open(Background::Threads, Durability::Manual);
-        append(&log, "r", 0..10);
-        let (leads, release_leader) = disk.hold(FIRST_STORE);
-        let (one, other) = (log.clone(), log.clone());
-        let truncating = thread::spawn(move || one.truncate_back(5));
-        leads.recv().unwrap();
-        let syncing = thread::spawn(move || other.sync());
-        // Give the thread in `sync` time to fall asleep, here and again below. If the time is too
-        // short, the test passes without testing anything.
-        thread::sleep(Duration::from_millis(10));
-        let (quiet, release_quiet) = disk.hold("MANIFEST");
-        release_leader.send(()).unwrap();
-        quiet.recv().unwrap();
-        thread::sleep(Duration::from_millis(10));
-        release_quiet.send(()).unwrap();
-        truncating.join().unwrap().unwrap();
-        syncing.join().unwrap().unwrap();
-    }
+    // Without background threads, only the truncation can wake the sync.
+    let (disk, log) = Gated::open(Background::Inline, Durability::Manual);
+    append(&log, "r", 0..10);
+    let (is_truncating, release) = disk.hold("MANIFEST");
+    let (one, other) = (log.clone(), log.clone());
+    let truncating = thread::spawn(move || one.truncate_back(5));
+    is_truncating.recv().unwrap();
+    let syncing = testkit::waits::spawn_blocked(move || other.sync());
+    release.send(()).unwrap();
+    truncating.join().unwrap().unwrap();
+    testkit::waits::until("the sync is woken", || syncing.is_finished());
+    syncing.join().unwrap().unwrap();
+    assert_eq!(log.durable_end(), 5);
 }
 
 /// In an old version, the log lost a group of records if the thread that wrote the group panicked.
@@ -188,4 +181,10 @@ fn an_fsync_that_panics_in_a_drop_causes_no_false_acknowledgement() {
     let synced = log.sync();
     println!("{synced:?}, durable end {} of {:?}", log.durable_end(), log.offsets());
     assert!(synced.is_err() || log.durable_end() == log.offsets().end, "G6: acknowledged without an fsync");
+}
+
+#[test]
+#[ignore = "starts a process for each mutant; .ci/deep runs it"]
+fn every_mutant_is_caught() {
+    testkit::mutants::every_mutant_is_caught(testkit::mutants::Suite::Files);
 }

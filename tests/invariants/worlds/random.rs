@@ -46,18 +46,20 @@ fn op() -> impl Strategy<Value = Op> {
         2 => (0..3u8, 0..250u8).prop_map(|(key, value)| Op::PutMeta(key, value)),
         1 => (0..3u8, 0..250u8).prop_map(|(key, value)| Op::PutLazy(key, value)),
         3 => (0..9u8, any::<bool>()).prop_map(|(eighths, truncates)| Op::Snapshot(eighths, truncates)),
+        1 => Just(Op::Install),
+        1 => Just(Op::Seal),
         2 => Just(Op::Reopen),
         1 => Just(Op::Kill),
         1 => any::<u16>().prop_map(Op::PowerCut),
         2 => (fault_kind(), 1..8u8).prop_map(|(kind, nth)| Op::Fault(kind, nth)),
-        1 => (0..40u8).prop_map(Op::Fill),
+        1 => prop_oneof![3 => (0..40u8).prop_map(Op::Fill), 1 => (0..40u8).prop_map(Op::SmallDisk)],
         2 => Just(Op::Heal),
     ]
 }
 
 fn setup() -> impl Strategy<Value = Setup> {
     let durability = prop::sample::select(vec![Durability::Always, Durability::Manual, Setup::interval()]);
-    let segment = prop::sample::select(vec![4096u64, 8192, 65536]);
+    let segment = prop::sample::select(vec![4096u64, 8192, 65536, 1 << 20]);
     let sector = prop::sample::select(vec![512u64, 1, 4096]);
     let unwritten =
         prop::sample::select(vec![UnwrittenBytes::Zeros, UnwrittenBytes::Never, UnwrittenBytes::Stale]);

@@ -28,6 +28,7 @@ mod permissions;
 mod prepared_directory;
 mod reading;
 mod removed_directory;
+mod small_disks;
 mod ten_minutes;
 mod unsynced_directories;
 mod warnings;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use stonelog::Options;
 use stonelog::disk::SimDisk;
 use stonelog::disk::sim::{Fault, FaultError, Operation};
+use stonelog::{Options, Retention};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -61,5 +61,49 @@ fn repeated_failures_of_upkeep_warn_once() {
             (0..20).for_each(|_| log.sync().unwrap());
         }
         assert_eq!(warnings(), 1);
+    });
+}
+
+#[test]
+fn removing_a_value_of_the_log_warns() {
+    testkit::alone::alone(|_| {
+        let warnings = count("the program removes a named value");
+        let log = testkit::common::open(&SimDisk::new(1));
+        testkit::common::save(&log, 0, false).unwrap();
+        for name in ["billing", "gone"] {
+            log.consumer(name).unwrap().commit(None, log.position(0)).unwrap();
+            log.consumer(name).unwrap().hold(true).unwrap();
+        }
+        log.consumer("gone").unwrap().remove().unwrap();
+        log.put_meta("hold/order-17", "a value of the program").unwrap();
+        log.meta_keys("").unwrap().iter().for_each(|key| log.remove_meta(key).unwrap());
+        assert_eq!((warnings(), log.meta_keys("").unwrap().len()), (3, 0));
+    });
+}
+
+#[test]
+fn a_reset_names_the_consumers_that_lose_held_records() {
+    testkit::alone::alone(|_| {
+        let warnings = count("billing");
+        let log = testkit::common::open(&SimDisk::new(1));
+        log.consumer("billing").unwrap().hold(true).unwrap();
+        log.outside_consumer("billing outside").unwrap().hold(true).unwrap();
+        log.reset_to(5).unwrap();
+        log.append("held").unwrap();
+        log.reset_to(10).unwrap();
+        assert_eq!((warnings(), log.offsets()), (2, 10..10));
+    });
+}
+
+#[test]
+fn a_limit_for_held_records_alone_warns() {
+    testkit::alone::alone(|_| {
+        let warnings = count("no effect without another limit");
+        let held = Retention::new().max_held_bytes(1 << 20);
+        let aged = Retention::new().max_held_age(std::time::Duration::from_secs(1));
+        for (retention, expected) in [(held.max_records(9), 0), (held, 1), (aged, 2)] {
+            testkit::common::options(&SimDisk::new(1)).retention(retention).open("/log").unwrap();
+            assert_eq!(warnings(), expected);
+        }
     });
 }

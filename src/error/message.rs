@@ -1,0 +1,274 @@
+//! The messages of the errors.
+//!
+//! Invariant: every message says what happened, which file is affected, and what to do next.
+
+use std::fmt;
+use std::io;
+use std::path::Path;
+
+use super::{Damage, Error};
+use crate::format::frame::MAX_PAYLOAD_BYTES;
+use crate::format::names::shell;
+
+impl fmt::Display for Error {
+    #[allow(clippy::too_many_lines, reason = "one arm for each error")]
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Io { action, path, position, source } => {
+                write!(f, "{action} {} failed{}: {source}. {}", shell(path), At(*position), advice(source))
+            }
+            Error::NoSpace { path, needed } => write!(
+                f,
+                "no space left: {} needs {needed} more bytes. No accepted record is lost. Free some space, for example \
+                 with truncate_front. Then try again",
+                shell(path)
+            ),
+            Error::NoLog { directory } => write!(
+                f,
+                "there is no log in {}. Check the path, and that its disk is mounted. To create a log, call Log::open",
+                shell(directory)
+            ),
+            Error::Locked { path, pid } => write!(
+                f,
+                "{} has the log open for writing, and holds the lock {}. Close the log there, or open it read-only here",
+                Holder(*pid),
+                shell(path)
+            ),
+            Error::Damaged(inner) => fmt::Display::fmt(inner, f),
+            Error::Lost { offset } => write!(
+                f,
+                "record {offset} is lost: a repair could not recover this record. Continue with the next offset"
+            ),
+            Error::NoSnapshot { offsets } => write!(
+                f,
+                "the log begins at offset {}, and has no snapshot of the earlier records. Restore a backup, or \
+                 start from the first record and save a snapshot",
+                offsets.start
+            ),
+            // The released fields cannot tell a record that is not synced from one that does not exist.
+            Error::OutOfRange { offset, offsets } if *offset >= offsets.end => write!(
+                f,
+                "offset {offset} is beyond the readable offsets, {offsets:?}. If its record was appended, it is \
+                 not synced yet: call Log::sync, and then Log::refresh on a read-only log"
+            ),
+            Error::OutOfRange { offset, offsets } => write!(
+                f,
+                "there is no record at offset {offset}: the log contains offsets {}..{}",
+                offsets.start, offsets.end
+            ),
+            Error::PositionMismatch { position, why } => {
+                write!(f, "reading cannot continue at position {position}: {why}")
+            }
+            Error::InvalidPosition(inner) => fmt::Display::fmt(inner, f),
+            Error::Truncated { offset, end } => write!(
+                f,
+                "truncate_back removed all records from offset {end} on, but this reader was at offset {offset}. Start a \
+                 new reader at offset {end}"
+            ),
+            Error::TooLarge { what, bytes, limit } => write!(
+                f,
+                "the {} has {bytes} bytes, but the limit is {limit}. {}",
+                in_todays_terms(what),
+                size_advice(what, *limit)
+            ),
+            Error::UnexpectedOffset { expected, next } => write!(
+                f,
+                "append_at expected offset {expected}, but the next record gets {next}. Nothing was appended. \
+                 Read the new records, then try again at {next}"
+            ),
+            Error::UnexpectedValue { key } => write!(
+                f,
+                "the value of {key:?} is not the expected value. Nothing was changed. Read the current value before you try again"
+            ),
+            Error::StaleCommit { consumer, position } => write!(
+                f,
+                "another worker has committed for consumer {consumer:?}. Continue at the committed position, {}",
+                position.map_or("the start of the log".to_string(), |position| position.to_string())
+            ),
+            Error::HeldBack { offset, consumer, position } => write!(
+                f,
+                "cannot remove all records below offset {offset}: consumer {consumer:?} still needs the records from \
+                 offset {position} on. Truncate only to offset {position}, or remove the consumer"
+            ),
+            Error::WouldBlock => write!(
+                f,
+                "the log must wait for the disk, so nothing was appended. Try again later, or use submit"
+            ),
+            Error::Poisoned { cause } => write!(
+                f,
+                "the log accepts no more changes, because of an earlier error ({cause}). You can still read durable \
+                 records. To continue, drop this handle and open the log again"
+            ),
+            Error::Closed => write!(f, "the log is closed. Open it again"),
+            Error::Forked { directory } => write!(
+                f,
+                "the parent process opened the log in {}, so this forked child cannot use it. Wait until the parent has \
+                 closed the log, then open it here. Or use open_read_only",
+                shell(directory)
+            ),
+            Error::ReadOnly { why } => write!(f, "the log is read-only: {why}"),
+            Error::InvalidOption { option, why } => write!(f, "option {option}: {why}"),
+            Error::UnsupportedVersion { path, version, supported } => write!(
+                f,
+                "{} has format version {version}, but this program reads only version {supported}. Use a newer version of \
+                 Stonelog",
+                shell(path)
+            ),
+            Error::RepairUnfinished { directory, what, command } => write!(
+                f,
+                "{what} of {} was interrupted. To finish it, run: log-repair {command} {} --apply",
+                shell(directory),
+                shell(directory)
+            ),
+            Error::RepairRefused { why } => write!(f, "{why}"),
+            Error::BackupRefused { directory, why } => write!(f, "{}", refusal(directory, why)),
+            Error::BackupUnfinished { directory } => write!(
+                f,
+                "the backup in {} is unfinished. To finish it, make the backup again. If a restore wrote it, restore again. \
+                 If the original log is lost, run: log-repair salvage {} --out DEST",
+                shell(directory),
+                shell(directory)
+            ),
+            Error::Busy { path } => write!(f, "{} kept changing while it was read. Try again", shell(path)),
+            Error::Replaced { directory } => write!(
+                f,
+                "{} is no longer the directory that this log was opened in. To read the new directory, open the log \
+                 again",
+                shell(directory)
+            ),
+            Error::Internal { path, what } => write!(
+                f,
+                "internal error in {}: {what}. Open the log again, and please report this bug",
+                shell(path)
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "damage in {}{}", self.file.display(), At(self.position))?;
+        match &self.offsets {
+            Some(offsets) if offsets.end.saturating_sub(offsets.start) == 1 => {
+                write!(f, ", the record at offset {}", offsets.start)?;
+            }
+            Some(offsets) => write!(f, ", records {}..{}", offsets.start, offsets.end)?,
+            None => {}
+        }
+        write!(f, ": {}", self.what)?;
+        if let Some(proof) = &self.proof {
+            write!(f, " ({proof})")?;
+        }
+        // A description of several sentences gives its own advice.
+        if self.what.contains(". ") {
+            return Ok(());
+        }
+        write!(
+            f,
+            ". Nothing was changed. To see all damage, run: log-repair check {}",
+            shell(&self.directory)
+        )
+    }
+}
+
+/// The message of [`Error::BackupRefused`]. The reason of a restore or a prune names its own
+/// action.
+fn refusal(directory: &Path, why: &str) -> String {
+    if why.starts_with("cannot ") {
+        why.to_string()
+    } else {
+        format!("cannot back up to {}: {why}", shell(directory))
+    }
+}
+
+/// Prints " at byte N", or nothing if there is no position.
+struct At(Option<u64>);
+
+impl fmt::Display for At {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(position) => write!(f, " at byte {position}"),
+            None => Ok(()),
+        }
+    }
+}
+
+struct Holder(Option<u32>);
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(pid) => write!(f, "process {pid}"),
+            None => f.write_str("another process"),
+        }
+    }
+}
+
+/// Programs may compare `what`, so it keeps the words of the first release.
+fn in_todays_terms(what: &str) -> &str {
+    match what {
+        "metadata key" => "key of the named value",
+        "metadata value" => "named value",
+        "metadata" => "set of named values",
+        _ => what,
+    }
+}
+
+/// Returns the advice for [`Error::TooLarge`]. Only the limit for records has an option.
+fn size_advice(what: &str, limit: u64) -> &'static str {
+    match what {
+        "record" if limit < u64::from(MAX_PAYLOAD_BYTES) => {
+            "Split the record, or raise Options::max_record_bytes"
+        }
+        "record" => "Split the record",
+        "batch" => "Append the records in several batches",
+        "metadata key" | "name of a consumer" => "Choose a shorter name",
+        "metadata value" => "Append large data as a record, and store the record's offset as the value",
+        "metadata" => "Remove named values or consumers that you no longer need",
+        "manifest" => "Remove old records with truncate_front, and raise Options::segment_bytes",
+        _ => "Split the data",
+    }
+}
+
+/// Returns advice that tells the user how to fix an OS error.
+fn advice(error: &io::Error) -> &'static str {
+    use io::ErrorKind as Kind;
+    // `std::io::ErrorKind` has no variants for these three errno values. The values are the same on
+    // all unix systems.
+    const EIO: i32 = 5;
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+    #[cfg(feature = "object-store")]
+    if error.get_ref().is_some_and(|inner| inner.is::<object_store::Error>()) {
+        return "Check the address of the object storage, the credentials, and the network. Then try again";
+    }
+    match (error.kind(), error.raw_os_error().filter(|_| cfg!(unix))) {
+        (_, Some(EMFILE)) => {
+            "This process has too many open files. Close some files, or raise the limit (ulimit -n). Then try again"
+        }
+        (_, Some(ENFILE)) => {
+            "The system has too many open files. Close some files in any process. Then try again"
+        }
+        (_, Some(EIO)) => "The disk or its connection failed. Read the kernel log (dmesg)",
+        (Kind::StorageFull | Kind::QuotaExceeded, _) => "The disk or the quota is full. Free some space",
+        (Kind::FileTooLarge, _) => {
+            "Files of this size are not allowed here: check ulimit -f and the filesystem"
+        }
+        (Kind::OutOfMemory, _) => {
+            "The system has no memory left for this process. Free some memory. Then try again"
+        }
+        (Kind::PermissionDenied, _) => {
+            "This process has no permission. Check which user runs it. Then check the owner and mode of the file \
+             and its directory"
+        }
+        (Kind::ReadOnlyFilesystem, _) => {
+            "The filesystem is read-only. If it was writable before, the disk failed. Read the kernel log (dmesg)"
+        }
+        (Kind::StaleNetworkFileHandle, _) => {
+            "The file server replaced or removed the file. First mount the filesystem again. Then open the log again"
+        }
+        (Kind::NotADirectory, _) => "Check the path. A log is a directory, not a single file",
+        (Kind::NotFound, _) => "Check the path. Find out whether somebody moved or removed files",
+        _ => "Check that the disk works and is mounted. Then try again",
+    }
+}
