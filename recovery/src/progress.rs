@@ -9,10 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use stonelog::disk::{
-    Background, DirectoryEntry, Disk, DiskFile, Entered, FileIdentity, Identity, LockAttempt, Map, OpenMode,
-    OsDisk,
-};
+use stonelog::disk::{Disk, DiskFile, Entered, OpenMode, OsDisk, wrap};
 
 use crate::read_only::{OnRead, ReadOnlyDisk};
 
@@ -172,7 +169,15 @@ impl CountedDisk {
     }
 }
 
-impl Disk for CountedDisk {
+impl wrap::DiskHooks for CountedDisk {
+    fn inner(&self) -> &dyn Disk {
+        &*self.inner
+    }
+
+    fn wrap_file(&self, file: Arc<dyn DiskFile>, _: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(CountedFile { file, on_read: self.on_read.clone() })
+    }
+
     fn enter(&self, directory: &Path) -> io::Result<Option<Entered>> {
         let entered = self.inner.enter(directory)?;
         Ok(entered.map(|entered| Entered { disk: self.counted(entered.disk), ..entered }))
@@ -184,71 +189,6 @@ impl Disk for CountedDisk {
 
     fn like(&self, path: &Path) -> io::Result<Option<Arc<dyn Disk>>> {
         Ok(self.inner.like(path)?.map(|disk| self.counted(disk)))
-    }
-
-    fn identity(&self, directory: &Path) -> io::Result<Option<Identity>> {
-        self.inner.identity(directory)
-    }
-
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.inner.create_dir(path)
-    }
-
-    fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
-        self.inner.list(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.inner.sync_dir(path)
-    }
-
-    fn confirm_sync(&self) -> io::Result<()> {
-        self.inner.confirm_sync()
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.inner.rename(from, to)
-    }
-
-    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.inner.link(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.inner.remove(path)
-    }
-
-    fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.inner.remove_dir(path)
-    }
-
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.inner.exists(path)
-    }
-
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.inner.open(path, mode)?;
-        Ok(Arc::new(CountedFile { file, on_read: self.on_read.clone() }))
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
-        self.inner.lock(path)
-    }
-
-    fn now_millis(&self) -> u64 {
-        self.inner.now_millis()
-    }
-
-    fn random(&self) -> u64 {
-        self.inner.random()
-    }
-
-    fn process_id(&self) -> u32 {
-        self.inner.process_id()
-    }
-
-    fn background(&self) -> Background {
-        self.inner.background()
     }
 }
 
@@ -263,55 +203,15 @@ impl std::fmt::Debug for CountedFile {
     }
 }
 
-impl DiskFile for CountedFile {
-    fn length(&self) -> io::Result<u64> {
-        self.file.length()
+impl wrap::FileHooks for CountedFile {
+    fn inner(&self) -> &dyn DiskFile {
+        &*self.file
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let count = self.file.read_at(buffer, position)?;
         (self.on_read)(count as u64);
         Ok(count)
-    }
-
-    fn next_data(&self, position: u64) -> io::Result<u64> {
-        self.file.next_data(position)
-    }
-
-    fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
-        self.file.write_at(bytes, position)
-    }
-
-    fn identity(&self) -> io::Result<Option<FileIdentity>> {
-        self.file.identity()
-    }
-
-    fn renamed(&self, path: &Path) {
-        self.file.renamed(path);
-    }
-
-    fn hold(&self) -> io::Result<()> {
-        self.file.hold()
-    }
-
-    fn release(&self) {
-        self.file.release();
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.file.sync()
-    }
-
-    fn set_length(&self, length: u64) -> io::Result<()> {
-        self.file.set_length(length)
-    }
-
-    fn reserve(&self, length: u64) -> io::Result<()> {
-        self.file.reserve(length)
-    }
-
-    fn map(&self, length: u64) -> io::Result<Option<Map>> {
-        self.file.map(length)
     }
 }
 

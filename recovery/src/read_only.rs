@@ -13,9 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use stonelog::disk::{
-    self, Background, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, Map, OpenMode, OsDisk,
-};
+use stonelog::disk::{self, DirectoryEntry, Disk, DiskFile, Entered, Map, OpenMode, OsDisk, wrap};
 use stonelog::internals::recovery::StoreFindings;
 use stonelog::internals::scan::Source;
 use stonelog::internals::{names, store, uuid_of_stores};
@@ -73,7 +71,15 @@ fn refused<T>() -> io::Result<T> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, "this log-repair command is read-only"))
 }
 
-impl Disk for ReadOnlyDisk {
+impl wrap::DiskHooks for ReadOnlyDisk {
+    fn inner(&self) -> &dyn Disk {
+        &OsDisk
+    }
+
+    fn around<T>(&self, call: wrap::Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        if call == wrap::Call::Read { run() } else { refused() }
+    }
+
     fn enter(&self, directory: &Path) -> io::Result<Option<Entered>> {
         let disk = ReadOnlyDisk {
             bytes_read: self.bytes_read.clone(),
@@ -83,28 +89,8 @@ impl Disk for ReadOnlyDisk {
         Ok(Some(Entered { disk: Arc::new(disk), directory: directory.to_path_buf() }))
     }
 
-    fn create_dir(&self, _path: &Path) -> io::Result<()> {
-        refused()
-    }
-
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
         self.at(path, |disk, path| disk.list(path))
-    }
-
-    fn sync_dir(&self, _path: &Path) -> io::Result<()> {
-        refused()
-    }
-
-    fn confirm_sync(&self) -> io::Result<()> {
-        refused()
-    }
-
-    fn rename(&self, _from: &Path, _to: &Path) -> io::Result<()> {
-        refused()
-    }
-
-    fn remove(&self, _path: &Path) -> io::Result<()> {
-        refused()
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -130,28 +116,6 @@ impl Disk for ReadOnlyDisk {
             on_read: self.on_read.clone(),
         }))
     }
-
-    fn lock(&self, _path: &Path) -> io::Result<LockAttempt> {
-        refused()
-    }
-
-    fn now_millis(&self) -> u64 {
-        OsDisk.now_millis()
-    }
-
-    fn random(&self) -> u64 {
-        OsDisk.random()
-    }
-
-    fn process_id(&self) -> u32 {
-        OsDisk.process_id()
-    }
-
-    fn background(&self) -> Background {
-        // Threads are used only to scan several segments at once. The threads exit when the scan is
-        // done.
-        Background::Threads
-    }
 }
 
 struct ReadOnlyFile {
@@ -166,9 +130,13 @@ impl std::fmt::Debug for ReadOnlyFile {
     }
 }
 
-impl DiskFile for ReadOnlyFile {
-    fn length(&self) -> io::Result<u64> {
-        self.file.length()
+impl wrap::FileHooks for ReadOnlyFile {
+    fn inner(&self) -> &dyn DiskFile {
+        &*self.file
+    }
+
+    fn around<T>(&self, call: wrap::Call, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        if call == wrap::Call::Read { run() } else { refused() }
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
@@ -178,26 +146,6 @@ impl DiskFile for ReadOnlyFile {
             on_read(count as u64);
         }
         Ok(count)
-    }
-
-    fn next_data(&self, position: u64) -> io::Result<u64> {
-        self.file.next_data(position)
-    }
-
-    fn write_at(&self, _bytes: &[u8], _position: u64) -> io::Result<usize> {
-        refused()
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        refused()
-    }
-
-    fn set_length(&self, _length: u64) -> io::Result<()> {
-        refused()
-    }
-
-    fn reserve(&self, _length: u64) -> io::Result<()> {
-        refused()
     }
 
     /// Never maps the file, because an I/O error in a memory map kills the process. Callers fall

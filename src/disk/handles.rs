@@ -14,9 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, TryLockError, Weak};
 
-use super::{
-    Background, DirectoryEntry, Disk, DiskFile, FileIdentity, LockAttempt, Map, OpenMode, is_out_of_handles,
-};
+use super::{Disk, DiskFile, FileIdentity, Map, OpenMode, is_out_of_handles, wrap};
 
 /// Limits the number of open files. Several disks can share one pool.
 #[derive(Debug)]
@@ -97,54 +95,18 @@ impl Closing {
     }
 }
 
-impl Disk for Closing {
+impl wrap::DiskHooks for Closing {
+    fn inner(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
+    fn around<T>(&self, _: wrap::Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        self.pool.with_room(run)
+    }
+
     fn like(&self, path: &Path) -> io::Result<Option<Arc<dyn Disk>>> {
         let like = self.pool.with_room(|| self.disk.like(path))?;
         Ok(like.map(|disk| Arc::new(Closing::new(disk, self.pool.clone())) as Arc<dyn Disk>))
-    }
-
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.pool.with_room(|| self.disk.create_dir(path))
-    }
-
-    fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
-        self.pool.with_room(|| self.disk.list(path))
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.pool.with_room(|| self.disk.sync_dir(path))
-    }
-
-    fn confirm_sync(&self) -> io::Result<()> {
-        self.disk.confirm_sync()
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.pool.with_room(|| self.disk.rename(from, to))
-    }
-
-    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.pool.with_room(|| self.disk.link(from, to))
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.pool.with_room(|| self.disk.remove(path))
-    }
-
-    fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.pool.with_room(|| self.disk.remove_dir(path))
-    }
-
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.pool.with_room(|| self.disk.exists(path))
-    }
-
-    fn free_space(&self, directory: &Path) -> io::Result<Option<u64>> {
-        self.disk.free_space(directory)
-    }
-
-    fn is_replaced(&self) -> bool {
-        self.disk.is_replaced()
     }
 
     fn close_deleted(&self) {
@@ -175,30 +137,6 @@ impl Disk for Closing {
         });
         self.pool.add(Arc::downgrade(&file));
         Ok(file)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
-        self.pool.with_room(|| self.disk.lock(path))
-    }
-
-    fn now_millis(&self) -> u64 {
-        self.disk.now_millis()
-    }
-
-    fn now_nanos(&self) -> u64 {
-        self.disk.now_nanos()
-    }
-
-    fn random(&self) -> u64 {
-        self.disk.random()
-    }
-
-    fn process_id(&self) -> u32 {
-        self.disk.process_id()
-    }
-
-    fn background(&self) -> Background {
-        self.disk.background()
     }
 }
 

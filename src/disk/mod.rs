@@ -11,6 +11,8 @@ mod os;
 mod raw;
 #[cfg(feature = "sim")]
 pub mod sim;
+#[doc(hidden)]
+pub mod wrap;
 
 use std::fmt;
 use std::io;

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode};
+use stonelog::disk::{Background, Disk, DiskFile, wrap};
 use stonelog::{Durability, Log, Options, ReadMode};
 
 use crate::scheduler::{ON_PURPOSE, held};
@@ -136,73 +136,26 @@ struct PanickingFile {
     disk: Panicking,
 }
 
-impl Disk for Panicking {
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.inner.create_dir(path)
+impl wrap::DiskHooks for Panicking {
+    fn inner(&self) -> &dyn Disk {
+        &self.inner
     }
-    fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
-        self.inner.list(path)
-    }
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.inner.sync_dir(path)
-    }
-    fn confirm_sync(&self) -> io::Result<()> {
-        self.inner.confirm_sync()
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.inner.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.inner.remove(path)
-    }
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.inner.exists(path)
-    }
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let inner = self.inner.open(path, mode)?;
-        Ok(Arc::new(PanickingFile { inner, path: path.display().to_string(), disk: self.clone() }))
-    }
-    fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
-        self.inner.lock(path)
-    }
-    fn now_millis(&self) -> u64 {
-        self.inner.now_millis()
-    }
-    fn random(&self) -> u64 {
-        self.inner.random()
-    }
-    fn process_id(&self) -> u32 {
-        self.inner.process_id()
-    }
-    fn background(&self) -> Background {
-        self.inner.background()
+
+    fn wrap_file(&self, inner: Arc<dyn DiskFile>, path: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(PanickingFile { inner, path: path.display().to_string(), disk: self.clone() })
     }
 }
 
-impl DiskFile for PanickingFile {
-    fn length(&self) -> io::Result<u64> {
-        self.inner.length()
+impl wrap::FileHooks for PanickingFile {
+    fn inner(&self) -> &dyn DiskFile {
+        &*self.inner
     }
-    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.inner.read_at(buffer, position)
-    }
-    fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
-        self.inner.write_at(bytes, position)
-    }
+
     fn sync(&self) -> io::Result<()> {
         let struck = *self.disk.struck.lock().unwrap();
         if struck.is_some_and(|name| self.path.contains(name)) {
             panic_any(ON_PURPOSE);
         }
         self.inner.sync()
-    }
-    fn set_length(&self, length: u64) -> io::Result<()> {
-        self.inner.set_length(length)
-    }
-    fn reserve(&self, length: u64) -> io::Result<()> {
-        self.inner.reserve(length)
-    }
-    fn map(&self, length: u64) -> io::Result<Option<Map>> {
-        self.inner.map(length)
     }
 }

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode};
+use stonelog::disk::{Disk, DiskFile, wrap};
 use stonelog::{Error, Log};
 
 use testkit::common::{DIRECTORY, options};
@@ -50,24 +50,18 @@ impl Shared {
     }
 }
 
-macro_rules! forward {
-    ($($gives:ty: $($name:ident($($argument:ident: $type:ty),*)),*;)*) => {
-        $($(fn $name(&self, $($argument: $type),*) -> $gives { self.call(); self.inner.$name($($argument),*) })*)*
-    };
-}
-
-impl Disk for Shared {
-    forward! {
-        io::Result<()>: create_dir(path: &Path), sync_dir(path: &Path), remove(path: &Path);
-        io::Result<()>: rename(from: &Path, to: &Path), confirm_sync();
-        io::Result<bool>: exists(path: &Path); io::Result<Vec<DirectoryEntry>>: list(path: &Path);
-        io::Result<LockAttempt>: lock(path: &Path);
-        u64: now_millis(), random(); u32: process_id(); Background: background();
+impl wrap::DiskHooks for Shared {
+    fn inner(&self) -> &dyn Disk {
+        &self.inner
     }
 
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+    fn around<T>(&self, _: wrap::Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
         self.call();
-        Ok(Arc::new(SharedFile { inner: self.inner.open(path, mode)?, disk: self.clone() }))
+        run()
+    }
+
+    fn wrap_file(&self, inner: Arc<dyn DiskFile>, _: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(SharedFile { inner, disk: self.clone() })
     }
 }
 
@@ -77,18 +71,14 @@ struct SharedFile {
     disk: Shared,
 }
 
-impl SharedFile {
-    fn call(&self) {
-        self.disk.call();
+impl wrap::FileHooks for SharedFile {
+    fn inner(&self) -> &dyn DiskFile {
+        &*self.inner
     }
-}
 
-impl DiskFile for SharedFile {
-    forward! {
-        io::Result<u64>: length();
-        io::Result<usize>: read_at(bytes: &mut [u8], position: u64), write_at(bytes: &[u8], position: u64);
-        io::Result<()>: sync(), set_length(length: u64), reserve(length: u64);
-        io::Result<Option<Map>>: map(length: u64);
+    fn around<T>(&self, _: wrap::Call, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        self.disk.call();
+        run()
     }
 }
 

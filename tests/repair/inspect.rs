@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread::ThreadId;
 
-use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, OpenMode, OsDisk};
+use stonelog::disk::{Background, Disk, DiskFile, LockAttempt, OpenMode, OsDisk, wrap};
 use stonelog::internals::names;
 use stonelog::internals::recovery::{Depth, Findings, inspect};
 use stonelog::{Durability, Options};
@@ -31,45 +31,21 @@ impl Watched {
     }
 }
 
-impl Disk for Watched {
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        OsDisk.create_dir(path)
+impl wrap::DiskHooks for Watched {
+    fn inner(&self) -> &dyn Disk {
+        &OsDisk
     }
-    fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
-        OsDisk.list(path)
-    }
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        OsDisk.sync_dir(path)
-    }
-    fn confirm_sync(&self) -> io::Result<()> {
-        OsDisk.confirm_sync()
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        OsDisk.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        OsDisk.remove(path)
-    }
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        OsDisk.exists(path)
-    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         assert_eq!(mode, OpenMode::Read, "a look only reads: {}", path.display());
         self.note(std::thread::current().id());
         OsDisk.open(path, mode)
     }
+
     fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
         panic!("a look takes no lock: {}", path.display());
     }
-    fn now_millis(&self) -> u64 {
-        OsDisk.now_millis()
-    }
-    fn random(&self) -> u64 {
-        OsDisk.random()
-    }
-    fn process_id(&self) -> u32 {
-        OsDisk.process_id()
-    }
+
     fn background(&self) -> Background {
         self.background
     }

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode, write_all_at};
+use stonelog::disk::{Background, Disk, DiskFile, wrap, write_all_at};
 use stonelog::{Durability, Log, Options};
 
 /// Pauses the next fsync of this file, either before or after the data is synced. One channel
@@ -101,25 +101,14 @@ impl Gated {
     }
 }
 
-macro_rules! forward {
-    ($($gives:ty: $($name:ident($($argument:ident: $type:ty),*)),*;)*) => {
-        $($(fn $name(&self, $($argument: $type),*) -> $gives { self.inner.$name($($argument),*) })*)*
-    };
-}
-
-impl Disk for Gated {
-    forward! {
-        io::Result<()>: create_dir(path: &Path), sync_dir(path: &Path), remove(path: &Path);
-        io::Result<()>: rename(from: &Path, to: &Path), confirm_sync();
-        io::Result<bool>: exists(path: &Path); io::Result<Vec<DirectoryEntry>>: list(path: &Path);
-        io::Result<LockAttempt>: lock(path: &Path);
-        u64: now_millis(), random(); u32: process_id(); Background: background();
+impl wrap::DiskHooks for Gated {
+    fn inner(&self) -> &dyn Disk {
+        &self.inner
     }
 
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+    fn wrap_file(&self, inner: Arc<dyn DiskFile>, path: &Path) -> Arc<dyn DiskFile> {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
-        let inner = self.inner.open(path, mode)?;
-        Ok(Arc::new(GatedFile { name, inner, disk: self.clone() }))
+        Arc::new(GatedFile { name, inner, disk: self.clone() })
     }
 }
 
@@ -130,12 +119,9 @@ struct GatedFile {
     disk: Gated,
 }
 
-impl DiskFile for GatedFile {
-    forward! {
-        io::Result<u64>: length();
-        io::Result<usize>: read_at(bytes: &mut [u8], position: u64);
-        io::Result<()>: set_length(length: u64);
-        io::Result<Option<Map>>: map(length: u64);
+impl wrap::FileHooks for GatedFile {
+    fn inner(&self) -> &dyn DiskFile {
+        &*self.inner
     }
 
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {

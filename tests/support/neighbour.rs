@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode};
+use stonelog::disk::{Background, Disk, DiskFile, Map, OpenMode, wrap};
 
 #[derive(Debug, Clone)]
 pub struct Neighbour(pub SimDisk);
@@ -35,53 +35,17 @@ fn read_only<T>() -> io::Result<T> {
     Err(io::Error::other("a reader beside the writer writes nothing"))
 }
 
-impl Disk for Neighbour {
-    fn create_dir(&self, _: &Path) -> io::Result<()> {
-        read_only()
+impl wrap::DiskHooks for Neighbour {
+    fn inner(&self) -> &dyn Disk {
+        &self.0
     }
 
-    fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
-        self.0.list(path)
+    fn around<T>(&self, call: wrap::Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        if call == wrap::Call::Read { run() } else { read_only() }
     }
 
-    fn sync_dir(&self, _: &Path) -> io::Result<()> {
-        read_only()
-    }
-
-    fn confirm_sync(&self) -> io::Result<()> {
-        read_only()
-    }
-
-    fn rename(&self, _: &Path, _: &Path) -> io::Result<()> {
-        read_only()
-    }
-
-    fn remove(&self, _: &Path) -> io::Result<()> {
-        read_only()
-    }
-
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.0.exists(path)
-    }
-
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        if mode != OpenMode::Read {
-            return read_only();
-        }
-        let file = Mutex::new(self.0.open(path, mode)?);
-        Ok(Arc::new(File { disk: self.0.clone(), path: path.to_path_buf(), file }))
-    }
-
-    fn lock(&self, _: &Path) -> io::Result<LockAttempt> {
-        read_only()
-    }
-
-    fn now_millis(&self) -> u64 {
-        self.0.now_millis()
-    }
-
-    fn random(&self) -> u64 {
-        self.0.random()
+    fn wrap_file(&self, file: Arc<dyn DiskFile>, path: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(File { disk: self.0.clone(), path: path.to_path_buf(), file: Mutex::new(file) })
     }
 
     fn process_id(&self) -> u32 {

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode, OsDisk};
+use stonelog::disk::{Background, Disk, DiskFile, Map, OsDisk, wrap};
 
 /// The creation time of every practice log: 9:00 on 1 January 2026.
 const BEGUN_MILLIS: u64 = 1_767_258_000_000;
@@ -50,48 +50,24 @@ impl DemoDisk {
     }
 }
 
-impl Disk for DemoDisk {
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.powered()?;
-        OsDisk.create_dir(path)
+impl wrap::DiskHooks for DemoDisk {
+    fn inner(&self) -> &dyn Disk {
+        &OsDisk
     }
 
-    fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
-        OsDisk.list(path)
+    fn around<T>(&self, call: wrap::Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        if call != wrap::Call::Read {
+            self.powered()?;
+        }
+        run()
+    }
+
+    fn wrap_file(&self, file: Arc<dyn DiskFile>, _: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(DemoFile { file, disk: self.clone() })
     }
 
     fn sync_dir(&self, _path: &Path) -> io::Result<()> {
         self.powered()
-    }
-
-    fn confirm_sync(&self) -> io::Result<()> {
-        self.powered()
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.powered()?;
-        OsDisk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.powered()?;
-        OsDisk.remove(path)
-    }
-
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        OsDisk.exists(path)
-    }
-
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        if mode != OpenMode::Read {
-            self.powered()?;
-        }
-        Ok(Arc::new(DemoFile { file: OsDisk.open(path, mode)?, disk: self.clone() }))
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
-        self.powered()?;
-        OsDisk.lock(path)
     }
 
     fn now_millis(&self) -> u64 {
@@ -107,12 +83,17 @@ impl Disk for DemoDisk {
         word ^ (word >> 31)
     }
 
-    fn process_id(&self) -> u32 {
-        OsDisk.process_id()
-    }
-
     fn background(&self) -> Background {
         Background::Inline
+    }
+
+    fn now_nanos(&self) -> u64 {
+        Disk::now_millis(self) * 1_000_000
+    }
+
+    /// The free space would change the size of segments.
+    fn free_space(&self, _directory: &Path) -> io::Result<Option<u64>> {
+        Ok(None)
     }
 }
 
@@ -122,32 +103,20 @@ struct DemoFile {
     disk: DemoDisk,
 }
 
-impl DiskFile for DemoFile {
-    fn length(&self) -> io::Result<u64> {
-        self.file.length()
+impl wrap::FileHooks for DemoFile {
+    fn inner(&self) -> &dyn DiskFile {
+        &*self.file
     }
 
-    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.file.read_at(buffer, position)
-    }
-
-    fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
-        self.disk.powered()?;
-        self.file.write_at(bytes, position)
+    fn around<T>(&self, call: wrap::Call, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        if call != wrap::Call::Read {
+            self.disk.powered()?;
+        }
+        run()
     }
 
     fn sync(&self) -> io::Result<()> {
         self.disk.powered()
-    }
-
-    fn set_length(&self, length: u64) -> io::Result<()> {
-        self.disk.powered()?;
-        self.file.set_length(length)
-    }
-
-    fn reserve(&self, length: u64) -> io::Result<()> {
-        self.disk.powered()?;
-        self.file.reserve(length)
     }
 
     fn map(&self, _length: u64) -> io::Result<Option<Map>> {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::places::{FileAt, Places, Reach};
 use super::virtual_file::{Content, ReadOnly};
-use crate::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, OpenMode};
+use crate::disk::{DirectoryEntry, Disk, DiskFile, OpenMode, wrap};
 use crate::format::names;
 
 /// Maps segment ids to the paths of misnamed or misplaced stores. The paths are relative to the
@@ -124,7 +124,11 @@ impl<'a> View<'a> {
     }
 }
 
-impl Disk for View<'_> {
+impl wrap::DiskHooks for View<'_> {
+    fn inner(&self) -> &dyn Disk {
+        self.inner
+    }
+
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
         let mut entries = self.inner.list(path)?;
         if path == self.directory {
@@ -163,50 +167,6 @@ impl Disk for View<'_> {
             Some(path) => self.inner.open(&path, mode),
             None => Err(io::ErrorKind::NotFound.into()),
         }
-    }
-
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.inner.create_dir(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.inner.sync_dir(path)
-    }
-
-    fn confirm_sync(&self) -> io::Result<()> {
-        self.inner.confirm_sync()
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.inner.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.inner.remove(path)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
-        self.inner.lock(path)
-    }
-
-    fn now_millis(&self) -> u64 {
-        self.inner.now_millis()
-    }
-
-    fn now_nanos(&self) -> u64 {
-        self.inner.now_nanos()
-    }
-
-    fn random(&self) -> u64 {
-        self.inner.random()
-    }
-
-    fn process_id(&self) -> u32 {
-        self.inner.process_id()
-    }
-
-    fn background(&self) -> Background {
-        self.inner.background()
     }
 }
 

@@ -9,7 +9,7 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use crate::disk::{self, Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode};
+use crate::disk::{self, DirectoryEntry, Disk, DiskFile, OpenMode, wrap};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest;
@@ -85,7 +85,22 @@ impl<D> Watched<D> {
     }
 }
 
-impl<'a, D: Deref<Target = dyn Disk + 'a> + fmt::Debug + Send + Sync> Disk for Watched<D> {
+/// Lets [`Watched`] own its disk or borrow it. A bound on `dyn Disk` itself would need a lifetime.
+pub(crate) trait AsDisk: Disk {
+    fn as_disk(&self) -> &dyn Disk;
+}
+
+impl AsDisk for dyn Disk + '_ {
+    fn as_disk(&self) -> &dyn Disk {
+        self
+    }
+}
+
+impl<D: Deref<Target: AsDisk> + fmt::Debug + Send + Sync> wrap::DiskHooks for Watched<D> {
+    fn inner(&self) -> &dyn Disk {
+        self.disk.as_disk()
+    }
+
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
         self.note("listing", path, self.disk.list(path))
     }
@@ -101,50 +116,6 @@ impl<'a, D: Deref<Target = dyn Disk + 'a> + fmt::Debug + Send + Sync> Disk for W
         let file = self.note("opening", path, self.disk.open(path, mode))?;
         Ok(Arc::new(File { file, path: path.to_path_buf(), refusal: self.refusal.clone() }))
     }
-
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.disk.create_dir(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.disk.sync_dir(path)
-    }
-
-    fn confirm_sync(&self) -> io::Result<()> {
-        self.disk.confirm_sync()
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove(path)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
-        self.disk.lock(path)
-    }
-
-    fn now_millis(&self) -> u64 {
-        self.disk.now_millis()
-    }
-
-    fn now_nanos(&self) -> u64 {
-        self.disk.now_nanos()
-    }
-
-    fn random(&self) -> u64 {
-        self.disk.random()
-    }
-
-    fn process_id(&self) -> u32 {
-        self.disk.process_id()
-    }
-
-    fn background(&self) -> Background {
-        self.disk.background()
-    }
 }
 
 /// A file that is open for reading.
@@ -155,7 +126,11 @@ struct File {
     refusal: Refusal,
 }
 
-impl DiskFile for File {
+impl wrap::FileHooks for File {
+    fn inner(&self) -> &dyn DiskFile {
+        &*self.file
+    }
+
     fn length(&self) -> io::Result<u64> {
         self.refusal.note("measuring", &self.path, self.file.length())
     }
@@ -168,35 +143,7 @@ impl DiskFile for File {
         self.refusal.note("reading", &self.path, self.file.read_past_cache_at(buffer, position))
     }
 
-    fn next_data(&self, position: u64) -> io::Result<u64> {
-        self.file.next_data(position)
-    }
-
-    fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
-        self.file.write_at(bytes, position)
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.file.sync()
-    }
-
-    fn set_length(&self, length: u64) -> io::Result<()> {
-        self.file.set_length(length)
-    }
-
-    fn reserve(&self, length: u64) -> io::Result<()> {
-        self.file.reserve(length)
-    }
-
-    fn map(&self, length: u64) -> io::Result<Option<Map>> {
-        self.file.map(length)
-    }
-
     fn hold(&self) -> io::Result<()> {
         self.refusal.note("opening", &self.path, self.file.hold())
-    }
-
-    fn release(&self) {
-        self.file.release();
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode};
+use stonelog::disk::{Background, Disk, DiskFile, wrap};
 
 thread_local! {
     /// How many files and directories this thread has synced.
@@ -66,48 +66,19 @@ impl Frozen {
     }
 }
 
-macro_rules! forward {
-    ($($gives:ty: $($name:ident($($argument:ident: $type:ty),*)),*;)*) => {
-        $($(fn $name(&self, $($argument: $type),*) -> $gives {
-            self.ice.pass();
-            self.inner.$name($($argument),*)
-        })*)*
-    };
-}
-
-impl Disk for Frozen {
-    forward! {
-        io::Result<()>: create_dir(path: &Path), remove(path: &Path), confirm_sync();
-        io::Result<()>: rename(from: &Path, to: &Path);
-        io::Result<bool>: exists(path: &Path); io::Result<Vec<DirectoryEntry>>: list(path: &Path);
-        io::Result<LockAttempt>: lock(path: &Path);
+impl wrap::DiskHooks for Frozen {
+    fn inner(&self) -> &dyn Disk {
+        &self.inner
     }
 
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+    fn around<T>(&self, call: wrap::Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
         self.ice.pass();
-        Ok(Arc::new(FrozenFile { inner: self.inner.open(path, mode)?, ice: self.ice.clone() }))
+        SYNCS.set(SYNCS.get() + usize::from(call == wrap::Call::Sync));
+        run()
     }
 
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.ice.pass();
-        SYNCS.with(|count| count.set(count.get() + 1));
-        self.inner.sync_dir(path)
-    }
-
-    fn now_millis(&self) -> u64 {
-        self.inner.now_millis()
-    }
-
-    fn random(&self) -> u64 {
-        self.inner.random()
-    }
-
-    fn process_id(&self) -> u32 {
-        self.inner.process_id()
-    }
-
-    fn background(&self) -> Background {
-        self.inner.background()
+    fn wrap_file(&self, inner: Arc<dyn DiskFile>, _: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(FrozenFile { inner, ice: self.ice.clone() })
     }
 }
 
@@ -117,17 +88,14 @@ struct FrozenFile {
     ice: Arc<Ice>,
 }
 
-impl DiskFile for FrozenFile {
-    forward! {
-        io::Result<u64>: length();
-        io::Result<usize>: read_at(bytes: &mut [u8], position: u64), write_at(bytes: &[u8], position: u64);
-        io::Result<()>: set_length(length: u64), reserve(length: u64);
-        io::Result<Option<Map>>: map(length: u64);
+impl wrap::FileHooks for FrozenFile {
+    fn inner(&self) -> &dyn DiskFile {
+        &*self.inner
     }
 
-    fn sync(&self) -> io::Result<()> {
+    fn around<T>(&self, call: wrap::Call, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         self.ice.pass();
-        SYNCS.with(|count| count.set(count.get() + 1));
-        self.inner.sync()
+        SYNCS.set(SYNCS.get() + usize::from(call == wrap::Call::Sync));
+        run()
     }
 }

@@ -8,15 +8,13 @@
 mod reader;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::ops::Range;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use reader::{Directory, Found, read_log, read_manifest};
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, OpenMode};
+use stonelog::disk::{Disk, wrap};
 use stonelog::{Durability, Error, Log, Options, ReadMode};
 
 const FORMAT_MD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/FORMAT.md");
@@ -28,46 +26,22 @@ const FORMAT_MD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/FORMAT.md"
 #[derive(Debug)]
 struct FixedDisk(SimDisk);
 
-impl Disk for FixedDisk {
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.create_dir(path)
+impl wrap::DiskHooks for FixedDisk {
+    fn inner(&self) -> &dyn Disk {
+        &self.0
     }
-    fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
-        self.0.list(path)
-    }
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.sync_dir(path)
-    }
-    fn confirm_sync(&self) -> io::Result<()> {
-        self.0.confirm_sync()
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
-    }
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.0.exists(path)
-    }
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.0.open(path, mode)
-    }
-    fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
-        self.0.lock(path)
-    }
-    fn now_millis(&self) -> u64 {
-        1_700_000_000_000
-    }
+
     fn random(&self) -> u64 {
         // If the random number is even, the log runs background work at once. This number is even.
         u64::from_le_bytes(*b"tinylog!")
     }
-    fn process_id(&self) -> u32 {
-        self.0.process_id()
+
+    fn now_millis(&self) -> u64 {
+        1_700_000_000_000
     }
-    fn background(&self) -> Background {
-        Background::Inline
+
+    fn now_nanos(&self) -> u64 {
+        Disk::now_millis(self) * 1_000_000
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread::ThreadId;
 
-use stonelog::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode, OsDisk};
+use stonelog::disk::{Disk, DiskFile, OsDisk, wrap};
 use tokio::sync::mpsc;
 
 use crate::tests::cluster::{Cluster, PATIENCE, all_vote, start, stop_all, until};
@@ -37,43 +37,24 @@ impl Guard {
 #[derive(Debug)]
 struct Guarded<T>(T, Arc<Guard>);
 
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
-        $(fn $name(&self, $($argument: $type),*) -> $result { self.0.$name($($argument),*) })*
-    };
-}
+impl wrap::DiskHooks for Guarded<OsDisk> {
+    fn inner(&self) -> &dyn Disk {
+        &self.0
+    }
 
-impl Disk for Guarded<OsDisk> {
-    forward! {
-        create_dir(path: &Path) -> io::Result<()>;
-        list(path: &Path) -> io::Result<Vec<DirectoryEntry>>;
-        rename(from: &Path, to: &Path) -> io::Result<()>;
-        remove(path: &Path) -> io::Result<()>;
-        exists(path: &Path) -> io::Result<bool>;
-        lock(path: &Path) -> io::Result<LockAttempt>;
-        now_millis() -> u64;
-        random() -> u64;
-        process_id() -> u32;
-        background() -> Background;
+    fn wrap_file(&self, file: Arc<dyn DiskFile>, _: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(Guarded(file, self.1.clone()))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.1.check();
         self.0.sync_dir(path)
     }
-
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(Guarded(self.0.open(path, mode)?, self.1.clone())))
-    }
 }
 
-impl DiskFile for Guarded<Arc<dyn DiskFile>> {
-    forward! {
-        length() -> io::Result<u64>;
-        write_at(bytes: &[u8], position: u64) -> io::Result<usize>;
-        set_length(length: u64) -> io::Result<()>;
-        reserve(length: u64) -> io::Result<()>;
-        map(length: u64) -> io::Result<Option<Map>>;
+impl wrap::FileHooks for Guarded<Arc<dyn DiskFile>> {
+    fn inner(&self) -> &dyn DiskFile {
+        &*self.0
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
