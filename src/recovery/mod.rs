@@ -18,7 +18,8 @@ mod parallel;
 mod plan;
 mod report;
 mod reserved;
-pub(crate) mod unfinished;
+#[doc(hidden)]
+pub mod unfinished;
 pub mod verdict;
 
 pub use findings::{Findings, Listing, SegmentFindings, StoreFindings, UnnamedStore};

@@ -1,7 +1,7 @@
 //! Detects an unfinished repair. Before Stonelog opens a log, it calls this module.
 //!
 //! This module changes no files. A repair is unfinished while `repair/N/journal` exists, and an
-//! undo while `repair/N/undoing` exists.
+//! undo while `repair/N/undoing` exists. The repair of a cluster's node uses the same names.
 
 use std::path::{Path, PathBuf};
 
@@ -11,9 +11,45 @@ use crate::format::names;
 
 pub(crate) const JOURNAL: &str = "journal";
 pub(crate) const UNDOING: &str = "undoing";
+pub(crate) const UNDO: &str = "undo";
 /// The highest allowed N in the directory name `repair/N`. Stonelog ignores directories with a
 /// higher N.
 const MOST_REPAIRS: u64 = 1 << 32;
+
+/// How far a repair has come. The name of its journal shows that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    /// The repair moves files.
+    Applying,
+    /// The repair has finished, and can be undone.
+    Done,
+    /// An undo moves the files back.
+    Undoing,
+}
+
+impl Phase {
+    /// The name of the journal in this phase.
+    pub fn name(self) -> &'static str {
+        match self {
+            Phase::Applying => JOURNAL,
+            Phase::Done => UNDO,
+            Phase::Undoing => UNDOING,
+        }
+    }
+}
+
+/// `None` if the repair has no journal, and so has moved no file.
+///
+/// # Errors
+/// Returns the errors of the disk.
+pub fn phase(disk: &dyn Disk, directory: &Path, number: u64) -> Result<Option<Phase>> {
+    for phase in [Phase::Applying, Phase::Undoing, Phase::Done] {
+        if exists(disk, &place_of(directory, number).join(phase.name()))? {
+            return Ok(Some(phase));
+        }
+    }
+    Ok(None)
+}
 
 /// A repair or an undo that was interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,12 +82,10 @@ impl Pending {
 /// Returns an error if `repair/` cannot be listed.
 pub fn pending(disk: &dyn Disk, directory: &Path) -> Result<Option<Pending>> {
     for number in numbers(disk, directory)? {
-        let place = place_of(directory, number);
-        if exists(disk, &place.join(JOURNAL))? {
-            return Ok(Some(Pending::Repair { number }));
-        }
-        if exists(disk, &place.join(UNDOING))? {
-            return Ok(Some(Pending::Undo { number }));
+        match phase(disk, directory, number)? {
+            Some(Phase::Applying) => return Ok(Some(Pending::Repair { number })),
+            Some(Phase::Undoing) => return Ok(Some(Pending::Undo { number })),
+            Some(Phase::Done) | None => {}
         }
     }
     Ok(None)
@@ -63,12 +97,16 @@ pub(crate) fn refuse_unfinished(disk: &dyn Disk, directory: &Path) -> Result<()>
     pending(disk, directory)?.map_or(Ok(()), |pending| Err(pending.error(directory)))
 }
 
-pub(crate) fn place_of(directory: &Path, number: u64) -> PathBuf {
+/// The directory of the repair with this number.
+pub fn place_of(directory: &Path, number: u64) -> PathBuf {
     directory.join(names::REPAIR).join(number.to_string())
 }
 
 /// Returns the ids of all repairs, in ascending order.
-pub(crate) fn numbers(disk: &dyn Disk, directory: &Path) -> Result<Vec<u64>> {
+///
+/// # Errors
+/// Returns an error if `repair/` cannot be listed.
+pub fn numbers(disk: &dyn Disk, directory: &Path) -> Result<Vec<u64>> {
     let path = directory.join(names::REPAIR);
     let entries = match disk::retry_interrupted(|| disk.list(&path)) {
         Ok(entries) => entries,

@@ -3,65 +3,24 @@
 //! Invariant: no node starts on a marked directory. So it sees all of a tool's changes, or none.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
+use stonelog::repair::{Pending, pending};
 
 use crate::files::sidecar::Sidecar;
 use crate::support::io::commands;
 
-/// How far a repair has come. The name of its journal shows that.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
-    Applying,
-    Done,
-    Undoing,
-}
-
-impl Phase {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Phase::Applying => "journal",
-            Phase::Done => "undo",
-            Phase::Undoing => "undoing",
-        }
-    }
-}
-
-/// The directory of the repair with this number.
-pub(crate) fn place(directory: &Path, number: u64) -> PathBuf {
-    directory.join("repair").join(number.to_string())
-}
-
-/// The numbers of the repairs, in ascending order.
-pub(crate) fn repairs(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<u64>> {
-    let entries = match retry_interrupted(|| disk.list(&directory.join("repair"))) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-            Vec::new()
-        }
-        entries => entries?,
-    };
-    let directories = entries.iter().filter(|entry| entry.is_directory);
-    let mut numbers: Vec<u64> = directories.filter_map(|entry| entry.name.parse().ok()).collect();
-    numbers.sort_unstable();
-    Ok(numbers)
-}
-
-/// `None` if the repair has no journal, and so has moved no file.
-pub(crate) fn phase(disk: &dyn Disk, directory: &Path, number: u64) -> io::Result<Option<Phase>> {
-    for phase in [Phase::Undoing, Phase::Applying, Phase::Done] {
-        if retry_interrupted(|| disk.exists(&place(directory, number).join(phase.name())))? {
-            return Ok(Some(phase));
-        }
-    }
-    Ok(None)
-}
+// A node's repair lays out `repair/` as the repair of a single log does.
+pub(crate) use stonelog::recovery::unfinished::{Phase, numbers as repairs, phase, place_of as place};
 
 /// The phase of the repair that is unfinished, if there is one.
 pub(crate) fn repair(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Phase>> {
-    let mut phases = repairs(disk, directory)?.into_iter().map(|number| phase(disk, directory, number));
-    phases.find(|phase| !matches!(phase, Ok(None | Some(Phase::Done)))).unwrap_or(Ok(None))
+    Ok(pending(disk, directory)?.map(|pending| match pending {
+        Pending::Repair { .. } => Phase::Applying,
+        Pending::Undo { .. } => Phase::Undoing,
+    }))
 }
 
 /// The file that exists while `start_alone` is unfinished.

@@ -18,13 +18,12 @@ use crate::disk::{self, Disk, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest;
-use crate::recovery::unfinished::{exists, numbers, place_of};
+use crate::recovery::unfinished::{UNDO, exists, numbers, place_of};
 use crate::support::mutant::{self, Mutant};
 
 pub(crate) const NEW: &str = "new";
 pub(crate) const OLD: &str = "old";
 pub(crate) const JOURNAL_NEXT: &str = "journal.next";
-pub(crate) const UNDO: &str = "undo";
 
 /// Returns the id of the last finished repair.
 pub(crate) fn last_done(disk: &dyn Disk, directory: &Path) -> Result<u64> {

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::history::{JOURNAL_NEXT, NEW, OLD, UNDO, check_kept, check_untouched, last_done, read_journal};
+use super::history::{JOURNAL_NEXT, NEW, OLD, check_kept, check_untouched, last_done, read_journal};
 use super::journal::{self, Journal, MOST_LOCK_BYTES, OldLock};
 use super::stage::{Room, stage, sync_dir, write_file};
 use crate::disk::{self, Disk, DiskLock, Entered, LockAttempt, OpenMode};
@@ -18,7 +18,7 @@ use crate::format::names;
 use crate::manifest;
 use crate::recovery;
 use crate::recovery::unfinished::{
-    JOURNAL, Pending, UNDOING, exists, numbers, pending, place_of, refuse_unfinished,
+    JOURNAL, Pending, UNDO, UNDOING, exists, numbers, pending, place_of, refuse_unfinished,
 };
 use crate::repair::files::places::Places;
 use crate::repair::files::reserved_names::{refuse_occupied, refuse_unfinished_import};

@@ -3,6 +3,9 @@
 //! A repair writes its files to `repair/N/new/`, and then the list of moves to `repair/N/journal`.
 //! From then on, the node does not start until the moves are finished or undone. Invariants: an old
 //! file is only ever moved, to `repair/N/old/`. Each move can be repeated.
+//!
+//! The library's journal has the same phases, but another released format: it can name neither a path
+//! in a subdirectory, nor the checksum that [`Journal::check_unused`] needs.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -173,7 +176,7 @@ impl Journal {
             let _ = match phase(&*self.disk, &self.directory, self.number) {
                 Ok(Some(phase)) => self.undo(phase),
                 Ok(None) => self.discard().map(drop),
-                Err(error) => Err(error),
+                Err(error) => Err(error.into()),
             };
         })
     }
