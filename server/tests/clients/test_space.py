@@ -4,6 +4,7 @@ import os
 import subprocess
 
 from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
 from harness import PATIENCE, Case, until
 
@@ -54,6 +55,27 @@ class Space(Case):
         self.cluster.create("orders", 4, **{"retention.ms": "5000"})
         self.write(4, 30 * SCALE * MB)
         until("the space is free", lambda: self.used() < 6 * MB)
+
+    def test_deleted_records_leave_the_active_segment(self):
+        self.cluster.start(1)
+        self.cluster.create("orders")
+        self.write(1, 20 * MB)
+        self.cluster.produce("orders", [b"stays"])
+        admin = self.cluster.admin()
+        (deleted,) = admin.delete_records([TopicPartition("orders", 0, 200)]).values()
+        deleted.result(PATIENCE)
+        until("the space is free", lambda: self.used() < 6 * MB)
+        self.assertEqual(self.cluster.values("orders"), [b"stays"])
+
+    def test_a_new_size_limit_frees_the_active_segment(self):
+        self.cluster.start(1)
+        self.cluster.create("orders")
+        self.write(1, 40 * MB)
+        limit = ConfigEntry("retention.bytes", str(2 * MB), incremental_operation=AlterConfigOpType.SET)
+        admin, topic = self.cluster.admin(), ConfigResource("topic", "orders", incremental_configs=[limit])
+        admin.incremental_alter_configs([topic])[topic].result(PATIENCE)
+        until("the space is free", lambda: self.used() < 15 * MB)
+        self.assertGreaterEqual(self.kept(), 2 * MB - len(RECORD))
 
     def test_many_partitions_take_little_more_than_their_records(self):
         partitions = 20 * SCALE

@@ -118,7 +118,15 @@ fn first_to_keep(
             offset = offset.max(first(most, &all.collect::<Vec<_>>()));
         }
         if offset.max(now.first_offset) >= now.compacted {
-            index = first(most, &ordinary(store, kept));
+            let segments = ordinary(store, kept);
+            // A segment from before the limit can be far too large to go whole, or to stay. The size
+            // in the files is the right measure only if no entry belongs to compaction.
+            let is_coarse = segments.iter().any(|segment| segment.bytes / 2 > segment_for(most));
+            index = if is_coarse && kept.pieces.is_empty() && kept.pending.is_empty() {
+                store.newest_within(most)?.saturating_sub(config.keeps_max_bytes.into())
+            } else {
+                first(most, &segments)
+            };
         }
     }
     if let Some(time) = limits.age.map(|age| clock.saturating_sub(age)) {

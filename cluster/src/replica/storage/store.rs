@@ -203,6 +203,11 @@ impl Store {
         self.segments().iter().map(|segment| segment.length).sum()
     }
 
+    /// The first index of the newest entries that have at most `bytes` together.
+    pub(crate) fn newest_within(&self, bytes: u64) -> io::Result<u64> {
+        Ok(self.log.newest_within(bytes)?)
+    }
+
     pub(crate) fn ages(&self) -> MutexGuard<'_, Ages> {
         self.ages.lock().unwrap_or_else(PoisonError::into_inner)
     }
