@@ -517,6 +517,16 @@ impl ManifestFile {
         self.ballast >= self.least_ballast()
     }
 
+    /// Frees the part of the ballast that the next manifest does not need.
+    pub(crate) fn shrink_ballast(&mut self) {
+        let (next, least) = (self.directory.join(NEXT_NAME), self.least_ballast());
+        if self.ballast > least {
+            self.ballast = least;
+            // After an error, the file just keeps more space than `ballast` says.
+            let _ = disk::retry_interrupted(|| self.disk.open(&next, OpenMode::ReadWrite)?.set_length(least));
+        }
+    }
+
     /// Returns the reason why no space is reserved for the next manifest.
     pub(crate) fn shortage(&self) -> Error {
         let needed = self.least_ballast();

@@ -19,13 +19,17 @@ const MOST_LOCK_BYTES: u64 = 11;
 
 /// Returns an error if a writer in `directory` would overwrite a file of another program.
 pub(crate) fn refuse_foreign(disk: &dyn Disk, directory: &Path) -> Result<()> {
+    let start_of = |name: &str| first_sector(disk, &directory.join(name));
+    // The usual case needs no listing, which is slow for a large log.
+    if start_of(FILE_NAME).is_ok_and(|start| start.starts_with(&MAGIC)) {
+        return Ok(());
+    }
     let entries = disk::retry_interrupted(|| disk.list(directory))
         .map_err(|error| Error::io("listing", directory, None, error))?;
     if entries.iter().any(is_only_ours) || mutant::on(Mutant::ForeignOverwritten) {
         return Ok(());
     }
     let has_bytes = |name: &str| entries.iter().find(|entry| entry.name == name && entry.length > 0);
-    let start_of = |name: &str| first_sector(disk, &directory.join(name));
     if entries.iter().any(|entry| entry.name == FILE_NAME) {
         // Without a valid head, this is an empty log with damage, or another program's MANIFEST. Only
         // the head is certain without the lock, because a writer may be adding an edit.
@@ -81,7 +85,7 @@ fn first_sector(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>> {
     let file = disk::retry_interrupted(|| disk.open(path, OpenMode::Read));
     match file.and_then(|file| disk::read_up_to(file.as_ref(), &mut sector, 0)) {
         Ok(count) => sector.truncate(count),
-        // Another process is creating the log. The lock decides between the two.
+        // A listed file can vanish while another process creates the log. Then the lock decides.
         Err(error) if error.kind() == ErrorKind::NotFound => sector.clear(),
         Err(error) => return Err(Error::io("reading", path, None, error)),
     }

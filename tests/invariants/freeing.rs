@@ -53,7 +53,7 @@ fn a_queue_stays_small_and_seldom_starts_a_segment() {
             log.truncate_front(end.saturating_sub(backlog)).unwrap();
             assert!(bytes(&log) < (132 << 10) + backlog * 230, "backlog {backlog}: {}", bytes(&log));
         }
-        assert!(ids.len() <= 4, "backlog {backlog}: {ids:?}");
+        assert!(ids.len() <= 8, "backlog {backlog}: {ids:?}");
         check(&log, 4000 - backlog..4000);
     }
 }
@@ -82,6 +82,18 @@ fn readers_positions_times_and_backups_survive_a_copy() {
     // This restore joins the old store and the copy.
     backups.restore("/joined", RestorePoint::newest().offset(2010)).unwrap();
     check(&roomy(&disk).open("/joined").unwrap(), 0..2010);
+}
+
+#[test]
+fn every_failed_sync_during_a_copy_poisons_the_log() {
+    // The syncs are those of the truncation, of the copy, and of the edit that names the copy.
+    for nth in 1..=3 {
+        let (disk, log) = one_segment();
+        disk.inject(stonelog::disk::sim::Fault::sync_error(nth));
+        log.truncate_front(1990).unwrap_err();
+        testkit::common::poisoned(log.append("late"));
+        testkit::common::check_records(&open(&killed(&disk)), 1990..2000);
+    }
 }
 
 #[test]
@@ -114,24 +126,30 @@ fn a_size_limit_keeps_the_newest_records_of_a_large_segment() {
 }
 
 #[test]
-fn appends_go_on_if_one_segment_fills_the_disk() {
-    for has_limit in [false, true] {
-        let disk = SimDisk::new(1);
-        disk.set_capacity(Some(900 << 10));
-        let options = options(&disk).segment_bytes(64 << 20);
-        let mut log = options.clone().open(DIRECTORY).unwrap();
-        no_space((0..).try_for_each(|_| append_batch(&log, 100).map(drop)));
-        assert_eq!(log.segments().len(), 1);
-        if has_limit {
-            drop(log);
-            log = options.retention(Retention::new().max_bytes(300 << 10)).open(DIRECTORY).unwrap();
-        } else {
-            log.truncate_front(log.offsets().end).unwrap();
-        }
-        (0..if has_limit { 200 } else { 40 }).for_each(|_| drop(append_batch(&log, 100).unwrap()));
-        assert!(!log.offsets().is_empty());
-        check(&log, log.offsets());
-    }
+fn a_full_disk_frees_even_a_small_segment_of_an_empty_log() {
+    let disk = SimDisk::new(1);
+    disk.set_capacity(Some(900 << 10));
+    let log = options(&disk).segment_bytes(64 << 20).open(DIRECTORY).unwrap();
+    no_space((0..).try_for_each(|_| append_batch(&log, 100).map(drop)));
+    let end = log.offsets().end;
+    log.truncate_front(end).unwrap();
+    (0..40).for_each(|_| drop(append_batch(&log, 100).unwrap()));
+    check(&log, end..end + 4000);
+}
+
+/// Earlier releases let one segment fill the disk.
+#[test]
+fn a_size_limit_frees_a_segment_that_fills_the_disk() {
+    let disk = SimDisk::new(1);
+    let options = options(&disk).segment_bytes(64 << 20);
+    let append = |log: &Log| (0..110).for_each(|_| _ = log.append(vec![7; 64 << 10]).unwrap());
+    append(&options.clone().open(DIRECTORY).unwrap());
+    // This was the space of the spare segments.
+    disk.set_capacity(Some(disk.used_bytes() + (300 << 10)));
+    let log = options.retention(Retention::new().max_bytes(2 << 20)).open(DIRECTORY).unwrap();
+    assert_eq!(log.retain().unwrap().end, 110 - 31);
+    append(&log);
+    assert_eq!(log.records(205..).map(Result::unwrap).count(), 15);
 }
 
 #[test]

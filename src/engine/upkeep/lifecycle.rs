@@ -29,6 +29,8 @@ impl Upkeep {
             return Ok(());
         }
         manifest.restock();
+        let free_bytes = self.shared.place.disk.free_space(&self.shared.place.directory).ok().flatten();
+        free_bytes.into_iter().for_each(|free_bytes| self.fit_to_disk(&mut manifest, free_bytes, needed));
         self.reserve_ahead();
         let mut edits = Vec::new();
         let sealed = self.plan_seals(needed.is_some(), &mut edits)?;
@@ -52,12 +54,22 @@ impl Upkeep {
         }
     }
 
+    fn fit_to_disk(&self, manifest: &mut ManifestFile, free_bytes: u64, needed: Option<usize>) {
+        let missing = {
+            let mut tail = self.writer.tail();
+            tail.fit_to_disk(free_bytes);
+            needed.unwrap_or(0).saturating_sub(tail.spares().len()) as u64
+        };
+        // The ballast may have taken the space of the last segment. An empty log has nothing else to free.
+        let is_drained = manifest.state().last_id > 0 && self.shared.view().segments.is_empty();
+        if is_drained && free_bytes < missing * FIRST_RESERVE.min(self.shared.options.segment_bytes) {
+            manifest.shrink_ballast();
+        }
+    }
+
     /// Reserves space after the last record. Ignores errors. If the disk is full, `append` will
     /// report the error when it needs the space.
     fn reserve_ahead(&self) {
-        if let Ok(Some(free_bytes)) = self.shared.place.disk.free_space(&self.shared.place.directory) {
-            self.writer.tail().fit_to_disk(free_bytes);
-        }
         let lacking = self.writer.tail().lacks_ahead();
         if let Some(space) = lacking {
             let _ = space.store.reserve(space.end, space.most);

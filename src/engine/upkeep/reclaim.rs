@@ -126,7 +126,8 @@ impl Upkeep {
         let is_possible = is_worth_copying(removed, view.bytes().saturating_sub(removed))
             && kept.last().is_some_and(|last| last.end == end)
             && manifest.has_room_for(&edits, 1);
-        let Some(copy) = is_possible.then(|| self.join(manifest, &view, &kept, epoch)).flatten() else {
+        let Some(copy) = is_possible.then(|| self.join(manifest, &view, &kept, epoch)).transpose()?.flatten()
+        else {
             return Ok(Vec::new());
         };
         if !mutant::on(Mutant::MoveUnsynced) {

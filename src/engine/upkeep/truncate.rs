@@ -208,7 +208,7 @@ impl Upkeep {
         // many syncs.
         let has_room = manifest.has_room_for(&edits, dropped.len() + segments.len() + small);
         let joins = small >= MANY_SMALL && has_room;
-        let copy = if joins { self.join(manifest, &view, &joined, epoch) } else { None };
+        let copy = if joins { self.join(manifest, &view, &joined, epoch)? } else { None };
         if copy.is_some() {
             self.sync_directory()?;
             dropped.extend(joined.iter().map(|kept| kept.segment.id));
@@ -324,24 +324,25 @@ impl Upkeep {
     }
 
     /// Copies small segments into a new store, and syncs the store. On failure, returns `None` and
-    /// leaves the small segments unchanged.
+    /// leaves the small segments unchanged. Only a failed sync is an error.
     pub(super) fn join(
         &self,
         manifest: &Guard<'_>,
         view: &View,
         kept: &[Rolled],
         epoch: Epoch,
-    ) -> Option<Active> {
-        let (first, last) = (kept.first()?, kept.last()?);
+    ) -> Result<Option<Active>, Failure> {
+        let (Some(first), Some(last)) = (kept.first(), kept.last()) else { return Ok(None) };
         // Do not copy truncated records.
         let base = first.segment.base.max(view.front);
         let offsets = base..last.end;
         if offsets.is_empty() || view.damaged.count_in(&offsets) > 0 || view.lost.count_in(&offsets) > 0 {
-            return None;
+            return Ok(None);
         }
         let id = manifest.state().last_id.saturating_add(1);
         match self.copy(id, Base { offset: base, epoch: epoch.id }, kept) {
-            Ok(copy) => Some(copy),
+            Ok(copy) => Ok(Some(copy)),
+            Err(error) if error.is_failed_sync() => Err(Failure::Unknown(error)),
             Err(error) => {
                 self.shared.upkeep_failed("merging small segments", &error);
                 // Delete the unfinished copy. The manifest does not list it yet.
@@ -349,7 +350,7 @@ impl Upkeep {
                     self.shared.place.disk.as_ref(),
                     &self.shared.place.path(&names::store(id)),
                 );
-                None
+                Ok(None)
             }
         }
     }
