@@ -246,7 +246,9 @@ impl Writing<'_> {
         self.done = true;
         self.stage = None;
         // If another thread started to wait during the write, wake it to write the next batch.
-        if let Some(leader) = self.changes.values.group().next_leader() {
+        if let Some(leader) = self.changes.values.group().next_leader()
+            && !mutant::on(Mutant::LeaderUnwoken)
+        {
             leader.wake();
         }
     }

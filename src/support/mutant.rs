@@ -105,7 +105,7 @@ mutants! {
     InstallApart "install-apart" "an installed snapshot and the restart of the log are not stored in one step",
     InstallPastHold "install-past-hold" "an installed snapshot removes records that a consumer holds",
     BackwardsAcrossCut "backwards-across-cut" "reading backwards mixes the records from before and after a truncation",
-    LeaderUnwoken "wake-after-truncation" "a truncation does not wake the threads that wait for a commit",
+    LeaderUnwoken "wake-after-truncation" "a truncation does not wake a sync that waits for it",
     PanicUnnoticed "panic-unnoticed" "a commit does not notice that the previous write has panicked",
     OutsideUnsynced "outside-unsynced" "the file name of an outside consumer is not fsynced",
     DeletionUnannounced "deletion-unannounced" "retention deletes records that a new outside hold was promised",

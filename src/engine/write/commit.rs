@@ -416,9 +416,7 @@ impl Writer {
             let _ = self.commit_now();
         }
         // Wake a waiting thread, if any, to lead the next commit.
-        if !mutant::on(Mutant::LeaderUnwoken) {
-            self.hand_over();
-        }
+        self.hand_over();
         outcome
     }
 
