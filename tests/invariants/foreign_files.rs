@@ -40,7 +40,7 @@ fn the_files_of_another_program_stay_as_they_are() {
 #[test]
 fn what_a_crash_during_the_creation_leaves_opens() {
     for device in ["", "sector=1", "unwritten=stale", "unwritten=stale no-fallocate", "unwritten=never"] {
-        (0..4).for_each(|seed| crash_everywhere(&format!("seed={seed} {device}"), 0));
+        (0..testkit::size(1, 4)).for_each(|seed| crash_everywhere(&format!("seed={seed} {device}"), 0));
     }
 }
 

@@ -71,6 +71,7 @@ fn readers_positions_times_and_backups_survive_a_copy() {
 
     log.truncate_front(1990).unwrap();
     assert!(bytes(&log) < 4096);
+    assert!(take_apart(&disk).stores[0].length < 100 << 10, "the copy reserves space for removed records");
     append(&log, 15);
     for mut follower in followers {
         (1991..2020).for_each(|offset| assert_eq!(*follower.try_next().unwrap().unwrap(), content(offset)));

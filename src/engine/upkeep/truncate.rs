@@ -366,6 +366,8 @@ impl Upkeep {
             created_millis: disk.now_millis(),
         };
         let bytes: u64 = kept.iter().map(|kept| kept.length.saturating_sub(FIRST_FRAME)).sum();
+        let removed = kept.first().and_then(|first| first.segment.bytes_before(base.offset));
+        let bytes = bytes.saturating_sub(removed.unwrap_or(0));
         let store = Store::create_unsynced(disk, directory, head, bytes + FIRST_RESERVE.min(bytes))?;
         let mut writer = SegmentWriter::new(store.with_map_bytes(self.shared.options.segment_bytes), base);
         for Rolled { segment, end, length } in kept.iter().filter(|kept| kept.end > base.offset) {
