@@ -81,6 +81,9 @@ async fn has_table(server: &Server) {
     let survivors = survivors.map(|(offset, key)| message(offset, key));
     assert_eq!(read(&table, 0..21).await, survivors);
     // Full segments start a pass even if the clock is behind that of the data.
+    let (topic, config) =
+        (&string("table")[..], [string("segment.bytes"), vec![0], string("1048576")].concat());
+    answers(server, (44, 0), &[ONE, &[2], topic, ONE, &config, &[0]], &[&[0, 0, 0xff, 0xff, 2], topic]);
     let update = Record { value: Some(vec![1; 30_000]), ..message(21, "a").1 };
     for _ in 0..1000 {
         table.produce(vec![update.clone()], Compression::NoCompression).await.unwrap();
