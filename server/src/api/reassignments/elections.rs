@@ -24,7 +24,11 @@ const LEAST_MILLIS: i32 = 5000;
 pub async fn elect_leaders(caller: &Caller<'_>, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let deadline =
         Instant::now() + Duration::from_millis(request.timeout_ms.max(LEAST_MILLIS).cast_unsigned().into());
-    let (is_for_all, kind) = (request.topic_partitions.is_none(), request.election_type);
+    let (is_for_all, kind) = match &request.topic_partitions {
+        // Kafka does not check the type of a request without topics.
+        Some(topics) if topics.is_empty() => (false, PREFERRED),
+        topics => (topics.is_none(), request.election_type),
+    };
     let visible = visible_partitions(caller, kind).await;
     let wanted = request.topic_partitions.unwrap_or_else(|| visible.clone().unwrap_or_default());
     let mut replica_election_results = Vec::new();
