@@ -58,5 +58,6 @@ class Groups(Case):
             admin = self.cluster.admin()
             self.assertIsNone(refusal(admin.create_partitions([NewPartitions("t", count + 1)])["t"]))
             self.cluster.produce("t", [b"new"], partition=count)
-            until("it reads on", lambda: any(it.partition == count for it in second.poll(100)))
+            # This client can lose a join that ends between two polls.
+            until("it reads on", lambda: any(it.partition == count for it in second.poll(30_000)))
             second.close()
