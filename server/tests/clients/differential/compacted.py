@@ -37,7 +37,7 @@ def read(s, name, offset, end):
 
 def compare_read(s, name, offset, end):
     answer = {"Name": name, "Partition": 0, "Found": read(s, name, offset, end)}
-    s.steps.append(Step("Fetch", 12, f"all from {offset}", "peek", {}, answer, s.topics))
+    s.steps.append(Step("Fetch", 12, f"all from {offset}", "peek", {}, answer=answer, topics=s.topics))
 
 
 def fill(s, name):
