@@ -22,7 +22,7 @@ fn roomy(disk: &SimDisk) -> Options {
 fn one_segment() -> (SimDisk, Log) {
     let disk = SimDisk::new(1);
     let log = roomy(&disk).open(DIRECTORY).unwrap();
-    (0..20).for_each(|_| drop(append_batch(&log, 100).unwrap()));
+    (0..20).for_each(|_| _ = append_batch(&log, 100).unwrap());
     assert_eq!(log.segments().len(), 1);
     (disk, log)
 }
@@ -134,7 +134,7 @@ fn a_full_disk_frees_even_a_small_segment_of_an_empty_log() {
     no_space((0..).try_for_each(|_| append_batch(&log, 100).map(drop)));
     let end = log.offsets().end;
     log.truncate_front(end).unwrap();
-    (0..40).for_each(|_| drop(append_batch(&log, 100).unwrap()));
+    (0..40).for_each(|_| _ = append_batch(&log, 100).unwrap());
     check(&log, end..end + 4000);
 }
 

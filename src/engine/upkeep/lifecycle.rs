@@ -61,7 +61,7 @@ impl Upkeep {
             needed.unwrap_or(0).saturating_sub(tail.spares().len()) as u64
         };
         // The ballast may have taken the space of the last segment. An empty log has nothing else to free.
-        let is_drained = manifest.state().last_id > 0 && self.shared.view().segments.is_empty();
+        let is_drained = self.shared.offsets().start > 0 && self.shared.view().segments.is_empty();
         if is_drained && free_bytes < missing * FIRST_RESERVE.min(self.shared.options.segment_bytes) {
             manifest.shrink_ballast();
         }
