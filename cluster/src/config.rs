@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use stonelog::disk::{Disk, OsDisk};
@@ -33,6 +34,7 @@ pub struct Config {
     pub(crate) cache_bytes: usize,
     pub(crate) retention: Retention,
     pub(crate) keeps_max_bytes: bool,
+    pub(crate) may_clean: Arc<AtomicBool>,
     pub(crate) rack: String,
     pub(crate) move_rate: u64,
     pub(crate) max_logs: u32,
@@ -62,6 +64,7 @@ impl Config {
             cache_bytes: 128 << 20,
             retention: Retention::default(),
             keeps_max_bytes: false,
+            may_clean: Arc::new(true.into()),
             rack: String::new(),
             move_rate: 64 << 20,
             max_logs: u32::MAX,
@@ -204,6 +207,13 @@ impl Config {
     /// if the rest of the log still has that size. By default, a log is cut to below the limit.
     pub fn keep_max_bytes(mut self) -> Config {
         self.keeps_max_bytes = true;
+        self
+    }
+
+    /// Stops retention and compaction while `allowed` is false. This is for `stonelogd`, and not promised.
+    #[doc(hidden)]
+    pub fn clean_only_if(mut self, allowed: Arc<AtomicBool>) -> Config {
+        self.may_clean = allowed;
         self
     }
 

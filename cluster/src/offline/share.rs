@@ -1,7 +1,7 @@
 //! Finds out from the files of a node which logs it holds as a whole: its *share*.
 //!
 //! Invariant: the files of a placed log prove nothing. They can be a copy that was still arriving,
-//! or one that was about to go. Only the catalogue can tell.
+//! or one that was about to go. The catalogue can tell, but during a move only the log's own members can.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,11 +15,13 @@ use crate::files::ledger::{Ledger, Standing};
 use crate::files::sidecar::Sidecar;
 use crate::files::unfinished;
 use crate::format::names;
+use crate::format::parts::placement::Placement;
 use crate::format::state::{CATALOGUE, Catalogue, State};
 use crate::offline::kept::newest;
 use crate::replica::storage::machine::{Files, load};
 use crate::replica::storage::store::read;
 use crate::support::io::is_damage;
+use crate::support::rules::{Rule, broken};
 
 /// Opens the entries in `path` for reading. Their node may be running.
 pub(super) fn open_entries(disk: &Arc<dyn Disk>, path: &Path) -> stonelog::Result<Log> {
@@ -30,7 +32,11 @@ pub(super) fn open_entries(disk: &Arc<dyn Disk>, path: &Path) -> stonelog::Resul
 /// The state of a node's catalogue after all intact entries. The node may be running. `known` is an
 /// earlier result, or the empty state.
 pub(super) fn read_catalogue(disk: &Arc<dyn Disk>, directory: &Path, known: State) -> io::Result<State> {
-    let entries = match open_entries(disk, &directory.join("logs").join(CATALOGUE)) {
+    read_state(disk, directory, CATALOGUE, known)
+}
+
+fn read_state(disk: &Arc<dyn Disk>, directory: &Path, key: &str, known: State) -> io::Result<State> {
+    let entries = match open_entries(disk, &directory.join("logs").join(key)) {
         Err(stonelog::Error::NoLog { .. }) => None,
         opened => unless_damaged(opened.map_err(io::Error::from))?,
     };
@@ -39,7 +45,7 @@ pub(super) fn read_catalogue(disk: &Arc<dyn Disk>, directory: &Path, known: Stat
     {
         return Ok(newest(entries, State::default(), known).0);
     }
-    let files = Files::new(disk, &directory.join("state"), CATALOGUE);
+    let files = Files::new(disk, &directory.join("state"), key);
     let saved = |file: &Sidecar| unless_damaged(load(file)).map(Option::unwrap_or_default);
     let (snapshot, checkpoint) = (saved(&files.snapshot)?, saved(&files.checkpoint)?);
     Ok(match &entries {
@@ -58,6 +64,37 @@ pub(super) fn unless_damaged<T>(result: io::Result<T>) -> io::Result<Option<T>> 
 /// Whether the node `raft` must have a whole copy of the log.
 pub(super) fn is_in_share(catalogue: &Catalogue, key: &str, raft: u64) -> bool {
     catalogue.placements.get(key).is_none_or(|placement| placement.is_complete_on(raft))
+}
+
+/// The placement of a log, if it moves.
+pub(super) fn moving<'a>(catalogue: &'a Catalogue, key: &str) -> Option<&'a Placement> {
+    let placement = catalogue.placements.get(key).filter(|_| !broken(Rule::VotersHoldShares))?;
+    placement.before.is_some().then_some(placement)
+}
+
+/// Whether the copy with this `state`, on the node `raft`, is one of those that a moving log relies on.
+pub(super) fn is_current(placement: &Placement, state: &State, raft: u64) -> bool {
+    // A copy that arrives also passes through the members from before the last move.
+    if state.applied < placement.floor || state.membership.log_id().is_none() {
+        return placement.is_complete_on(raft);
+    }
+    placement.holders.contains(&raft) && state.membership.voter_ids().any(|voter| voter == raft)
+}
+
+/// Like [`is_in_share`], but asks the files of a moving log.
+pub(super) fn has_current(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    catalogue: &Catalogue,
+    key: &str,
+    raft: u64,
+) -> io::Result<bool> {
+    match moving(catalogue, key) {
+        Some(placement) if has_files(disk, directory, key)? => {
+            Ok(is_current(placement, &read_state(disk, directory, key, State::default())?, raft))
+        }
+        _ => Ok(is_in_share(catalogue, key, raft)),
+    }
 }
 
 pub(super) fn has_files(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> io::Result<bool> {
@@ -87,7 +124,8 @@ pub(super) fn lacking(
         let is_trusted = |ledger: &Ledger| {
             ledger.lists(key) && (placement.holders.len() == 1 || ledger.standing(key) == Standing::default())
         };
-        let is_whole = placement.is_complete_on(raft) && ledger.as_ref().is_none_or(is_trusted);
+        let is_whole =
+            has_current(disk, directory, catalogue, key, raft)? && ledger.as_ref().is_none_or(is_trusted);
         if !(is_whole && has_files(disk, directory, key)?) {
             keys.insert(key.clone());
         }

@@ -25,6 +25,7 @@ use crate::format::compacted::runs::Run;
 use crate::replica::storage::store::read;
 pub use crate::support::rules::break_rule;
 pub use crate::support::runtime::Tasks;
+use crate::support::runtime::{current, print_error};
 pub use network::Network;
 
 /// Runs a future with a simulated clock, and with random numbers from a seed. Fails if any task
@@ -33,6 +34,13 @@ pub fn try_seeded<T>(number: u64, test: impl Future<Output = T>) -> Result<T, St
     crate::support::seed::seed(number);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     panics::forbid(|| runtime.unwrap().block_on(test))
+}
+
+/// Adds a line to the output of the process that runs. A killed one prints nothing.
+pub fn log(text: &str) {
+    if current().is_some() {
+        print_error(text);
+    }
 }
 
 /// Connects a node to `network`, as the machine with this number.

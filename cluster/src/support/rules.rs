@@ -93,6 +93,30 @@ pub enum Rule {
     ReadsCarrySeen,
     /// A new copy knows when its entries were first written.
     AgesMove,
+    /// During a move, the log's own members decide which copies a backup saves, and which are current.
+    VotersHoldShares,
+    /// During a move, they also decide whether the log has a majority.
+    VotersMakeMajority,
+    /// The backup of a stopped node also keeps its fenced and arriving copies.
+    PartialCopiesSaved,
+    /// A repair keeps the intact pieces of a pass whose end is lost.
+    IntactPiecesStay,
+    /// The survivors of compaction still show where a term ends.
+    SurvivorsEndTerms,
+    /// `start-alone` and a restore name each log whose end may be missing.
+    LostEndsNamed,
+    /// They also say that the ACLs of `stonelogd` may be older.
+    OlderRulesNamed,
+    /// A new cluster of `stonelogd` forgets the old addresses before it serves.
+    OldBrokersForgotten,
+    /// After a recovery, it compares the limits of each partition with those of its topic.
+    LimitsCompared,
+    /// It then moves a group's offset no further than it must.
+    OffsetsStayBehind,
+    /// A partition without a majority keeps no other one from following its topic.
+    PartitionsSettleAlone,
+    /// The advice covers a partition whose majority is lost for good.
+    AdviceCoversLostMajority,
 }
 
 /// Whether a test has broken the rule.

@@ -124,7 +124,7 @@ pub(crate) fn sync_micros() -> u64 {
     3000 + TASKS.try_with(|tasks| tasks.slow_disk.load(Ordering::Relaxed)).unwrap_or_default()
 }
 
-fn current() -> Option<Arc<Tasks>> {
+pub(crate) fn current() -> Option<Arc<Tasks>> {
     TASKS.try_with(Arc::clone).ok()
 }
 

@@ -9,9 +9,11 @@ use std::io;
 use crate::api::log::ReplicatedLog;
 use crate::format::entry::Entry;
 use crate::format::messages::inquiry::Query;
+use crate::replica::compaction::view::View;
 use crate::replica::storage::machine::Progress;
 use crate::replica::storage::store::Store;
 use crate::support::error::Result;
+use crate::support::rules::{Rule, broken};
 
 impl ReplicatedLog {
     /// The [term](ReplicatedLog::leader) in which the record at `offset` was written. For the next
@@ -63,7 +65,7 @@ impl ReplicatedLog {
         if term >= last_term(now) {
             return Ok((term == last_term(now)).then_some((term, now.next_offset)));
         }
-        self.read_with(None, move |store, now| end_of(store, **now, term)).await.map(Some)
+        self.read_with(None, move |store, now| end_of(store, now, term)).await.map(Some)
     }
 }
 
@@ -76,7 +78,7 @@ fn last_term(now: Progress) -> u64 {
 }
 
 /// Two leaders can share a term, but the terms of the entries never fall.
-fn end_of(store: &Store, now: Progress, term: u64) -> io::Result<(u64, u64)> {
+fn end_of(store: &Store, now: &View, term: u64) -> io::Result<(u64, u64)> {
     let (mut indexes, mut found) = (store.indexes().start..now.end, term);
     while !indexes.is_empty() {
         let middle = indexes.start + (indexes.end - indexes.start) / 2;
@@ -93,5 +95,35 @@ fn end_of(store: &Store, now: Progress, term: u64) -> io::Result<(u64, u64)> {
         next = store.first_intact(lost.log_id.index() + 1..now.end)?;
     }
     let end = next.map_or(now.next_offset, |entry| entry.first_offset);
+    if indexes.start == store.indexes().start
+        && !broken(Rule::SurvivorsEndTerms)
+        && let Some(earlier) = first_survivor_after(store, now, term, end)
+    {
+        return Ok((term, earlier));
+    }
     Ok(if end <= now.first_offset { (term, now.first_offset) } else { (found, end) })
+}
+
+/// The offset of the first survivor of compaction that a later term has written, if it is below `end`.
+/// The entry with which that term began may be deleted.
+fn first_survivor_after(store: &Store, now: &View, term: u64, end: u64) -> Option<u64> {
+    let (mut offsets, mut found) = (now.first_offset..end.min(now.compacted), None);
+    while !offsets.is_empty() {
+        let (middle, mut next) = (offsets.start + (offsets.end - offsets.start) / 2, None);
+        // A piece that cannot be read shows nothing, so the search goes on with the one after it.
+        let starts = [middle].into_iter().chain(now.pieces(middle).iter().map(|piece| piece.end));
+        for start in starts {
+            if now.read(store, start, 0, |run| Ok(next.replace((run.term, run.offsets)).is_some())).is_ok() {
+                break;
+            }
+        }
+        match next {
+            Some((its, run)) if its <= term => offsets.start = run.end,
+            later => {
+                (offsets.end, found) =
+                    (middle, later.map(|(_, run)| run.start.max(now.first_offset)).or(found))
+            }
+        }
+    }
+    found.filter(|offset| *offset < end)
 }

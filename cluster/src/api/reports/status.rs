@@ -13,6 +13,7 @@ use crate::format::types::Types;
 use crate::host::core::Host;
 use crate::host::logs::Serving;
 use crate::replica::group::Group;
+use crate::support::rules::{Rule, broken};
 
 /// A voter counts as up to date if it lacks at most this many entries.
 const CLOSE: u64 = 256;
@@ -147,6 +148,9 @@ pub struct LogStatus {
     pub joining: Vec<u64>,
     /// `None` if the log is not compacted and never was, or does not run here.
     pub compaction: Option<CompactionStatus>,
+    /// Whether too few of the log's own voters answer this node. This is for `stonelogd`, and not promised.
+    #[doc(hidden)]
+    pub lacks_majority: bool,
 }
 
 /// How far a member is behind the leader.
@@ -170,7 +174,15 @@ pub(crate) fn status(node: &Host) -> Status {
 fn status_of(node: &Host, wanted: impl Fn(&Serving) -> bool) -> Status {
     let identity = node.shared.peers.identity.get();
     let (peers, members) = (&node.shared.peers, node.logs.catalogue().members);
-    let down = identity.peers.iter().filter(|(raft, _)| peers.pulses.is_down(**raft));
+    // A replaced node has the id of its replacement, which must not look dead.
+    let is_replaced = |raft: u64, id: u64| {
+        members.get(&id).is_some_and(|member| member.raft != raft)
+            && peers.admission.removed().contains(&raft)
+    };
+    let down = identity
+        .peers
+        .iter()
+        .filter(|(raft, peer)| peers.pulses.is_down(**raft) && !is_replaced(**raft, peer.member));
     let logs = node
         .logs
         .serving()
@@ -200,7 +212,11 @@ fn status_of(node: &Host, wanted: impl Fn(&Serving) -> bool) -> Status {
 /// A follower still hears its leader when the other voters are dead. Only the pings show that.
 fn has_majority(node: &Host) -> bool {
     let Some(Serving::Running(catalogue)) = node.logs.state_of(CATALOGUE) else { return true };
-    let (metrics, pulses) = (catalogue.metrics(), &node.shared.peers.pulses);
+    reaches_majority(&catalogue, &catalogue.metrics())
+}
+
+fn reaches_majority(group: &Group, metrics: &RaftMetrics<Types>) -> bool {
+    let pulses = &group.shared.peers.pulses;
     let mut sets = metrics.membership_config.membership().get_joint_config().iter();
     sets.all(|voters| voters.iter().filter(|raft| pulses.is_down(**raft)).count() * 2 < voters.len().max(1))
 }
@@ -260,6 +276,7 @@ fn stopped_status(node: &Host, name: String, serving: &Serving) -> LogStatus {
         followers: Vec::new(),
         joining: Vec::new(),
         compaction: None,
+        lacks_majority: false,
     }
 }
 
@@ -290,6 +307,7 @@ fn log_status(node: &Host, members: &BTreeMap<u64, Member>, name: String, servin
         ServerState::Shutdown => Role::Stopped,
     };
     status.spare_voters = (status.role == Role::Leader).then(|| spare_voters(&group, &metrics));
+    status.lacks_majority = !reaches_majority(&group, &metrics) && !broken(Rule::VotersMakeMajority);
     status.term = metrics.current_term;
     status.joining = joining(&group, members);
     status.leader = metrics.current_leader.and_then(member);

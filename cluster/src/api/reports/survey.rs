@@ -59,7 +59,7 @@ pub struct CopyReport {
     pub bytes: Option<u64>,
     /// For how long it has been parked.
     pub idle_millis: Option<u64>,
-    /// Its term, if it leads.
+    /// Its term, if it leads and reaches a majority.
     pub led_term: Option<u64>,
     /// The members that are in sync, if it leads.
     pub in_sync: Vec<u64>,
@@ -129,7 +129,7 @@ impl CopyReport {
             offsets: (log.role != Role::Stopped).then_some((log.first_offset, log.next_offset)),
             bytes: None,
             idle_millis: None,
-            led_term: (log.role == Role::Leader).then_some(log.term),
+            led_term: (log.role == Role::Leader && !log.lacks_majority).then_some(log.term),
             in_sync: Vec::new(),
             lags: log.followers.iter().map(|follower| (follower.id, follower.lag)).collect(),
         }

@@ -15,6 +15,17 @@ pub(super) struct Held {
     pub(super) raft: u64,
     /// Its last entry. As in an election, the copy with the highest one has the most committed entries.
     pub(super) last: Option<LogId>,
+    pub(super) kind: Kind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// The log stood still, or this node voted in it.
+    Current,
+    /// A move had left it behind.
+    Outdated,
+    /// It was fenced, damaged or arriving.
+    Partial,
 }
 
 fn ending_at(copies: &[Held], last: Option<LogId>) -> Vec<usize> {
@@ -30,9 +41,15 @@ pub(super) fn newest(copies: &[Held]) -> Vec<usize> {
 /// copy reaches the end of the last move.
 pub(super) fn has_whole(copies: &[Held], placement: Option<&Placement>) -> bool {
     let counts = |copy: &Held, placement: &Placement| {
-        placement.is_complete_on(copy.raft) || placement.floor.is_some() && copy.last >= placement.floor
+        placement.is_complete_on(copy.raft)
+            || placement.holders.contains(&copy.raft) && placement.floor.is_none()
+            || placement.floor.is_some() && copy.last >= placement.floor
     };
-    copies.iter().any(|copy| placement.is_none_or(|placement| counts(copy, placement)))
+    // An outdated copy proves that the log went on without the nodes whose copies are older still.
+    let left_at =
+        copies.iter().filter(|copy| copy.kind == Kind::Outdated).map(|copy| copy.last).max().flatten();
+    let mut current = copies.iter().filter(|copy| copy.kind == Kind::Current && copy.last >= left_at);
+    current.any(|copy| placement.is_none_or(|placement| counts(copy, placement)))
 }
 
 /// The backups with the newest copy of `positions` that is ahead of no other log. `records` has, for
@@ -62,6 +79,7 @@ mod tests {
             source: raft.into(),
             raft: raft.into(),
             last: id(*term, *index),
+            kind: Kind::Current,
         };
         (0..).zip(ends).map(held).collect()
     }

@@ -6,6 +6,7 @@
 //! first entry. The file `node` exists only while these rules hold.
 
 mod merge;
+mod partial;
 mod restoring;
 mod runs;
 mod source;
@@ -29,10 +30,11 @@ use crate::format::operation::Operation;
 use crate::format::state::{CATALOGUE, State};
 use crate::offline::kept::is_partial;
 use crate::offline::progress::Progress;
-use crate::offline::share::{is_in_share, open_entries, read_catalogue};
+use crate::offline::share::{has_current, has_files, is_in_share, moving, open_entries, read_catalogue};
 use crate::replica::storage::store::read;
 use crate::support::error::{Error, Result};
 use crate::support::io::{damaged, is_damage};
+use crate::support::rules::{Rule, broken};
 pub use restoring::{RestoreOptions, restore, restore_shares};
 pub(crate) use restoring::{Restored, copy_back};
 use runs::{HISTORY, History, Run, Saved};
@@ -181,6 +183,8 @@ struct Tally {
     is_known: bool,
     /// That of the node's catalogue, after the last log was copied.
     state: State,
+    /// The moving logs at the start, each with its placement's version, and whether this copy is current.
+    moving: BTreeMap<String, (u64, bool)>,
     /// The logs that were checked, whether or not they were saved.
     seen: BTreeSet<String>,
     logs: BTreeMap<String, Saved>,
@@ -188,8 +192,15 @@ struct Tally {
 }
 
 impl Tally {
+    /// A copy that a move has left behind counts too. A restore takes it only as a last resort.
     fn holds(&self, log: &str) -> bool {
+        let version = self.state.catalogue.placements.get(log).map(|placement| placement.version);
         is_in_share(&self.state.catalogue, log, self.raft)
+            || self.moving.get(log).is_some_and(|(then, is_current)| *is_current && Some(*then) == version)
+    }
+
+    fn is_outdated(&self, log: &str) -> bool {
+        self.moving.get(log).is_some_and(|(_, is_current)| !is_current)
     }
 }
 
@@ -207,7 +218,8 @@ impl Copier<'_> {
         let state = read_catalogue(disk, self.from, State::default()).map_err(&failed)?;
         let raft = Identity::decode(identity.clone()).map_err(damaged).map_err(&failed)?.raft;
         let (seen, logs, troubles) = Default::default();
-        let mut tally = Tally { raft, is_known, state, seen, logs, troubles };
+        let moving = self.moving(&state, raft).map_err(&failed)?;
+        let mut tally = Tally { raft, is_known, state, moving, seen, logs, troubles };
         self.check_share(&tally)?;
         all.retain(|log| tally.holds(log));
         all.sort_by_cached_key(|log| self.turn_of(log));
@@ -224,9 +236,32 @@ impl Copier<'_> {
         Ok(())
     }
 
+    fn moving(
+        &self,
+        State { catalogue, .. }: &State,
+        raft: u64,
+    ) -> io::Result<BTreeMap<String, (u64, bool)>> {
+        let all = catalogue.placements.keys().filter_map(|key| Some((key, moving(catalogue, key)?.version)));
+        all.map(|(key, version)| {
+            Ok((key.clone(), (version, has_current(self.disk, self.from, catalogue, key, raft)?)))
+        })
+        .collect()
+    }
+
+    /// The logs with files that this run has not saved.
+    fn left_out(&self, plan: &[(String, bool)]) -> io::Result<Vec<String>> {
+        let mut keys = Vec::new();
+        for key in logs(self.disk, self.from).map_err(io::Error::other)? {
+            if plan.iter().all(|(log, _)| *log != key) && has_files(self.disk, self.from, &key)? {
+                keys.push(key);
+            }
+        }
+        Ok(keys)
+    }
+
     fn check_share(&self, tally: &Tally) -> Result<()> {
         let all = &tally.state.catalogue.logs;
-        let held = all.keys().filter(|log| tally.holds(log)).count();
+        let held = all.keys().filter(|log| tally.holds(log) && !tally.is_outdated(log)).count();
         if self.mode.is_share || held == all.len() {
             return Ok(());
         }
@@ -379,6 +414,9 @@ impl Copier<'_> {
             self.copy_latecomers(tally)?;
         }
         let run = Run { made_millis: disk.now_millis(), identity, logs: std::mem::take(&mut tally.logs) };
+        let is_wanted = self.mode.is_share && !broken(Rule::PartialCopiesSaved);
+        let left_out = if is_wanted { self.left_out(plan)? } else { Vec::new() };
+        partial::save(history, self.from, &left_out, &mut tally.troubles)?;
         history.add(&run)?;
         node.save(&run.identity)?;
         if self.mode.is_share

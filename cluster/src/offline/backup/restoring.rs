@@ -11,10 +11,10 @@ use std::sync::Arc;
 use stonelog::RestorePoint;
 use stonelog::disk::{Disk, retry_interrupted};
 
-use super::merge::{Held, has_whole, newest, not_ahead};
+use super::merge::{Held, Kind, has_whole, newest, not_ahead};
 use super::runs::History;
 use super::source::Source;
-use super::{create, foreign_name, put, state_file};
+use super::{create, foreign_name, partial, put, state_file};
 use crate::config::Config;
 use crate::files::identity::Identity;
 use crate::files::recovered::Recovered;
@@ -24,7 +24,7 @@ use crate::format::names;
 use crate::format::state::{CATALOGUE, Catalogue, State};
 use crate::offline::alone::change_values;
 use crate::offline::progress::Progress;
-use crate::offline::share::{is_named, unnamed};
+use crate::offline::share::{is_current, is_named, moving, unnamed};
 use crate::support::error::{Error, Result};
 
 const ACTION: &str = "restoring a node";
@@ -112,13 +112,14 @@ pub(crate) fn copy_back(
     progress: &Progress,
 ) -> Result<Restored> {
     let (failed, sources) = (Error::io(ACTION), load(disk, options)?);
-    let merge = Merge { disk, options, sources: &sources, progress };
+    let partial: Vec<_> = sources.iter().map(Source::partial).collect::<io::Result<_>>().map_err(&failed)?;
+    let merge = Merge { disk, options, sources: sources.iter().chain(&partial).collect(), progress };
     let plan = merge.plan().map_err(&failed)?;
     if let Some(names) = unnamed(&plan.lost, &options.lost) {
         return Err(Error::Refused(format!(
             "cannot restore: the backups have no whole copy of these logs: {names}. Nothing was written. \
              Name the backups of all nodes together. If a log has moved, an earlier or later backup may \
-             have it. To give a log up, add --lost LOG. It then keeps an outdated copy, or begins empty"
+             have it. To give a log up, add --lost LOG. It then keeps the best copy, or begins empty"
         )));
     }
     let is_member = |it: &&Source<'_>| plan.catalogue.members.contains_key(&it.identity.member);
@@ -181,19 +182,32 @@ struct Copies {
 struct Merge<'a> {
     disk: &'a Arc<dyn Disk>,
     options: &'a RestoreOptions,
-    sources: &'a [Source<'a>],
+    /// The operator's backups, and then the partial copies of each.
+    sources: Vec<&'a Source<'a>>,
     progress: &'a Progress,
 }
 
 impl Merge<'_> {
     fn copies(&self) -> io::Result<BTreeMap<String, Copies>> {
         let mut all = BTreeMap::<String, Copies>::new();
+        let has_choice = self.sources.iter().filter(|source| !source.run.logs.is_empty()).count() > 1;
         for (place, source) in self.sources.iter().enumerate() {
+            let (then, raft) = (source.state(CATALOGUE)?.catalogue, source.identity.raft);
             for (done, key) in source.run.logs.keys().enumerate() {
                 self.progress.begin("comparing", key, done, source.run.logs.len());
-                let end = if self.sources.len() > 1 { source.end(key)? } else { None };
+                let placement = moving(&then, key);
+                let kind = match placement {
+                    _ if source.partial.is_some() => Kind::Partial,
+                    Some(placement) if !is_current(placement, &source.state(key)?, raft) => Kind::Outdated,
+                    _ => Kind::Current,
+                };
+                // A later end is no gain in a copy that still lacks its compacted records.
+                if kind == Kind::Partial && all.contains_key(key) && source.state(key)?.kept.floor.is_some() {
+                    continue;
+                }
+                let end = if has_choice || placement.is_some() { source.end(key)? } else { None };
                 let (copies, last) = (all.entry(key.clone()).or_default(), end.map(|(id, _)| id));
-                copies.held.push(Held { source: place, raft: source.identity.raft, last });
+                copies.held.push(Held { source: place, raft, last, kind });
                 copies.has_records |= end.is_some_and(|(_, next_offset)| next_offset > 0);
             }
         }
@@ -224,13 +238,15 @@ impl Merge<'_> {
             if may_be && !self.state(key, picks.get(key))?.values.is_empty() {
                 positions.push((key, &copies.held));
             } else {
-                records.push(newest(&copies.held));
+                records
+                    .push(newest(&copies.held).iter().map(|place| place % self.options.from.len()).collect());
             }
         }
         let (records, mut older): (Vec<&[usize]>, _) = (records.iter().map(Vec::as_slice).collect(), vec![]);
         for (key, held) in positions {
-            let sources = not_ahead(held, &records);
-            older.extend((sources != newest(held)).then(|| key.clone()));
+            let whole: Vec<Held> = held.iter().filter(|copy| copy.kind != Kind::Partial).copied().collect();
+            let sources = if whole.is_empty() { newest(held) } else { not_ahead(&whole, &records) };
+            older.extend((sources.first() != newest(held).first()).then(|| key.clone()));
             picks.insert(key.clone(), sources);
         }
         Ok(Plan { catalogue, picks, older, lost })
@@ -255,7 +271,9 @@ impl Merge<'_> {
         let doubtful = plan.older.iter().chain(plan.catalogue.logs.keys().filter(|key| is_named(lost, key)));
         Recovered::add_behind(disk, to, doubtful.map(|key| (names::split(key).0.to_string(), Vec::new())))?;
         // Under its old identity, the node would drop the logs that it never held.
-        if self.sources.len() > 1 || !plan.catalogue.placements.is_empty() || !plan.lost.is_empty() {
+        let is_merged =
+            self.options.from.len() > 1 || plan.picks.values().any(|sources| sources.first() > Some(&0));
+        if is_merged || !plan.catalogue.placements.is_empty() || !plan.lost.is_empty() {
             unfinished::start_alone(disk, to).save(&[])?;
         }
         Identity::file(disk.clone(), to).save(&node.run.identity)
@@ -268,6 +286,9 @@ impl Merge<'_> {
         let mut sources = sources.iter().filter_map(|place| self.sources.get(*place)).peekable();
         while let Some(source) = sources.next() {
             let Some(saved) = source.run.logs.get(key) else { continue };
+            if let Some(directory) = &source.partial {
+                return partial::copy(&**disk, directory, to, key);
+            }
             match source.history.of_log(key).restore(&path, RestorePoint::backup(saved.number)) {
                 Err(stonelog::Error::Damaged(_)) if sources.peek().is_some() => {
                     remove_tree(&**disk, &path)?;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use stonelog::{BackupInfo, Backups, Options};
 use crate::config::Config;
 use crate::files::logs::logs;
 use crate::files::sidecar::Sidecar;
+use crate::files::tree::remove_tree;
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::heal::inspect::discard_all;
 use crate::support::io::damaged;
@@ -113,8 +114,18 @@ impl History<'_> {
         Ok(self.numbers()?.into_iter().rev().find_map(|number| self.load(number).ok().flatten()))
     }
 
+    /// The number of the next run.
+    pub(super) fn next(&self) -> io::Result<u64> {
+        Ok(self.numbers()?.last().map_or(1, |last| last.saturating_add(1)))
+    }
+
+    /// The directory for the copies of a run that are not whole.
+    pub(super) fn partial(&self, number: u64) -> PathBuf {
+        self.directory.join(HISTORY).join(format!("{number}.partial"))
+    }
+
     pub(super) fn add(&self, run: &Run) -> io::Result<()> {
-        self.file(self.numbers()?.last().map_or(1, |last| last.saturating_add(1))).save(&run.encode())
+        self.file(self.next()?).save(&run.encode())
     }
 
     /// Deletes the backups of the logs that no run names any more. They have moved to other nodes. The
@@ -152,6 +163,7 @@ impl History<'_> {
                     .is_some_and(|all| all.iter().any(|it| it.number == saved.number && it.is_pinned))
             };
             if place < replacing && !run.logs.iter().any(is_pinned) {
+                remove_tree(&**self.disk, &self.partial(number))?;
                 self.file(number).remove()?;
                 continue;
             }

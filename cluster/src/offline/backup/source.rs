@@ -3,7 +3,7 @@
 //! Invariant: nothing here changes the backup.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use stonelog::disk::Disk;
 use stonelog::{Log, RestorePoint};
 
 use super::runs::{History, Run, Saved};
-use super::{create, top_level};
+use super::{create, partial, top_level};
 use crate::files::identity::Identity;
 use crate::format::ids::LogId;
 use crate::format::state::{CATALOGUE, State};
@@ -25,6 +25,9 @@ pub(super) struct Source<'a> {
     pub(super) history: History<'a>,
     pub(super) run: Run,
     pub(super) identity: Identity,
+    number: Option<u64>,
+    /// Set if this stands for the copies of a run that are not whole: their directory.
+    pub(super) partial: Option<PathBuf>,
     /// The target of the restore. It takes the scratch file.
     to: &'a Path,
 }
@@ -36,13 +39,26 @@ fn decode(bytes: Option<&Bytes>) -> io::Result<State> {
 impl<'a> Source<'a> {
     /// Returns `None` if there is no such backup. Without a `number`, takes the newest one.
     pub(super) fn load(history: History<'a>, number: Option<u64>, to: &'a Path) -> io::Result<Option<Self>> {
-        let run = match number.or(history.numbers()?.pop()) {
+        let number = number.or(history.numbers()?.pop());
+        let run = match number {
             Some(number) => history.load(number)?,
             None => top_level(&history)?,
         };
         let Some(run) = run else { return Ok(None) };
         let identity = Identity::decode(run.identity.clone()).map_err(damaged)?;
-        Ok(Some(Source { history, run, identity, to }))
+        Ok(Some(Source { history, run, identity, number, partial: None, to }))
+    }
+
+    /// The copies of the same run that are not whole.
+    pub(super) fn partial(&self) -> io::Result<Source<'a>> {
+        let directory = self.history.partial(self.number.unwrap_or(0));
+        let run = Run {
+            logs: partial::list(self.history.disk, &directory)?,
+            identity: self.run.identity.clone(),
+            ..self.run
+        };
+        let (history, identity) = (History { ..self.history }, self.identity.clone());
+        Ok(Source { history, run, identity, partial: Some(directory), ..*self })
     }
 
     /// The last intact entry of a log, and the offset after it.
@@ -64,6 +80,11 @@ impl<'a> Source<'a> {
 
     fn with<T: Default>(&self, key: &str, look: impl FnOnce(&Log, &Saved) -> io::Result<T>) -> io::Result<T> {
         let Some(saved) = self.run.logs.get(key) else { return Ok(T::default()) };
+        if let Some(directory) = &self.partial {
+            // Only a repair can make sense of a copy that does not open.
+            let opened = open_entries(self.history.disk, &directory.join("logs").join(key));
+            return opened.map_or(Ok(T::default()), |entries| look(&entries, saved));
+        }
         let found = self.open(key, saved.number).and_then(|entries| look(&entries, saved));
         found.map_err(|error| {
             let (key, from) = (key.escape_debug(), self.history.directory.display());

@@ -16,7 +16,7 @@ use stonelog::repair::Places;
 use stonelog::{Change, Log};
 
 use super::frames::{Cure, cure};
-use super::replay::{Gap, Replay};
+use super::replay::{Gap, Replay, refilled};
 use super::report::{End, Finding, Outdated};
 use crate::config::Config;
 use crate::files::sidecar::Sidecar;
@@ -30,6 +30,7 @@ use crate::replica::storage::machine::{Files, load};
 use crate::replica::storage::store::{intact, read, saved_base, saved_vote, with_marks};
 use crate::support::io::{damaged, is_damage};
 use crate::support::retention::Retention;
+use crate::support::rules::{Rule, broken};
 
 /// An offset that the operator names may be this far beyond the intact records.
 const FARTHEST: u64 = 1 << 48;
@@ -209,7 +210,7 @@ impl Examined {
         let needed = (next - offset).div_ceil(u32::MAX.into()).max(is_open.into());
         self.replay.reach(index + lost.max(needed), next, leader).map_err(damaged)?;
 
-        let (Replay { gaps, state, doubt, .. }, finding) = (&mut self.replay, &mut self.finding);
+        let (Replay { gaps, pieces, state, doubt, .. }, finding) = (&mut self.replay, &mut self.finding);
         if offset == 0 && !state.values.is_empty() {
             // Only a log without readable offsets drops its old entries by itself.
             state.first_offset = next;
@@ -217,6 +218,9 @@ impl Examined {
         finding.is_compacted = state.kept.is_used() || self.base.kept.is_used();
         if finding.is_compacted {
             self.is_salvaged = salvage(state, &self.base, gaps, self.config.disk.now_millis());
+            if self.is_salvaged && !broken(Rule::IntactPiecesStay) {
+                state.kept.pieces = refilled(&state.kept.pieces, pieces).into();
+            }
             finding.lost.extend(state.kept.lost(state.first_offset).into_iter().filter(|_| self.is_salvaged));
         }
         let front = state.first_offset.max(state.kept.end());

@@ -12,6 +12,7 @@ use openraft::EntryPayload;
 use crate::format::entry::{Entry, Operations};
 use crate::format::ids::{LeaderId, LogId};
 use crate::format::operation::Operation;
+use crate::format::parts::kept::{Piece, end_of};
 use crate::format::state::{Outcome, State};
 
 /// The most placeholders for one gap. A larger number can only come from a forged file.
@@ -99,6 +100,8 @@ pub(super) struct Replay {
     /// The highest term of all entries.
     pub(super) term: u64,
     pub(super) gaps: Vec<Gap>,
+    /// All intact pieces of compaction, oldest first, each with the offset at which it begins.
+    pub(super) pieces: Vec<(u64, Piece)>,
     pub(super) state: State,
     pub(super) doubt: Option<Doubt>,
 }
@@ -109,7 +112,7 @@ impl Replay {
         let terms =
             [base.applied, state.applied].into_iter().flatten().map(|id| id.committed_leader_id().term);
         let (next, term) = ((base.end(), base.next_offset), terms.max().unwrap_or(0));
-        Replay { next, term, gaps: Vec::new(), state, doubt: None }
+        Replay { next, term, gaps: Vec::new(), pieces: Vec::new(), state, doubt: None }
     }
 
     /// Moves on to the entry `index` of `leader`, which begins at `offset`. Entries before it that the
@@ -142,6 +145,11 @@ impl Replay {
         let index = entry.log_id.index();
         self.reach(index, entry.first_offset, *entry.log_id.committed_leader_id())?;
         self.next = (index.saturating_add(1), entry.offsets().end);
+        if let (true, EntryPayload::Normal(operations)) = (entry.is_keep(), &entry.payload)
+            && let Ok([Operation::Keep(keep)]) = operations.operations().as_deref()
+        {
+            self.pieces.push((keep.from, Piece { index: Some(index), ..keep.piece }));
+        }
         if index < self.state.end() {
             return Ok(());
         }
@@ -159,6 +167,25 @@ impl Replay {
         self.doubt.take_if(|_| matches!(operations.last(), Some(Operation::Restate { .. })));
         Ok(())
     }
+}
+
+/// Fills the lost ones of `pieces` from the `intact` ones, as in [`Replay::pieces`].
+///
+/// A replay drops a pass whose last piece is lost, although the entries before that pass are deleted.
+/// A piece of any pass will do, because it lacks only records that a later one replaces.
+pub(super) fn refilled(pieces: &[Piece], intact: &[(u64, Piece)]) -> Vec<Piece> {
+    let mut filled: Vec<Piece> = Vec::new();
+    for piece in pieces {
+        while end_of(&filled) < piece.end {
+            let next = end_of(&filled);
+            filled.push(piece.index.map(|_| *piece).unwrap_or_else(|| {
+                let newest = intact.iter().rev().find(|(from, other)| (*from..other.end).contains(&next));
+                let starts = intact.iter().map(|(from, _)| *from).filter(|from| *from > next);
+                newest.map_or(Piece { end: starts.fold(piece.end, u64::min), ..*piece }, |(_, other)| *other)
+            }));
+        }
+    }
+    filled
 }
 
 #[cfg(test)]

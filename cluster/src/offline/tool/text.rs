@@ -11,6 +11,7 @@ use crate::offline::alone::Position;
 use crate::offline::backup::{RestoreOptions, Restored};
 use crate::offline::repair::report::{End, Finding, Outdated, Report};
 use crate::support::io::shell;
+use crate::support::rules::{Rule, broken};
 
 const COLUMNS: usize = 100;
 /// A list shows this many items, and then counts the rest.
@@ -207,7 +208,7 @@ pub(super) fn restored(options: &RestoreOptions, restored: &Restored, now: u64, 
     }
     let older = "comes from an older backup, so that no position is ahead of its records";
     text.extend(restored.older.iter().map(|key| wrap("", &format!("{}: {older}", terms.log(name(key))))));
-    let lost = "lost. It keeps an outdated copy, or begins empty";
+    let lost = "lost. It keeps an outdated or incomplete copy, or begins empty";
     text.extend(restored.lost.iter().map(|key| wrap("", &format!("{}: {lost}", terms.log(name(key))))));
     text + &match options.is_dry_run {
         true => {
@@ -221,7 +222,7 @@ pub(super) fn restored(options: &RestoreOptions, restored: &Restored, now: u64, 
 pub(super) fn alone(positions: &[Position], terms: &dyn Terms) -> String {
     let mut text = "This node is now the only member. What may be missing:\n\n".to_string();
     for Position { log, committed_offset, next_offset, given_up, .. } in positions {
-        if log.starts_with('_') {
+        if log.starts_with('_') || broken(Rule::LostEndsNamed) && terms.has_records(name(log)) {
             continue;
         }
         let title = terms.log(log);

@@ -7,6 +7,7 @@
 //! limit that was committed before the truncation.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -204,6 +205,9 @@ pub(crate) async fn watch(compactor: Compactor, proposer: mpsc::Sender<Expired>)
     let (io, mut pass) = (Io::of(&*config.disk), JoinSet::new());
     loop {
         pause(config, applied, store).await;
+        if !config.may_clean.load(Ordering::Acquire) {
+            continue;
+        }
         let (under, compacts) = {
             let state = applied.state();
             (state.retention, state.kept.policy.is_some())

@@ -1,0 +1,97 @@
+//! Keeps the files of those copies that a stopped node cannot vouch for: fenced, damaged or arriving
+//! ones. After a disaster, such a copy can be the best one that is left.
+//!
+//! Invariant: these files never pass for a whole copy. They lie beside the run that has saved them, in
+//! `history/<number>.partial`, where older releases do not look.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use stonelog::disk::{Disk, OpenMode, read_up_to, retry_interrupted, sync_dir, sync_file, write_all_at};
+
+use super::runs::{History, Saved};
+use super::state_file;
+use crate::files::logs::logs;
+use crate::files::tree::{create_all, remove_tree};
+use crate::offline::lock::Stopped;
+use crate::offline::share::unless_damaged;
+
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// Saves the logs `keys` for the next run, unless the node runs. They count once that run is added. The
+/// caller has the history's lock.
+pub(super) fn save(
+    history: &History<'_>,
+    from: &Path,
+    keys: &[String],
+    troubles: &mut Vec<String>,
+) -> io::Result<()> {
+    let (disk, to) = (&**history.disk, history.partial(history.next()?));
+    // An interrupted run has had the same number.
+    remove_tree(disk, &to)?;
+    let stopped = match (!keys.is_empty()).then(|| Stopped::for_repair(history.disk, from, false)) {
+        Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => None,
+        locked => locked.transpose()?,
+    };
+    let Some(_stopped) = stopped else { return Ok(()) };
+    // Each run copies all bytes again, so only the last set stays beside the new one.
+    history
+        .numbers()?
+        .into_iter()
+        .rev()
+        .skip(1)
+        .try_for_each(|older| remove_tree(disk, &history.partial(older)))?;
+    create_all(disk, history.directory, to.strip_prefix(history.directory).map_err(io::Error::other)?)?;
+    for key in keys {
+        if let Err(error) = copy(disk, from, &to, key) {
+            remove_tree(disk, &to.join("logs").join(key))?;
+            troubles.push(format!("the files of log {key} were not kept: {error}"));
+        }
+    }
+    Ok(())
+}
+
+/// The logs in a directory that [`save`] has made.
+pub(super) fn list(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<BTreeMap<String, Saved>> {
+    if !retry_interrupted(|| disk.exists(&directory.join("logs")))? {
+        return Ok(BTreeMap::new());
+    }
+    let describe = |key: String| {
+        let load = |kind| unless_damaged(state_file(disk, directory, &key, kind).load()).map(Option::flatten);
+        let saved = Saved { number: 0, snapshot: load("snapshot")?, checkpoint: load("checkpoint")? };
+        Ok((key, saved))
+    };
+    logs(disk, directory).map_err(io::Error::other)?.into_iter().map(describe).collect()
+}
+
+/// Copies all files of a log from one data directory to another.
+pub(super) fn copy(disk: &dyn Disk, from: &Path, to: &Path, key: &str) -> io::Result<()> {
+    let states = ["snapshot", "checkpoint", "witness"].map(|kind| format!("{key}.{kind}"));
+    for (inner, wanted) in [(Path::new("logs").join(key), None), ("state".into(), Some(states))] {
+        create_all(disk, to, &inner)?;
+        for file in retry_interrupted(|| disk.list(&from.join(&inner)))? {
+            if !file.is_directory && wanted.as_ref().is_none_or(|names| names.contains(&file.name)) {
+                let [source, target] = [from, to].map(|top| top.join(&inner).join(&file.name));
+                let named = |error: io::Error| {
+                    io::Error::new(error.kind(), format!("copying {}: {error}", source.display()))
+                };
+                copy_file(disk, &source, &target).map_err(named)?;
+            }
+        }
+        sync_dir(disk, &to.join(inner))?;
+    }
+    Ok(())
+}
+
+fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    let source = retry_interrupted(|| disk.open(from, OpenMode::Read))?;
+    let target = retry_interrupted(|| disk.open(to, OpenMode::CreateNew))?;
+    let mut buffer = vec![0; CHUNK_BYTES];
+    for position in (0..source.length()?).step_by(CHUNK_BYTES) {
+        let count = read_up_to(&*source, &mut buffer, position)?;
+        write_all_at(&*target, buffer.split_at(count).0, position)?;
+    }
+    sync_file(disk, &*target)
+}
