@@ -16,11 +16,12 @@
 //! | `registry` | the log that stores groups, topics, ACLs and addresses |
 //! | `security` | passwords, certificates and the rules of ACLs |
 //! | `protocol` | the encodings of requests and answers |
-//! | `support` | limits, addresses and shared memory |
+//! | `support` | limits, addresses, shared memory, and all that the simulation replaces |
 //!
 //! A module imports only from the rows below it. `tests/layering` checks that.
 
 #![warn(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
+#![warn(clippy::disallowed_types, clippy::disallowed_methods)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
 mod api;
@@ -31,6 +32,7 @@ mod net;
 mod page;
 mod protocol;
 mod registry;
+#[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "passwords and TLS are not simulated")]
 mod security;
 mod settings;
 mod status;
@@ -39,3 +41,6 @@ mod topics;
 
 #[doc(hidden)]
 pub use commands::main;
+
+#[cfg(test)]
+mod tests;

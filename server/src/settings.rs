@@ -18,6 +18,7 @@ use crate::security::text::read;
 use crate::security::users::live::UsersFile;
 use crate::support::limits::{NODE_PARTITIONS, PARTITIONS, RECENT_BYTES};
 use crate::support::listeners::{Listeners, advertised, resolve, security_protocol, split};
+use crate::support::system::disk;
 use crate::topics::configs::Kept;
 
 /// By default, the port for peers is this much above the port for clients.
@@ -164,15 +165,17 @@ fn within<T: PartialOrd + std::fmt::Display>(flag: &str, value: T, low: T, high:
 /// Refuses a directory that has other files than those of a node.
 fn check_directory(data: &Path) -> Result<(), String> {
     check_local(data)?;
-    let entries = std::fs::read_dir(data);
+    let (entries, exists) = (disk().list(data), |path: &Path| disk().exists(path).unwrap_or(false));
     if entries.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotADirectory) {
-        let file = data.ancestors().find(|path| path.exists()).unwrap_or(data);
+        let file = data.ancestors().find(|path| exists(path)).unwrap_or(data);
         return Err(format!("--data: {} is a file. Give --data a directory", file.display()));
     }
-    let names = entries.into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let mut names = names.map(|name| name.to_string_lossy().into_owned());
-    match names.find(|name| name != "lost+found" && !name.starts_with('.')) {
-        Some(name) if !data.join("logs").is_dir() && !data.join("node").is_file() => Err(format!(
+    let entries = entries.unwrap_or_default();
+    let is_of_node = disk().list(&data.join("logs")).is_ok()
+        || entries.iter().any(|entry| entry.name == "node" && !entry.is_directory);
+    match entries.iter().map(|entry| &entry.name).find(|name| *name != "lost+found" && !name.starts_with('.'))
+    {
+        Some(name) if !is_of_node => Err(format!(
             "{} is not the data directory of a node, and contains {name:?}. Give --data an empty directory",
             data.display()
         )),

@@ -16,6 +16,7 @@ use crate::groups::{Committed, OFFSET, parse_offset_key};
 use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, Refusal};
 use crate::registry;
 use crate::registry::permissions::RULES_KEY;
+use crate::support::system::{Rule, broken};
 use crate::topics::TOPIC;
 use crate::topics::recovered::Doubtful;
 
@@ -83,6 +84,11 @@ async fn has_stayed_fenced(broker: &Broker) -> bool {
 
 async fn reconcile(broker: &Broker, doubtful: &Doubtful) -> Answer<()> {
     broker.registry.catch_up().await?;
+    // The old cluster may still run, and a client would write to it.
+    if !broken(Rule::OldBrokersForgotten) {
+        broker.registry.forget_former(&broker.node).await?;
+        broker.registry.announce(&broker.node, &broker.address).await?;
+    }
     let mut offsets = Vec::new();
     for (key, bytes) in broker.registry.log.values(OFFSET)? {
         offsets.push((Committed::decode(&bytes).map_err(|why| registry::unreadable(&key, why))?, key));
@@ -114,7 +120,8 @@ async fn move_into_partition(broker: &Broker, key: &str, committed: &Committed) 
     let log =
         registry::soon(broker.topics.create_log(name, &stored.layout, partition.cast_unsigned())).await?;
     let offsets = registry::soon(log.latest()).await?;
-    let new = old.clamp(offsets.start, offsets.end);
+    let new =
+        if broken(Rule::OffsetsStayBehind) { offsets.end } else { old.clamp(offsets.start, offsets.end) };
     let moved = Committed { offset: new.cast_signed(), epoch: -1, ..committed.clone() };
     if moved != *committed {
         let change = Change::default().only_if(key, Some(committed.encode())).set(key, Some(moved.encode()));

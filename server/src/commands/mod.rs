@@ -5,9 +5,9 @@
 mod offline;
 mod readiness;
 mod remote;
-mod serve;
+pub mod serve;
 
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -15,21 +15,22 @@ use clap::Parser;
 
 use crate::security::users::edit;
 use crate::settings::Flags;
+use crate::support::system::print_error;
 use crate::support::version::{set_commit, version};
 use remote::Remote;
 
 /// A small, crash-safe server that speaks the Kafka protocol. Without a command, it runs a node.
 #[derive(Parser)]
 #[command(version = version(), args_conflicts_with_subcommands = true, max_term_width = 100)]
-struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
-    command: Option<Command>,
+    pub command: Option<Command>,
     #[command(flatten)]
-    flags: Flags,
+    pub flags: Flags,
 }
 
 #[derive(clap::Subcommand)]
-enum Command {
+pub enum Command {
     /// Shows the nodes, where the logs are, the lag of followers and groups, and what is healing
     Status(Remote),
     /// Runs a node with an empty directory in the place of the member with the same --id
@@ -101,7 +102,7 @@ fn password() -> Result<String, String> {
     Ok(line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_string())
 }
 
-async fn run(arguments: Arguments) -> Result<ExitCode, String> {
+async fn run(arguments: Arguments) -> Result<u8, String> {
     let done = match arguments.command {
         None => serve::run(arguments.flags.check()?).await,
         Some(Command::Replace(flags)) => serve::run(flags.check_replacement()?).await,
@@ -113,10 +114,18 @@ async fn run(arguments: Arguments) -> Result<ExitCode, String> {
         Some(Command::AddUser { name, users }) => edit::add(&users, &name, &password()?),
         Some(Command::RemoveUser { name, users }) => edit::remove(&users, &name),
         Some(Command::ListUsers { users }) => edit::list(&users),
-        Some(Command::Repair(repair)) => return Ok(repair.run().into()),
+        Some(Command::Repair(repair)) => return Ok(repair.run()),
         Some(Command::Offline(command)) => command.run().map_err(|error| error.to_string()),
     };
-    done.map(|()| ExitCode::SUCCESS)
+    done.map(|()| 0)
+}
+
+/// Returns the exit code.
+pub async fn execute(arguments: Arguments) -> u8 {
+    run(arguments).await.unwrap_or_else(|why| {
+        print_error(&format!("stonelogd: {why}\n"));
+        1
+    })
 }
 
 pub fn main(commit: Option<&'static str>) -> ExitCode {
@@ -133,8 +142,5 @@ async fn parse_and_run() -> ExitCode {
         }
         parsed => parsed.unwrap_or_else(|error| error.exit()),
     };
-    run(arguments).await.unwrap_or_else(|why| {
-        let _ = writeln!(std::io::stderr(), "stonelogd: {why}");
-        ExitCode::FAILURE
-    })
+    execute(arguments).await.into()
 }

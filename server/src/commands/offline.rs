@@ -4,15 +4,14 @@
 //! restored directory never starts as a member of its old cluster.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use stonelog::disk::{Disk, OsDisk};
 use stonelog_cluster::offline::RepairOptions;
 use stonelog_cluster::offline::tool::{self, Done, Mode, RestoreOptions, Terms};
 
 use crate::broker::recovery::{OLDER_ACLS, describe};
 use crate::groups::{Committed, parse_offset_key};
 use crate::registry;
+use crate::support::system::{Rule, broken, disk};
 use crate::topics::recovered::split_log;
 use crate::topics::topic::log_prefix;
 
@@ -100,10 +99,6 @@ pub enum Command {
     },
 }
 
-fn disk() -> Arc<dyn Disk> {
-    Arc::new(OsDisk)
-}
-
 impl Repair {
     /// Returns the exit code.
     pub fn run(self) -> u8 {
@@ -169,7 +164,7 @@ impl Terms for Kafka {
     }
 
     fn after_start_alone(&self) -> Option<String> {
-        Some(format!("If you use --admins, the {OLDER_ACLS}."))
+        (!broken(Rule::OlderRulesNamed)).then(|| format!("If you use --admins, the {OLDER_ACLS}."))
     }
 
     fn after_doubt(&self) -> &str {

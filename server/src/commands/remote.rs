@@ -2,18 +2,17 @@
 //!
 //! Invariant: a password leaves this machine only within TLS, unless the user says `--insecure`.
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::Engine;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::broker::removal::{NO_SUCH_MEMBER, STILL_LEAVING, progress, removed};
 use crate::net::frames::Socket;
 use crate::security::rights::LACKS;
 use crate::security::tls;
+use crate::support::system::{self, TcpStream};
 use crate::topics::topic::check_name;
 
 /// How every release begins its answer for an unknown path.
@@ -62,7 +61,7 @@ pub struct Target {
 /// Prints text from a node. Control characters could change the terminal.
 fn print(text: &str) -> Result<(), String> {
     let text = text.replace(|it: char| it.is_control() && it != '\n', "?");
-    std::io::stdout().write_all(text.as_bytes()).map_err(|error| format!("cannot print: {error}"))
+    system::print(&text).map_err(|error| format!("cannot print: {error}"))
 }
 
 /// Whether a node's text lists a log in trouble. The oldest releases ignore `strict` in `/health`.
@@ -197,7 +196,11 @@ impl Target {
         }
     }
 
-    async fn exchange(&self, address: &str, request: &str) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
+    async fn exchange(
+        &self,
+        address: &str,
+        request: &str,
+    ) -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> {
         let stream = TcpStream::connect(address).await?;
         let mut head = format!("{request} HTTP/1.1\r\nHost: {address}\r\n");
         if let Some(user) = &self.user {

@@ -4,9 +4,10 @@
 //! that it has read, and only then closes the connections.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use metrics_exporter_prometheus::PrometheusBuilder;
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use stonelog_cluster::{Error, Node};
 use tokio::time::{sleep, timeout};
 use tracing::Level;
@@ -21,6 +22,7 @@ use crate::security::renewal::Renewal;
 use crate::settings::{Settings, in_flags};
 use crate::support::limits::Handles;
 use crate::support::listeners::Listener;
+use crate::support::system::{spawn, spawn_blocking};
 use crate::support::version::version;
 
 /// After the handover, clients have this long to learn of the new leaders.
@@ -31,13 +33,25 @@ const RELOAD: Duration = Duration::from_secs(1);
 /// One dead node causes these events for each partition. Another event names that node, once.
 const FOR_EACH_LOG: [&str; 2] = ["stonelog.cluster.leader", "stonelog.cluster.no_redundancy"];
 
-pub async fn run(mut settings: Settings) -> Result<(), String> {
+pub async fn run(settings: Settings) -> Result<(), String> {
     print_events(settings.log_level);
     // A thread waits for one sync at a time, and the disk merges those of many partitions.
     stonelog::disk::OsDisk::set_max_workers(64);
     let metrics = PrometheusBuilder::new().install_recorder().map_err(|error| error.to_string())?;
-    let signals = stop_signal().and_then(|stop| Ok((Box::pin(stop), Hangups::new()?)));
-    let (mut stop, hangups) = signals.map_err(|error| format!("cannot wait for signals: {error}"))?;
+    let signals = stop_signal().and_then(|stop| Ok((stop, Hangups::new()?)));
+    let (stop, hangups) = signals.map_err(|error| format!("cannot wait for signals: {error}"))?;
+    serve(settings, metrics, share_handles, stop, |port| drop(spawn(reload(port.clone(), hangups)))).await
+}
+
+/// The part of a node that needs no process of its own. It calls `on_open` once its port is open.
+pub async fn serve(
+    mut settings: Settings,
+    metrics: PrometheusHandle,
+    share_handles: fn(Option<u32>) -> Handles,
+    stop: impl Future<Output = ()>,
+    on_open: impl FnOnce(&Arc<Port>),
+) -> Result<(), String> {
+    let mut stop = std::pin::pin!(stop);
     let sockets = bind(&mut settings.listeners).await?;
     tracing::info!(
         "stonelogd starts. Its version is {}. Its page is at {}",
@@ -48,27 +62,33 @@ pub async fn run(mut settings: Settings) -> Result<(), String> {
     let Handles { connections: most, partitions } = share_handles(settings.max_connections);
     // The registry is a log too.
     settings.node = settings.node.max_logs(partitions + 1);
+    // After a recovery, a partition may have limits that its topic does not show.
+    let may_clean = Arc::new(AtomicBool::new(false));
+    settings.node = settings.node.clean_only_if(may_clean.clone());
     let address = settings.listeners.first.address();
     let mut acceptor = Acceptor::new(sockets, most, &settings, metrics.clone());
     let port = acceptor.port.clone();
-    tokio::spawn(reload(port.clone(), hangups));
+    on_open(&port);
     let starting = async {
         let (node, registry) = start(&settings, &address, &port).await.map_err(|error| explain(&error))?;
         let broker = Arc::new(Broker::new(settings, node, registry, address, metrics, partitions));
         crate::broker::recovery::before_serving(&broker).await;
+        may_clean.store(true, Ordering::Release);
         Ok::<_, String>(broker)
     };
     let broker = tokio::select! {
-        started = acceptor.during(starting) => started?,
+        biased;
         () = &mut stop => return Ok(()),
+        started = acceptor.during(starting) => started?,
     };
     let node = broker.node.clone();
     port.stage.send_modify(|stage| stage.broker = Some(broker.clone()));
     tokio::select! {
+        biased;
+        () = stop => tracing::info!("stonelogd hands its partitions over, and stops"),
         () = acceptor.during(broker.keep_house()) => {}
         () = crate::page::remember(&port.page, &broker) => {}
         () = finish_start(&broker) => {}
-        () = stop => tracing::info!("stonelogd hands its partitions over, and stops"),
     }
     port.stage.send_modify(|stage| stage.is_stopping = true);
     let status = node.status();
@@ -140,7 +160,7 @@ async fn reload(port: Arc<Port>, mut hangups: Hangups) {
     let (mut renewal, mut is_forced) = (port.tls.clone().map(Renewal::new), false);
     loop {
         let port = port.clone();
-        let round = tokio::task::spawn_blocking(move || {
+        let round = spawn_blocking(move || {
             port.users.iter().for_each(|users| users.sweep());
             if let Some(renewal) = &mut renewal {
                 let node = port.stage.borrow().node.clone();

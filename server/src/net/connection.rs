@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::io::{AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use super::frames::{self, Socket};
 use super::line::{Line, Pending, Replying, Work};
@@ -23,6 +23,7 @@ use crate::protocol::messages::OffsetCommitRequest;
 use crate::protocol::requests::Request;
 use crate::security::acl::Client;
 use crate::support::limits::{REQUEST_BYTES, SMALL_ANSWER_BYTES, STALLED_CLIENT};
+use crate::support::system::watch;
 
 /// The unanswered requests of one connection may have this many bytes.
 const OPEN_BYTES: usize = 2 * REQUEST_BYTES;

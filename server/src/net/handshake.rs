@@ -10,8 +10,6 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use bytes::Bytes;
-use tokio::net::TcpStream;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::Origin;
@@ -31,6 +29,7 @@ use crate::security::users::live::UsersFile;
 use crate::security::users::random;
 use crate::security::{subject, tls};
 use crate::support::limits::{SLOW_CLIENT, STRANGER_BYTES, STRANGER_TIME};
+use crate::support::system::{TcpStream, user_of, watch};
 
 /// A connection above the limit has this long to ask for `/health`.
 const SPARE_TIME: Duration = Duration::from_secs(2);
@@ -123,7 +122,7 @@ pub async fn serve_health(port: Arc<Port>, stream: TcpStream, from: SocketAddr) 
 /// Runs the handshake of TLS, if that is on.
 async fn secure(port: &Port, stream: TcpStream, from: SocketAddr) -> Result<(Socket, Access), Hangup> {
     let _ = stream.set_nodelay(true);
-    let anonymous = Access::As(Client::new(None, from.ip()));
+    let anonymous = Access::As(Client::new(user_of(&stream).as_deref(), from.ip()));
     let Some(certificates) = &port.tls else { return Ok((Box::new(stream), anonymous)) };
     let refuse = |why: String| {
         port.note_failed_login(from, "TLS", &why);

@@ -8,8 +8,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusHandle;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -19,6 +17,7 @@ use crate::page::Page;
 use crate::settings::Settings;
 use crate::support::limits::SPARE_CONNECTIONS;
 use crate::support::listeners::Listeners;
+use crate::support::system::{TcpListener, TcpStream, spawn_in, watch};
 
 /// How long a stopping node waits for its connections.
 const DRAIN: Duration = Duration::from_secs(1);
@@ -80,6 +79,7 @@ impl Acceptor {
             admins: settings.admins.clone(),
             hosts: settings.listeners.iter().map(|it| it.host.clone()).collect(),
             page: Arc::new(Page::new()),
+            health_checks: Arc::new(tokio::sync::Semaphore::new(2)),
             metrics,
             log_limit: Arc::default(),
             stage: watch::Sender::default(),
@@ -119,11 +119,14 @@ impl Acceptor {
                     tracing::warn!(most, "connections are refused. Raise --max-connections and `ulimit -n`");
                 }
                 if self.spare.len() < SPARE_CONNECTIONS {
-                    self.spare.spawn(handshake::serve_health(port, stream, from));
+                    spawn_in(&mut self.spare, handshake::serve_health(port, stream, from));
                 }
             }
             Ok((port, stream, from)) => {
-                self.connections.spawn(handshake::serve(port, stream, from, self.stopping.subscribe()));
+                spawn_in(
+                    &mut self.connections,
+                    handshake::serve(port, stream, from, self.stopping.subscribe()),
+                );
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection was not accepted");

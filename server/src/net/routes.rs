@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::shared::{Port, Stage};
@@ -231,13 +230,12 @@ async fn ready(port: &Port) -> Result<Arc<Broker>, String> {
 
 /// The state of the node needs locks, and a disk that hangs may hold one of them.
 pub async fn health(port: &Port, call: &Call) -> Response {
-    static TURNS: Semaphore = Semaphore::const_new(2);
     let (stage, is_strict) = (port.stage.borrow().clone(), call.has("strict"));
     let Some(broker) = stage.broker.clone().filter(|_| !stage.is_stopping) else {
         return reply(Err(not_ready(&stage)));
     };
     let asked = timeout(HEALTH_TIME, async {
-        let turn = TURNS.acquire().await;
+        let turn = port.health_checks.clone().acquire_owned().await;
         spawn_blocking(move || {
             let _turn = turn;
             status::health(&broker, is_strict)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use metrics_exporter_prometheus::PrometheusHandle;
 use stonelog_cluster::Node;
-use tokio::sync::watch;
+use tokio::sync::Semaphore;
 
 use crate::broker::Broker;
 use crate::page::Page;
@@ -15,6 +15,7 @@ use crate::security::admins::Admins;
 use crate::security::log_limit::LogLimit;
 use crate::security::renewal::Certificates;
 use crate::security::users::live::UsersFile;
+use crate::support::system::watch;
 
 /// What exists of the node at the moment.
 #[derive(Clone, Default)]
@@ -36,6 +37,8 @@ pub struct Port {
     /// The names that clients are told to use.
     pub hosts: Vec<String>,
     pub page: Arc<Page>,
+    /// Limits the threads that `/health` can hold.
+    pub health_checks: Arc<Semaphore>,
     pub metrics: PrometheusHandle,
     /// For the lines that strangers cause.
     pub log_limit: Arc<LogLimit>,

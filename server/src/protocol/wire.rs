@@ -290,10 +290,8 @@ macro_rules! message {
     };
 }
 
-macro_rules! request {
-    ($(struct $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* })*) => {$(
-        $crate::protocol::wire::message!($name { $($field: $type $(= $default)?,)* });
-
+macro_rules! decoder {
+    ($name:ident { $($field:ident $([$versions:expr])?,)* }) => {
         impl $crate::protocol::wire::Decode for $name {
             fn decode(input: &mut $crate::protocol::wire::Input<'_>) -> $crate::protocol::codec::Decoded<$name> {
                 let mut message = $name::default();
@@ -303,27 +301,44 @@ macro_rules! request {
                 input.skip_tags().map(|()| message)
             }
         }
-    )*};
+    };
 }
 
-macro_rules! answer {
+macro_rules! encoder {
     (@tags $out:ident) => { $out.no_tags() };
     (@tags $out:ident $tag:literal $code:expr) => { $out.tagged_code($tag, $code) };
-    ($(
-        struct $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* }
-        $(=> tag $tag:literal $tagged:ident;)?
-    )*) => {$(
-        $crate::protocol::wire::message!($name { $($field: $type $(= $default)?,)* $($tagged: i16,)? });
-
+    ($name:ident { $($field:ident $([$versions:expr])?,)* } $($tag:literal $tagged:ident)?) => {
         impl $crate::protocol::wire::Encode for $name {
             fn encode(&self, out: &mut $crate::protocol::wire::Output) {
                 $(if true $(&& ($versions).contains(&out.version))? {
                     $crate::protocol::wire::Encode::encode(&self.$field, out);
                 })*
-                $crate::protocol::wire::answer!(@tags out $($tag self.$tagged)?);
+                $crate::protocol::wire::encoder!(@tags out $($tag self.$tagged)?);
             }
         }
+    };
+}
+
+/// Only the clients of the simulation encode a request, and decode an answer.
+macro_rules! request {
+    ($(struct $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* })*) => {$(
+        $crate::protocol::wire::message!($name { $($field: $type $(= $default)?,)* });
+        $crate::protocol::wire::decoder!($name { $($field $([$versions])?,)* });
+        #[cfg(test)]
+        $crate::protocol::wire::encoder!($name { $($field $([$versions])?,)* });
     )*};
 }
 
-pub(super) use {answer, message, request};
+macro_rules! answer {
+    ($(
+        struct $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* }
+        $(=> tag $tag:literal $tagged:ident;)?
+    )*) => {$(
+        $crate::protocol::wire::message!($name { $($field: $type $(= $default)?,)* $($tagged: i16,)? });
+        $crate::protocol::wire::encoder!($name { $($field $([$versions])?,)* } $($tag $tagged)?);
+        #[cfg(test)]
+        $crate::protocol::wire::decoder!($name { $($field $([$versions])?,)* });
+    )*};
+}
+
+pub(super) use {answer, decoder, encoder, message, request};

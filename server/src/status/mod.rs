@@ -31,16 +31,17 @@ pub use placement::of_cluster;
 pub use shown::Shown;
 
 /// The state of the node, in which each placed log is judged by its own nodes. A copy that is still
-/// arriving is left out unless it is damaged, because nothing depends on it yet.
+/// arriving is left out unless it is damaged or leads, because nothing depends on it yet.
 pub fn judged(node: &Node) -> Status {
     let (mut status, placements) = (node.status(), node.placements());
     let placements: HashMap<&str, _> = placements.iter().map(|it| (it.log.as_str(), it)).collect();
     let (own, down) = (status.id, &status.down);
     status.logs.retain_mut(|log| {
+        log.leader.take_if(|_| log.lacks_majority);
         let Some(placement) = placements.get(log.name.as_str()) else { return true };
         log.joining.clear();
         log.leader.take_if(|_| partitions::lacks_majority(placement, down));
-        !placement.adding.contains(&own) || log.health == Health::Damaged
+        !placement.adding.contains(&own) || log.health == Health::Damaged || log.role == Role::Leader
     });
     status
 }

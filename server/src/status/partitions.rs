@@ -2,11 +2,13 @@
 //!
 //! Invariant: a copy counts as good only if its own node says so. Silence is never taken for health.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::Serialize;
 use stonelog_cluster::kafka::{CopyReport, NodeReport};
 use stonelog_cluster::{Health, Placement, Status};
+
+use crate::support::system::{Rule, broken};
 
 /// The state of one copy. The later ones are worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -80,18 +82,13 @@ impl Partition {
     }
 }
 
-/// The nodes that vote in a log, unless a move is just ending.
-fn voters(placement: &Placement) -> Vec<u64> {
-    let staying = placement.nodes.iter().filter(|id| !placement.adding.contains(id));
-    staying.chain(&placement.removing).copied().collect()
-}
-
+/// Whether too many nodes of a placed log are `down`, as far as the catalogue shows. It does not show who
+/// votes during a move. Then the log's own nodes say whether they have a leader with a majority.
 pub fn lacks_majority(placement: &Placement, down: &[u64]) -> bool {
-    let voters = voters(placement);
+    let staying = placement.nodes.iter().filter(|id| !placement.adding.contains(id));
+    let voters: Vec<&u64> = staying.chain(&placement.removing).collect();
     let silent = voters.iter().filter(|id| down.contains(id)).count();
-    // A node that was replaced has taken its vote with it.
-    let is_lost = placement.leader.is_none() && voters.len() * 2 <= placement.nodes.len();
-    is_lost || (silent > 0 && silent * 2 >= voters.len())
+    (!placement.is_moving || broken(Rule::VotersMakeMajority)) && silent > 0 && silent * 2 >= voters.len()
 }
 
 /// All that is known about the logs, by their names.
@@ -104,6 +101,8 @@ pub struct Evidence<'a> {
     copies: HashMap<(&'a str, u64), &'a CopyReport>,
     /// The leaders that this node follows. They count where the leader itself does not report.
     followed: HashMap<&'a str, u64>,
+    /// The logs of which this node reaches too few voters.
+    short: BTreeSet<&'a str>,
 }
 
 impl<'a> Evidence<'a> {
@@ -123,6 +122,7 @@ impl<'a> Evidence<'a> {
             reports,
             placements: placements.iter().map(|it| (&*it.log, it)).collect(),
             copies: copies.collect(),
+            short: status.logs.iter().filter(|log| log.lacks_majority).map(|log| &*log.name).collect(),
             followed: leaders.filter_map(|(log, leader)| Some((log, leader?))).collect(),
         }
     }
@@ -174,12 +174,18 @@ impl<'a> Evidence<'a> {
         let whole = copies.iter().filter(|copy| copy.state != State::Arriving);
         let whole = whole.filter_map(|copy| self.copies.get(&(log, copy.node)).copied());
         let best = led.or_else(|| whole.max_by_key(|copy| copy.offsets.map(|(_, next)| next)));
+        // Without any such sign, a missing leader is only an election.
+        let is_short = copies.iter().any(|copy| copy.state >= State::Healing && copy.state != State::Down)
+            || match placement {
+                Some(placement) => placement.is_moving,
+                None => self.short.contains(log) || copies.iter().any(|copy| copy.state != State::Good),
+            };
         Partition {
             leader,
             offsets: best.and_then(|copy| copy.offsets),
             bytes: best.and_then(|copy| copy.bytes),
             idle_millis: led.and_then(|copy| copy.idle_millis),
-            lacks_majority: self.lacks_majority(log),
+            lacks_majority: self.lacks_majority(log) || leader.is_none() && is_short,
             lacks_copies: placement.is_some_and(|it| it.lacks_copies),
             blocked: led.and_then(|copy| copy.blocked.clone()),
             copies,
@@ -223,6 +229,7 @@ mod tests {
             members: &[1, 2, 3, 4, 5, 6, 7, 8],
             reports: &(1..=6).map(|id| (id, NodeReport::default())).collect(),
             placements: HashMap::new(),
+            short: BTreeSet::new(),
             copies: (1..).map(|id| ("a-0", id)).zip(&copies).collect(),
             followed: [("a-0", 2), ("b-0", 7), ("c-0", 8)].into(),
         };

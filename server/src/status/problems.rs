@@ -13,6 +13,7 @@ use super::partitions::{Partition, State};
 use super::snapshot::{Member, Snapshot};
 use super::{Length, nodes};
 use crate::security::rights::Rights;
+use crate::support::system::{Rule, broken};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -97,6 +98,7 @@ impl<'a> Problem<'a> {
     }
 }
 
+const LOST: &str = "If the majority is lost for good";
 const IS: [&str; 2] = ["is", "are"];
 const HAS: [&str; 2] = ["has", "have"];
 
@@ -149,19 +151,31 @@ impl<'a> Examiner<'a> {
         self.places.iter().filter(|place| is_so(place.state)).copied().collect()
     }
 
-    fn of_majority(&self) -> Option<Problem<'a>> {
+    /// Adds the steps that begin a new cluster, if `condition` holds. Each survivor can have the newest copy
+    /// of another log. So only a sole survivor runs the command `alone`.
+    fn begin_anew(&self, problem: Problem<'a>, condition: &str, alone: &str) -> Problem<'a> {
         let Snapshot { status, members, .. } = self.now;
         let data = data(members.iter().find(|member| member.id == status.id));
+        if members.iter().all(|member| member.id == status.id || status.down.contains(&member.id)) {
+            let words = format!("{condition}, stop all nodes. Then run on node {}:", status.id);
+            return problem.run(words, format!("stonelogd {alone} {data}"));
+        }
+        let words = format!("{condition}, stop all nodes. Back up each to a new directory:");
+        problem.run(words, format!("stonelogd backup {data} BACKUP --share")).run(
+            "Then restore those backups together, as a new cluster:",
+            "stonelogd restore --data NEW BACKUP...".to_string(),
+        )
+    }
+
+    fn of_majority(&self) -> Option<Problem<'a>> {
+        let status = &self.now.status;
         (!status.has_majority).then(|| {
-            Problem::new(Severity::Failure, format!("Node {} reaches no majority", status.id))
-                .say(format!("Start {}, or repair the network.", nodes(&status.down)))
-                .run(
-                    format!(
-                        "If the majority is lost for good, stop all nodes. Then run on node {}:",
-                        status.id
-                    ),
-                    format!("stonelogd start-alone {data}"),
-                )
+            let problem = Problem::new(Severity::Failure, format!("Node {} reaches no majority", status.id))
+                .say(match status.down.is_empty() {
+                    true => "Too many of the voters were replaced.".to_string(),
+                    false => format!("Start {}, or repair the network.", nodes(&status.down)),
+                });
+            self.begin_anew(problem, LOST, "start-alone")
         })
     }
 
@@ -210,10 +224,8 @@ impl<'a> Examiner<'a> {
             Some(problem.because(|it| it.on(id)?.failure.clone()))
         };
         let wait = |problem: Problem<'a>| {
-            problem.say("Wait while the node asks the others.").run(
-                format!("If none has a copy, stop all nodes. Then run on node {id}:"),
-                format!("stonelogd repair {data} --start-alone"),
-            )
+            let problem = problem.say("Wait while the node asks the others.");
+            self.begin_anew(problem, "If none has a copy", "repair --start-alone")
         };
         let watch = |problem: Problem<'a>, words: &str| {
             problem.run(words, format!("stonelogd status --all {}", self.server))
@@ -241,14 +253,28 @@ impl<'a> Examiner<'a> {
         let is_needed =
             |id: &u64| stopped.iter().any(|it| it.state.on(*id).is_some() && it.state.lacks_majority);
         let needed: Vec<u64> = status.down.iter().copied().filter(is_needed).collect();
-        let start = match needed.is_empty() {
-            true => "An election takes a moment. If this lasts, ask the nodes why:".to_string(),
-            false => format!("Start {}. The other partitions go on. To list them all:", nodes(&needed)),
+        // A damaged sole copy needs only a repair.
+        let is_short = |state: &Partition| {
+            state.lacks_majority
+                && (state.copies.len() > 1 || !state.has(State::Damaged) && !state.has(State::Fenced))
         };
+        let may_be_lost =
+            stopped.iter().any(|place| is_short(place.state)) && !broken(Rule::AdviceCoversLostMajority);
+        let start = match (needed.is_empty(), may_be_lost) {
+            (false, _) => format!("Start {}. The other partitions go on. To list them all:", nodes(&needed)),
+            (true, true) => {
+                "Too few copies may be able to vote. If this lasts, ask the nodes why:".to_string()
+            }
+            (true, false) => "An election takes a moment. If this lasts, ask the nodes why:".to_string(),
+        };
+        let stopped = Problem::at(Severity::Failure, stopped, HAS, "no leader")
+            .map(|problem| problem.run(start, list.clone()));
         let is_moving = |it: &Partition| it.has(State::Arriving) || it.has(State::Leaving);
         let lacking = self.all(|it| it.lacks_copies && !it.has(State::Down) && !is_moving(it));
         [
-            Problem::at(Severity::Failure, stopped, HAS, "no leader").map(|it| it.run(start, list.clone())),
+            stopped.map(
+                |problem| if may_be_lost { self.begin_anew(problem, LOST, "start-alone") } else { problem },
+            ),
             Problem::at(Severity::Warning, lacking, HAS, "too few copies")
                 .map(|it| it.run("Add a node, or make room on one. To see their shares:", list.clone())),
             Problem::at(

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tokio::sync::watch;
+
+use super::system::watch;
 
 #[derive(Clone)]
 pub struct Memory(watch::Sender<State>);

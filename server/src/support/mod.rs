@@ -3,5 +3,7 @@
 pub mod limits;
 pub mod listeners;
 pub mod memory;
+#[cfg(test)]
+pub mod sockets;
 pub mod system;
 pub mod version;

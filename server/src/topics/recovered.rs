@@ -17,6 +17,7 @@ use super::topic::{Phase, Stored, Topic, check_name, log_prefix, partition_of};
 use super::{Topics, swap};
 use crate::protocol::codes::Answer;
 use crate::registry::{self, random_id, soon};
+use crate::support::system::{Rule, broken};
 
 /// The names of the logs whose state may be outdated, each with its doubtful values.
 pub type Doubtful = BTreeMap<String, Vec<String>>;
@@ -46,6 +47,8 @@ struct Witness {
     /// `None` also if the partitions disagree.
     compaction: Option<Compaction>,
     has_limits: bool,
+    /// Whether the limits of a partition are not those of the topic.
+    has_other_limits: bool,
 }
 
 /// What all partitions show. Before level 8, a log had no active segment. That is no disagreement, with
@@ -55,7 +58,11 @@ fn agreed(partitions: &[Witness], configs: &Configs) -> Option<Witness> {
     let active = active.unwrap_or_else(|| configs.active_segment());
     let mut policies = partitions.iter().map(|partition| Some(active.add_to(partition.compaction?)));
     let compaction = policies.next()?.filter(|first| policies.all(|other| other == Some(*first)));
-    Some(Witness { compaction, has_limits: partitions.iter().any(|partition| partition.has_limits) })
+    Some(Witness {
+        compaction,
+        has_limits: partitions.iter().any(|partition| partition.has_limits),
+        has_other_limits: partitions.iter().any(|partition| partition.has_other_limits),
+    })
 }
 
 /// The configs that the topic must get, if its compaction is not that of its logs. A program above a
@@ -87,9 +94,11 @@ fn corrected(topic: Topic, evidence: Evidence) -> Option<Topic> {
 fn recovered(old: &Stored, evidence: Evidence) -> Option<Stored> {
     // The nodes of a list may be gone.
     let layout = Layout::of_factor(old.layout.factor);
-    match corrected_configs(old, evidence) {
+    let has_other_limits =
+        old.topic.phase == Phase::Settled && evidence.witness.is_some_and(|witness| witness.has_other_limits);
+    match corrected_configs(old, evidence).or(has_other_limits.then(|| old.configs.clone())) {
         Some(configs) => {
-            // Without compaction, the limits would begin to count.
+            // Nothing shows whose limits are newer. And without compaction, the topic's would begin to count.
             let evidence = Evidence { has_lost_limits: true, may_be_outdated: true, ..evidence };
             Some(Stored { topic: corrected(old.topic, evidence)?, configs, layout })
         }
@@ -118,7 +127,10 @@ impl Topics {
                 logs: count,
                 has_lost_limits: doubtful.keys().any(|log| partition_of(log, &prefix).is_some()),
                 may_be_outdated,
-                witness: agreed(&self.witnesses(intact).await?, &configs),
+                witness: agreed(
+                    &self.witnesses(intact, stored.map_or(Kept::ALL, |stored| stored.cleanup().kept)).await?,
+                    &configs,
+                ),
             };
             let id = ids.get(name).copied().unwrap_or_else(random_id);
             let empty = Topic { id, phase: Phase::Settled, partitions: 0, wanted: 0, kept: Kept::ALL };
@@ -128,15 +140,29 @@ impl Topics {
             let Some(new) = recovered(&old, evidence) else { continue };
             self.registry.log.change(swap(Change::default(), name, stored, Some(&new))).await?;
             tell(name, stored, &new);
+            if evidence.witness.is_some_and(|witness| witness.has_other_limits) && new.topic.kept == Kept::ALL
+            {
+                tracing::warn!(
+                    topic = name,
+                    "the partitions had other limits than their topic, and now have none. Check its configs"
+                );
+            }
         }
+        // Retention waits for this function, so the partitions get their limits here. Housekeeping repeats a failure.
+        let all = self.all()?;
+        let changing = all.iter().filter(|(_, topic)| topic.phase == Phase::Changing);
+        let names: Vec<&str> = changing.map(|(name, _)| name.as_str()).collect();
+        self.settle(&names).await;
         Ok(())
     }
 
-    async fn witnesses(&self, logs: impl Iterator<Item = String>) -> Answer<Vec<Witness>> {
+    async fn witnesses(&self, logs: impl Iterator<Item = String>, shown: Kept) -> Answer<Vec<Witness>> {
         let ask = async |name: &str| {
             let log = self.node.existing_log(name).await?;
-            let has_limits = log.retention().await?.is_some_and(|limits| limits != Retention::new());
-            log.compaction().await.map(|compaction| Witness { compaction, has_limits })
+            let limits = log.retention().await?.unwrap_or_default();
+            let has_limits = limits != Retention::new();
+            let has_other_limits = limits != shown.retention() && !broken(Rule::LimitsCompared);
+            log.compaction().await.map(|compaction| Witness { compaction, has_limits, has_other_limits })
         };
         // One stopped partition must not keep the others from being checked.
         let is_stopped = |name: &str| {
@@ -209,7 +235,7 @@ mod tests {
                 configs: Configs::default().with_compaction(own, false),
                 layout: Layout::default(),
             };
-            let witness = logs.map(|compaction| Witness { compaction, has_limits: false });
+            let witness = logs.map(|compaction| Witness { compaction, ..Witness::default() });
             let evidence = Evidence { logs: 1, has_lost_limits: logs.is_none(), may_be_outdated, witness };
             let Cleanup { kept, compaction } = recovered(&old, evidence)?.cleanup();
             assert_eq!(kept, Kept::ALL);
@@ -231,7 +257,8 @@ mod tests {
         let [own, other] = [1, 2].map(|millis| ActiveSegment { millis, bytes: 1 << 20 }.add_to(old));
         let configs = Configs::default().with_compaction(Some(own), false);
         let agree = |policies: [Compaction; 2]| {
-            let partitions = policies.map(|policy| Witness { compaction: Some(policy), has_limits: false });
+            let partitions =
+                policies.map(|policy| Witness { compaction: Some(policy), ..Witness::default() });
             agreed(&partitions, &configs).unwrap().compaction
         };
         let cases = [[old, old], [old, other], [own, other], [own, old.min_dirty_ratio(0.1)]];

@@ -6,11 +6,14 @@
 //! that it has read before the topic. A deletion ends the epoch before it lists the logs. So a slow node
 //! never brings back the logs of a deleted topic.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::{join_all, try_join_all};
+use futures_util::stream::FuturesUnordered;
 use stonelog_cluster::{Change, Error, ReplicatedLog};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::configs::Cleanup;
 use super::layout::on;
@@ -20,6 +23,7 @@ use super::{Topics, swap, unknown};
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
 use crate::registry::soon;
 use crate::support::limits::NODE_PARTITIONS;
+use crate::support::system::{Rule, broken};
 
 /// The fewest and the most logs that are created or deleted in one round. On busy nodes, many elections at
 /// once make each other fail, so the rounds grow only while they are quick.
@@ -45,6 +49,9 @@ struct Step<'a, 'b> {
     failure: Option<Refusal>,
 }
 
+/// A refusal for each step that has failed, by the index of the step.
+type Failures = BTreeMap<usize, Refusal>;
+
 /// Whether the cluster has refused, so that a repetition is useless.
 fn is_final(refusal: &Refusal) -> bool {
     [POLICY_VIOLATION, STORAGE_ERROR].contains(&refusal.code)
@@ -52,7 +59,7 @@ fn is_final(refusal: &Refusal) -> bool {
 
 impl Step<'_, '_> {
     /// The logs that the step must create, change or delete. `existing` has all logs of the cluster.
-    fn logs(&self, existing: &[String]) -> Vec<String> {
+    fn logs(&self, existing: &BTreeSet<String>) -> Vec<String> {
         let prefix = log_prefix(self.settling.name);
         match self.old.topic.phase {
             Phase::Settled => Vec::new(),
@@ -61,6 +68,12 @@ impl Step<'_, '_> {
                 existing.iter().filter(|log| partition_of(log, &prefix).is_some()).cloned().collect()
             }
         }
+    }
+
+    /// Whether clients use this log.
+    fn serves(&self, log: &str) -> bool {
+        partition_of(log, &log_prefix(self.settling.name))
+            .is_some_and(|index| self.old.topic.has(index.cast_signed()))
     }
 
     /// What the registry must say after the step. Takes a change back if the cluster has refused it.
@@ -143,31 +156,67 @@ impl Topics {
         let prefixes: Vec<String> = going.map(|step| log_prefix(step.settling.name)).collect();
         try_join_all(prefixes.iter().map(|prefix| self.node.end_epoch(prefix))).await?;
         // See `Topics::open`.
-        let existing = soon(self.node.logs()).await?;
+        let existing = BTreeSet::from_iter(soon(self.node.logs()).await?);
         let mut logs = Vec::new();
         for (index, step) in steps.iter().enumerate() {
             logs.extend(step.logs(&existing).into_iter().map(|log| (index, log)));
         }
-        let (mut rest, mut size) = (&logs[..], FEWEST);
+        let is_in_use = |(index, log): &(usize, String)| {
+            steps.get(*index).is_some_and(|step| step.serves(log))
+                && existing.contains(log)
+                && !broken(Rule::PartitionsSettleAlone)
+        };
+        let (in_use, others): (Vec<_>, Vec<_>) = logs.into_iter().partition(is_in_use);
+        let (configured, changed) =
+            tokio::join!(self.configure_all(steps, &in_use), self.create_and_delete(steps, &others));
+        for (index, refusal) in changed?.into_iter().chain(configured) {
+            steps.get_mut(index).into_iter().for_each(|step| _ = step.failure.get_or_insert(refusal.clone()));
+        }
+        Ok(())
+    }
+
+    /// Gives the logs their cleanup. One without a majority must not keep the others on an old one, so this
+    /// tries them all, and waits for the slow ones only at the end.
+    async fn configure_all(&self, steps: &[Step<'_, '_>], logs: &[(usize, String)]) -> Failures {
+        let (mut running, mut failures) = (FuturesUnordered::new(), Failures::new());
+        for some in logs.chunks(MOST) {
+            let (slow, end) = (running.len(), Instant::now() + QUICK / 4);
+            for (index, log) in some {
+                running.push(self.change_log(steps, *index, log));
+            }
+            while running.len() > slow
+                && let Ok(Some(failure)) = timeout_at(end, running.next()).await
+            {
+                failures.extend(failure);
+            }
+        }
+        while let Some(failure) = running.next().await {
+            failures.extend(failure);
+        }
+        failures
+    }
+
+    async fn change_log(&self, steps: &[Step<'_, '_>], index: usize, log: &str) -> Option<(usize, Refusal)> {
+        let Step { settling, old, .. } = steps.get(index)?;
+        let done = match old.topic.is_going() {
+            true => self.remove_log(log, settling.name, &old.topic).await,
+            false => self.build_log(log, settling.name, old, settling.epoch).await,
+        };
+        Some((index, done.err()?))
+    }
+
+    async fn create_and_delete(&self, steps: &[Step<'_, '_>], logs: &[(usize, String)]) -> Answer<Failures> {
+        let (mut rest, mut size, mut failures) = (logs, FEWEST, Failures::new());
         while !rest.is_empty() {
             let (begun, (some, later)) = (Instant::now(), rest.split_at(size.min(rest.len())));
             let mut work = Vec::new();
             for (index, log) in some {
-                let Some(step) = steps.get(*index).filter(|step| step.failure.is_none()) else { continue };
-                let (name, old, epoch) = (step.settling.name, &step.old, step.settling.epoch);
-                work.push(async move {
-                    match old.topic.is_going() {
-                        true => (*index, self.remove_log(log, name, &old.topic).await),
-                        false => (*index, self.build_log(log, name, old, epoch).await),
-                    }
-                });
+                work.extend((!failures.contains_key(index)).then(|| self.change_log(steps, *index, log)));
             }
             let mut has_failed = false;
-            for (index, done) in join_all(work).await {
-                if let (Err(refusal), Some(step)) = (done, steps.get_mut(index)) {
-                    step.failure.get_or_insert(refusal);
-                    has_failed = true;
-                }
+            for (index, refusal) in join_all(work).await.into_iter().flatten() {
+                failures.entry(index).or_insert(refusal);
+                has_failed = true;
             }
             (rest, size) = (later, if begun.elapsed() < QUICK { MOST.min(size * 2) } else { FEWEST });
             // One stopped log must not hold up other topics. But without a majority, all would wait in vain.
@@ -175,7 +224,7 @@ impl Topics {
                 soon(self.node.logs()).await?;
             }
         }
-        Ok(())
+        Ok(failures)
     }
 
     async fn build_log(&self, log: &str, name: &str, old: &Stored, epoch: u64) -> Answer<()> {

@@ -134,7 +134,7 @@ class Protocol(Fetching):
 
         self.assertEqual(codes({"FetchOffset": 2}, {"Partition": 1}), [OUT_OF_RANGE, UNKNOWN_PARTITION])
         self.assertEqual(codes({"FetchOffset": 2}, {"FetchOffset": 1}), [0])
-        self.assertEqual(codes({"CurrentLeaderEpoch": 1}), [UNKNOWN_EPOCH])
+        self.assertEqual(codes({"CurrentLeaderEpoch": client.leader()[1] + 1}), [UNKNOWN_EPOCH])
         for session, epoch, code in [(0, 0, 0), (7, 0, 0), (7, -1, 0), (0, 1, NO_SESSION), (7, 3, NO_SESSION)]:
             answer = client.fetch(SessionId=session, SessionEpoch=epoch)
             self.assertEqual((answer["ErrorCode"], answer["SessionId"] > 0), (code, epoch == 0))

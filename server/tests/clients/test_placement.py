@@ -135,7 +135,8 @@ class FiveNodes(Placing):
             shutil.rmtree(node.data)
             node.start("replace")
         page = lambda: self.nodes[0].get("/placement")
-        until("both are replaced", lambda: "If these have lost their nodes for good" in page())
+        advice = lambda: self.nodes[0].get("/problems")
+        until("both are replaced", lambda: "lost for good" in (text := advice()) and "is down" not in text)
         until("only one log has stopped", lambda: "which take no records: 1\n    t-0 " in page())
 
     def test_factors_lists_and_racks(self):

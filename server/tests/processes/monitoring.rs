@@ -84,7 +84,7 @@ fn health_fails_on_a_follower_whose_leader_lives_without_a_majority() {
         assert_eq!(server.code("/health"), Some(503));
     }
     let text = status_with(&servers[1], "NO MAJORITY");
-    assert!(text.contains("stonelogd start-alone --data /"), "{text}");
+    assert!(text.contains("stonelogd backup --data /"), "{text}");
 }
 
 #[test]

@@ -1,0 +1,128 @@
+//! Looks at the files of a machine, copies them, and damages them.
+//!
+//! Invariant: damage stays within what `docs/CLUSTER.md` says a node can notice. So the witnesses are
+//! on the disk, and stay intact.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use stonelog::disk::sim::SimDisk;
+use stonelog::disk::{Disk, OpenMode};
+use stonelog_cluster::sim::intact_entries;
+
+use super::dice::{below, pick};
+use super::judge::losses::Numbers;
+
+#[derive(Clone)]
+pub struct Backup {
+    pub machine: usize,
+    /// A copy of the machine's disk.
+    pub disk: SimDisk,
+    pub directory: &'static str,
+    /// The records that it must have even if its node had none of them, or else the restore must say so.
+    pub promised: Numbers,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Damage {
+    AnyEntry,
+    RecentEntry,
+    LastEntry,
+    Manifest,
+    State,
+    Directory,
+}
+
+fn files(disk: &SimDisk, directory: &Path) -> Vec<PathBuf> {
+    let below = |name: String, is_directory| match is_directory {
+        true => files(disk, &directory.join(name)),
+        false => vec![directory.join(name)],
+    };
+    disk.list(directory)
+        .unwrap_or_default()
+        .into_iter()
+        .flat_map(|file| below(file.name, file.is_directory))
+        .collect()
+}
+
+pub fn copy_tree(from: &SimDisk, source: &str, to: &SimDisk, target: &str) {
+    for file in files(from, Path::new(source)) {
+        let copy = Path::new(target).join(file.strip_prefix(source).unwrap());
+        to.write_file(copy, from.read_file(&file).unwrap()).unwrap();
+    }
+}
+
+/// The names of the directories of all logs that have files.
+pub fn logs(disk: &SimDisk) -> Vec<String> {
+    logs_in(disk, "/data")
+}
+
+fn logs_in(disk: &SimDisk, top: &str) -> Vec<String> {
+    let all = disk.list(&Path::new(top).join("logs")).unwrap_or_default().into_iter().map(|log| log.name);
+    all.filter(|log| !disk.file_names(format!("{top}/logs/{log}")).is_empty()).collect()
+}
+
+pub fn is_partition(log: &str) -> bool {
+    log.contains('-')
+}
+
+fn entries(disk: &SimDisk, top: &str, log: &str) -> BTreeMap<u64, Numbers> {
+    let copy = disk.fork();
+    copy.process_crash();
+    copy.clear_faults();
+    let number = |record: &stonelog_cluster::Record| record.timestamp().unwrap() as usize;
+    let all = intact_entries(Arc::new(copy), &Path::new(top).join("logs").join(log));
+    all.into_iter().map(|(index, records)| (index, records.iter().map(number).collect())).collect()
+}
+
+/// The records that can be read in a data directory or a backup.
+pub fn intact(disk: &SimDisk, top: &str) -> Numbers {
+    let partitions = logs_in(disk, top).into_iter().filter(|log| is_partition(log));
+    partitions.flat_map(|log| entries(disk, top, &log).into_values()).flatten().collect()
+}
+
+/// The length of a file, without the zeros at its end.
+fn used(disk: &SimDisk, file: &Path) -> usize {
+    disk.read_file(file).unwrap().iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+}
+
+/// Returns the records of the entries that cannot be read any more.
+pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Numbers {
+    let (states, own) =
+        (files(disk, Path::new("/data/state")), files(disk, &Path::new("/data/logs").join(log)));
+    for file in states.iter().chain(&own) {
+        let _ = disk.open(file, OpenMode::ReadWrite).and_then(|file| file.sync());
+    }
+    let ending = |all: &[PathBuf], end: &str, least| {
+        Vec::from_iter(
+            all.iter()
+                .filter(|file| file.to_string_lossy().ends_with(end) && used(disk, file) > least)
+                .cloned(),
+        )
+    };
+    let (stores, mut lost) = (ending(&own, ".store", 1200), entries(disk, "/data", log));
+    let file = match damage {
+        Damage::AnyEntry => pick(&stores),
+        Damage::RecentEntry | Damage::LastEntry => stores.into_iter().max(),
+        Damage::Manifest => ending(&own, "MANIFEST", 40).pop(),
+        Damage::State => {
+            ending(&states, &format!("{log}.{}", pick(&["snapshot", "checkpoint"]).unwrap()), 40).pop()
+        }
+        Damage::Directory => {
+            own.iter().for_each(|file| disk.remove_file(file).unwrap());
+            None
+        }
+    };
+    if let Some((end, file)) = file.map(|file| (used(disk, &file) - 40, file)) {
+        let position = match damage {
+            Damage::LastEntry => end - 48,
+            Damage::RecentEntry => end - below(800),
+            _ => below(end),
+        };
+        disk.overwrite(file, position as u64, [0xa5; 40]).unwrap();
+    }
+    let left = entries(disk, "/data", log);
+    lost.retain(|index, _| !left.contains_key(index));
+    lost.into_values().flatten().collect()
+}

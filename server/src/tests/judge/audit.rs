@@ -1,0 +1,269 @@
+//! Reads the whole cluster as a client, once the faults have rested, and lets the model judge it.
+//!
+//! Invariant: a wrong record fails the run at once. What is only late gets more time, up to a limit.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::model::Reader;
+use super::{Verdict, Violation, violation};
+use crate::protocol::codes::Code;
+use crate::tests::clients::admin::{Cleanup, GUEST, RETENTION_BYTES};
+use crate::tests::clients::connection::{Client, Content, Partition};
+use crate::tests::clients::producer::Producer;
+use crate::tests::dice::{chance, pick};
+use crate::tests::world::{SEGMENT_BYTES, SPARE, World, address, seconds};
+use crate::tests::{disks, faults, operator};
+
+/// The seconds within which a partition with a majority must follow a change that was not answered.
+const SETTLING: u64 = 25;
+/// The seconds within which it compacts or expires a record.
+const CLEANING: u64 = 9;
+const ATTEMPTS: usize = 5;
+
+enum Failure {
+    Final(Violation),
+    /// It counts if it lasts.
+    Late(Violation),
+}
+
+impl From<Violation> for Failure {
+    fn from(violation: Violation) -> Failure {
+        Failure::Final(violation)
+    }
+}
+
+type Attempt<T = ()> = Result<T, Failure>;
+
+fn late(invariant: u8, why: String) -> Failure {
+    Failure::Late(Violation { invariant, why })
+}
+
+fn refused(what: &str) -> impl Fn(Code) -> Failure {
+    move |code| late(5, format!("{what} gets error {code}"))
+}
+
+async fn eventually(world: &mut World, attempt: impl AsyncFn(&mut World) -> Attempt) -> Verdict {
+    for _ in 1..ATTEMPTS {
+        match attempt(world).await {
+            Ok(()) => return Ok(()),
+            Err(Failure::Final(violation)) => return Err(violation),
+            Err(Failure::Late(violation)) => world.history.note(format!("not yet: {}", violation.why)),
+        }
+        sleep(seconds(3)).await;
+    }
+    attempt(world).await.map_err(|(Failure::Final(violation) | Failure::Late(violation))| violation)
+}
+
+/// Ends the faults, lets the operator follow the advice, and checks everything.
+pub async fn after_healing(world: &mut World) -> Verdict {
+    world.history.note("the faults end, and the operator reads the status");
+    faults::end(world);
+    eventually(world, async |world| {
+        operator::heal(world).await?;
+        world.traffic.idle().await;
+        sleep(seconds(if std::mem::take(&mut world.is_unsettled) { SETTLING } else { 1 })).await;
+        let (mut client, _) = (world.client(), world.warnings());
+        let probed = probe_all(world, &mut client).await?;
+        require_all(&probed)?;
+        sleep(seconds(cleaning(world))).await;
+        for reader in [Reader::Alone, Reader::Group] {
+            catch_up(world, reader).await?;
+        }
+        read_all(world, &mut client, &probed).await?;
+        [Reader::Alone, Reader::Group]
+            .into_iter()
+            .try_for_each(|reader| world.model.borrow().judge_reader(reader))?;
+        check_leftovers(world, &probed)?;
+        if let Some(line) = world.warnings().lines().next() {
+            return Err(late(6, format!("a healthy cluster warns: {line}")));
+        }
+        // This comes last, because a node warns when it refuses the guest.
+        check_rules(world, &mut client).await
+    })
+    .await?;
+    world.model.borrow_mut().recoveries.clear();
+    Ok(())
+}
+
+/// Leaves stopped nodes stopped. Checks `status`, and the partitions that have a majority.
+pub async fn at_rest(world: &mut World) -> Verdict {
+    world.history.note("the faults rest");
+    faults::end(world);
+    world.traffic.idle().await;
+    sleep(seconds(if world.is_unsettled { SETTLING } else { 4 })).await;
+    eventually(world, async |world| {
+        let is_member =
+            |contact: &usize| world.machines[*contact].has_joined && !world.machines[*contact].is_leaving;
+        let Some(contact) = pick(&world.contacts()).filter(is_member) else { return Ok(()) };
+        let (status, mut client) = (world.status(contact).await.output, Client::new(vec![address(contact)]));
+        let problems = operator::problems(&status);
+        let titles: Vec<&str> = problems.iter().filter_map(|problem| problem.lines().next()).collect();
+        let names =
+            |words: &str, log: &str| titles.iter().any(|title| title.contains(words) && title.contains(log));
+        let is_stopped =
+            |log: &str| names("no majority", "Node") || names("no majority", log) || names("no leader", log);
+        let is_hurt = |log: &str| ["damaged", "fenced", "healing"].iter().any(|words| names(words, log));
+        if titles.is_empty() && status.contains("refused") || is_hurt("the ") {
+            return Ok(());
+        }
+        let probed = match probe_all(world, &mut client).await {
+            Err(Failure::Late(_)) if is_stopped("the ") => return Ok(()),
+            probed => probed?,
+        };
+        for Probed { partition, is_writable, .. } in probed.iter().filter(|_| !names("no leader", "the ")) {
+            if *is_writable == is_stopped(&partition.name()) && !is_hurt(&partition.name()) {
+                let does = if *is_writable { "takes" } else { "takes no" };
+                return Err(late(
+                    6,
+                    format!("{} {does} records, but status says {titles:?}", partition.name()),
+                ));
+            }
+        }
+        sleep(seconds(cleaning(world))).await;
+        unless_damaged(world, read_all(world, &mut client, &probed).await)
+    })
+    .await
+}
+
+/// Checks the cluster on the spare machine.
+pub async fn of_trial(world: &mut World) -> Verdict {
+    sleep(seconds(3)).await;
+    eventually(world, async |world| {
+        let mut client = Client::new(vec![address(SPARE)]);
+        let checked = async {
+            let probed = probe_all(world, &mut client).await?;
+            require_all(&probed)?;
+            sleep(seconds(cleaning(world))).await;
+            read_all(world, &mut client, &probed).await?;
+            check_rules(world, &mut client).await
+        };
+        unless_damaged(world, checked.await)
+    })
+    .await
+}
+
+/// Without an operator, damage may keep a partition from being read or cleaned.
+fn unless_damaged(world: &World, attempt: Attempt) -> Attempt {
+    match attempt {
+        Err(Failure::Late(_)) if world.is_damaged => Ok(()),
+        attempt => attempt,
+    }
+}
+
+fn cleaning(world: &World) -> u64 {
+    if world.model.borrow().has_cleanup() { CLEANING } else { 0 }
+}
+
+struct Probed {
+    partition: Partition,
+    shown: Cleanup,
+    is_writable: bool,
+}
+
+fn require_all(probed: &[Probed]) -> Attempt {
+    let stopped = probed.iter().find(|probed| !probed.is_writable);
+    stopped.map_or(Ok(()), |stopped| {
+        Err(late(6, format!("{} takes no records in a healthy cluster", stopped.partition.name())))
+    })
+}
+
+async fn partitions(client: &mut Client) -> Attempt<Vec<Partition>> {
+    let known = client.metadata().await.map_err(refused("Metadata"))?;
+    if known.is_partial { Err(late(5, "a topic is not ready".to_string())) } else { Ok(known.partitions) }
+}
+
+/// Writes one key twice to each partition. What becomes of it shows what the partition really does.
+async fn probe_all(world: &World, client: &mut Client) -> Attempt<Vec<Probed>> {
+    let (all, mut probes) = (partitions(client).await?, Vec::new());
+    world.model.borrow_mut().judge_list(&all)?;
+    for partition in all {
+        let shown = client.cleanup(&partition.topic).await.map_err(refused("DescribeConfigs"))?;
+        probes.push(async move {
+            let first = world.model.borrow().count();
+            world.model.borrow_mut().show(&partition, shown);
+            let mut producer = Producer::new('z', Client::new(Vec::new()), world.model.clone());
+            let mut is_writable = producer.send(&partition, &[(first, Some(8)); 2]).await.is_ok();
+            for key in (0..if shown.by_size && chance(2) { 12 } else { 0 }).map(|key| first * 100 + key) {
+                is_writable =
+                    is_writable && producer.send(&partition, &[(key, Some(RETENTION_BYTES))]).await.is_ok();
+            }
+            if !is_writable {
+                world.model.borrow_mut().doubt(&partition, first);
+            }
+            Probed { partition, shown, is_writable }
+        });
+    }
+    Ok(join_all(probes).await)
+}
+
+async fn read_all(world: &World, client: &mut Client, probed: &[Probed]) -> Attempt {
+    for now in partitions(client).await? {
+        let name = now.name();
+        let Some(probed) = probed.iter().find(|probed| probed.is_writable && probed.partition.name() == name)
+        else {
+            continue;
+        };
+        let content = client.content(&now).await.map_err(refused(&format!("a read of {name}")))?;
+        world.model.borrow_mut().judge(&name, Some(now.id), &content)?;
+        if let Some(what) = left_undone(probed.shown, &content) {
+            return Err(late(4, format!("{name} has {what}, but its topic shows {:?}", probed.shown)));
+        }
+    }
+    Ok(())
+}
+
+fn left_undone(shown: Cleanup, Content { records, .. }: &Content) -> Option<&'static str> {
+    let keys: BTreeSet<_> = records.iter().map(|(_, record)| &record.key).collect();
+    let bytes: usize = records.iter().flat_map(|(_, record)| &record.value).map(Vec::len).sum();
+    match () {
+        () if shown.compacts && keys.len() < records.len() => Some("a key twice"),
+        () if shown.by_age && !records.is_empty() => Some("old records"),
+        () if shown.by_size && bytes > RETENTION_BYTES + 2 * SEGMENT_BYTES => Some("too many bytes"),
+        () => None,
+    }
+}
+
+/// The other member of the group stays silent, so this one soon gets all partitions.
+async fn catch_up(world: &World, reader: Reader) -> Attempt {
+    let mut outcome = Ok(false);
+    for _ in 0..10 {
+        outcome = world.traffic.catch_up(reader, &world.client().bootstrap).await;
+        if outcome == Ok(true) {
+            return Ok(());
+        }
+        sleep(seconds(1)).await;
+    }
+    Err(late(5, format!("the consumer {reader:?} does not get to the end: {outcome:?}")))
+}
+
+async fn check_rules(world: &World, admin: &mut Client) -> Attempt {
+    let (mut guest, rules) = (Client::new(Vec::new()), world.model.borrow().rules.keys().cloned().collect());
+    (guest.user, guest.known) = (GUEST, admin.known.clone());
+    let working = guest.permitted(rules).await.map_err(refused("the guest"))?;
+    Ok(world.model.borrow_mut().judge_rules(&working)?)
+}
+
+/// Each node has files of exactly the partitions whose replica it is.
+fn check_leftovers(world: &World, probed: &[Probed]) -> Attempt {
+    for machine in world.running() {
+        let logs = disks::logs(&world.disk(machine));
+        let found: Vec<&str> = logs
+            .iter()
+            .filter(|log| disks::is_partition(log))
+            .filter_map(|log| log.split('~').next())
+            .collect();
+        let own = probed.iter().filter(|probed| probed.partition.replicas.contains(&(machine as i32)));
+        let own: BTreeSet<String> = own.map(|probed| probed.partition.name()).collect();
+        if !own.iter().eq(found) {
+            return violation(
+                5,
+                format!("node {machine} has files of {logs:?}, and is a replica of {own:?}"),
+            )
+            .map_err(Failure::Late);
+        }
+    }
+    Ok(())
+}

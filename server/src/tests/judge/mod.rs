@@ -1,0 +1,21 @@
+//! Judges a run by the eight invariants of `docs/TESTING.md`.
+//!
+//! Invariant: what must exist follows from what users were told, and from the bytes on the disks. No
+//! check asks a node for its inner state.
+
+pub mod audit;
+pub mod losses;
+pub mod model;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Violation {
+    /// Its number in `docs/TESTING.md`.
+    pub invariant: u8,
+    pub why: String,
+}
+
+pub type Verdict<T = ()> = Result<T, Violation>;
+
+pub fn violation<T>(invariant: u8, why: String) -> Verdict<T> {
+    Err(Violation { invariant, why })
+}

@@ -1,0 +1,345 @@
+//! What clients were told about each record, topic and rule, and what may therefore be missing.
+//!
+//! Invariant: a request allows its effect from the moment at which it is sent. It demands its effect
+//! only once it is answered.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use tokio::time::Instant;
+
+use super::losses::{Numbers, Recovery};
+use super::{Verdict, Violation, violation};
+use crate::protocol::wire::Uuid;
+use crate::tests::clients::admin::Cleanup;
+use crate::tests::clients::batch::Record;
+use crate::tests::clients::connection::{Content, Partition};
+
+pub type Shared = Rc<RefCell<Model>>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reader {
+    Alone,
+    Group,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    /// No client knows whether it is stored.
+    Unknown,
+    /// A client was told at this time that it is stored.
+    Stored(Instant),
+    Gone,
+}
+
+#[derive(Debug, Clone)]
+struct Sent {
+    record: Record,
+    topic: String,
+    id: Uuid,
+    partition: String,
+    offset: Option<i64>,
+    fate: Fate,
+    /// All that any config has allowed since it was sent.
+    cleanup: Cleanup,
+    /// Whether it may have been absent for a time, so that consumers may have passed it.
+    may_be_passed: bool,
+    readers: BTreeSet<Reader>,
+}
+
+#[derive(Clone, Default)]
+pub struct Model {
+    sent: Vec<Sent>,
+    /// All that was ever asked of each topic. A recovery can bring any of it back.
+    asked: BTreeMap<String, Cleanup>,
+    /// For the partitions that have had time to follow their topic: what they may do since.
+    shown: BTreeMap<(String, i32), Cleanup>,
+    /// The highest offset of DeleteRecords for each partition.
+    trims: BTreeMap<String, i64>,
+    /// The topics that a client wanted to delete, each with whether it must be gone.
+    deletions: BTreeMap<Uuid, bool>,
+    /// Whether each rule exists, if that is known.
+    pub rules: BTreeMap<String, Option<bool>>,
+    /// The records in an entry that a fault has destroyed on some disk.
+    pub damaged: Numbers,
+    /// Those since all partitions were last judged.
+    pub recoveries: Vec<Recovery>,
+    /// The first one that a client has met.
+    pub violation: Option<Violation>,
+}
+
+/// What clients do and hear.
+impl Model {
+    pub fn count(&self) -> usize {
+        self.sent.len()
+    }
+
+    pub fn has_cleanup(&self) -> bool {
+        self.asked.values().any(|cleanup| *cleanup != Cleanup::default())
+    }
+
+    pub fn send(&mut self, to: &Partition, key: String, length: Option<usize>) -> Record {
+        let number = self.count();
+        let value = length.map(|length| format!("{number:-<length$}").into_bytes());
+        let record = Record { number, key: key.into_bytes(), value };
+        let cleanup = self.shown.get(&(to.topic.clone(), to.index)).unwrap_or(&self.asked[&to.topic]);
+        self.sent.push(Sent {
+            record: record.clone(),
+            topic: to.topic.clone(),
+            id: to.id,
+            partition: to.name(),
+            offset: None,
+            fate: Fate::Unknown,
+            cleanup: *cleanup,
+            may_be_passed: false,
+            readers: BTreeSet::new(),
+        });
+        record
+    }
+
+    /// A producer can repeat a batch whose first copy a consumer has read, and a recovery has lost.
+    pub fn acknowledge(&mut self, number: usize, offset: i64) {
+        let Sent { fate, offset: known, .. } = self.sent[number];
+        if fate == Fate::Gone && known == Some(offset) {
+            return;
+        }
+        if fate == Fate::Gone {
+            self.sent[number].fate = Fate::Unknown;
+        }
+        let seen = self.see(offset, &self.sent[number].record.clone());
+        self.violation = self.violation.take().or(seen.err());
+    }
+
+    pub fn deliver(&mut self, reader: Reader, offset: i64, record: &Record) {
+        self.sent[record.number].readers.insert(reader);
+        // The fetch may have begun before the deletion.
+        if self.sent[record.number].fate != Fate::Gone {
+            let seen = self.see(offset, record);
+            self.violation = self.violation.take().or(seen.err());
+        }
+    }
+
+    fn see(&mut self, offset: i64, record: &Record) -> Verdict {
+        let sent = &self.sent[record.number];
+        match sent.fate {
+            _ if sent.record != *record => return violation(1, format!("{sent} has changed to {record:?}")),
+            Fate::Gone if sent.offset == Some(offset) => {
+                return violation(3, format!("{sent} was gone, and is back"));
+            }
+            Fate::Stored(_) if sent.offset == Some(offset) => return Ok(()),
+            Fate::Stored(_) if !self.deletions.contains_key(&sent.id) && self.loss(sent, true).is_err() => {
+                return violation(1, format!("{sent} is also at offset {offset}"));
+            }
+            _ => {}
+        }
+        let sent = &mut self.sent[record.number];
+        (sent.offset, sent.fate) = (Some(offset), Fate::Stored(Instant::now()));
+        Ok(())
+    }
+
+    pub fn allow(&mut self, topic: &str, more: Cleanup) {
+        let sent = self.sent.iter_mut().filter(|sent| sent.topic == topic).map(|sent| &mut sent.cleanup);
+        let shown = self.shown.iter_mut().filter(|((name, _), _)| name == topic).map(|(_, cleanup)| cleanup);
+        for cleanup in sent.chain(shown).chain([self.asked.entry(topic.to_string()).or_default()]) {
+            *cleanup = cleanup.or(more);
+        }
+    }
+
+    /// From now on, the partition may do to new records only what its topic shows.
+    pub fn show(&mut self, partition: &Partition, cleanup: Cleanup) {
+        self.allow(&partition.topic, cleanup);
+        self.shown.insert((partition.topic.clone(), partition.index), cleanup);
+    }
+
+    /// The partition has no majority, so it may have missed a change.
+    pub fn doubt(&mut self, partition: &Partition, from: usize) {
+        self.shown.remove(&(partition.topic.clone(), partition.index));
+        for sent in self.sent[from..].iter_mut().filter(|sent| sent.partition == partition.name()) {
+            sent.cleanup = self.asked[&partition.topic];
+        }
+    }
+
+    pub fn trim(&mut self, partition: &Partition, offset: i64, is_done: bool) {
+        let highest = self.trims.entry(partition.name()).or_default();
+        *highest = offset.max(*highest);
+        let is_below = |sent: &&mut Sent| {
+            sent.partition == partition.name() && sent.offset.is_some_and(|own| own < offset)
+        };
+        self.sent
+            .iter_mut()
+            .filter(is_below)
+            .filter(|sent| is_done && sent.id == partition.id)
+            .for_each(|sent| sent.fate = Fate::Gone);
+    }
+
+    pub fn delete(&mut self, id: Uuid, is_done: bool) {
+        *self.deletions.entry(id).or_default() |= is_done;
+        self.sent
+            .iter_mut()
+            .filter(|sent| is_done && sent.id == id && sent.offset.is_some())
+            .for_each(|sent| sent.fate = Fate::Gone);
+    }
+
+    pub fn stored_before(&self, time: Instant) -> Numbers {
+        (0..self.count())
+            .filter(|number| matches!(self.sent[*number].fate, Fate::Stored(at) if at < time))
+            .collect()
+    }
+
+    /// What a recovery names may also come back.
+    pub fn recover(&mut self, recovery: Recovery) {
+        for sent in &mut self.sent {
+            let is_named = recovery.names_topics || recovery.partitions.contains_key(&sent.partition);
+            let is_plain = sent.cleanup == Cleanup::default() && !self.trims.contains_key(&sent.partition);
+            sent.may_be_passed |= !is_plain || !matches!(sent.fate, Fate::Stored(_));
+            if sent.fate == Fate::Gone && is_named {
+                sent.fate = Fate::Unknown;
+            }
+        }
+        self.deletions.values_mut().for_each(|is_done| *is_done &= !recovery.names_topics);
+        for exists in self.rules.values_mut() {
+            exists.take_if(|exists| recovery.names_rules || (*exists && recovery.names_topics));
+        }
+        self.shown.clear();
+        self.recoveries.push(Recovery { first_new: self.count(), ..recovery });
+    }
+}
+
+/// The checks.
+impl Model {
+    /// Judges the partitions that the cluster does not list, and the topics that it does.
+    pub fn judge_list(&mut self, all: &[Partition]) -> Verdict {
+        if let Some(back) = all.iter().find(|partition| self.deletions.get(&partition.id) == Some(&true)) {
+            return violation(3, format!("the deleted topic {} is back", back.topic));
+        }
+        let mut absent: BTreeSet<String> = self.sent.iter().map(|sent| sent.partition.clone()).collect();
+        absent.retain(|name| all.iter().all(|partition| partition.name() != *name));
+        absent.iter().try_for_each(|name| self.judge(name, None, &Content::default()))
+    }
+
+    /// No client may be writing to the partition.
+    pub fn judge(&mut self, partition: &str, id: Option<Uuid>, content: &Content) -> Verdict {
+        let mut present = Numbers::new();
+        for (offset, record) in &content.records {
+            if self.sent[record.number].partition != partition || !present.insert(record.number) {
+                return violation(
+                    1,
+                    format!("{} is also in {partition} at {offset}", self.sent[record.number]),
+                );
+            }
+            self.see(*offset, record)?;
+            // A recovery can give a topic another id.
+            self.sent[record.number].id = id.unwrap();
+        }
+        let is_missing = |sent: &&Sent| {
+            sent.partition == partition
+                && matches!(sent.fate, Fate::Stored(_))
+                && !present.contains(&sent.record.number)
+        };
+        let missing: Vec<usize> =
+            self.sent.iter().filter(is_missing).map(|sent| sent.record.number).collect();
+        for number in missing {
+            let sent = &self.sent[number];
+            let is_trimmed = sent.offset < self.trims.get(partition).copied();
+            let has_expired = sent.offset < Some(content.start) && (is_trimmed || sent.cleanup.expires());
+            let is_deleted =
+                self.deletions.contains_key(&sent.id) && (id != Some(sent.id) || !self.recoveries.is_empty());
+            if !(has_expired || is_deleted || sent.cleanup.compacts && self.is_replaced(sent, content)) {
+                self.loss(sent, id == Some(sent.id)).map_err(|lost| self.explain(sent, content, lost))?;
+            }
+            self.sent[number].fate = Fate::Gone;
+        }
+        Ok(())
+    }
+
+    /// Whether compaction has a reason to remove the record.
+    fn is_replaced(&self, old: &Sent, content: &Content) -> bool {
+        let is_later = |other: &Sent| other.record.number > old.record.number || other.offset > old.offset;
+        let has_key = |other: &&Sent| other.partition == old.partition && other.record.key == old.record.key;
+        let hides_older = content
+            .records
+            .iter()
+            .any(|(offset, other)| other.key == old.record.key && Some(*offset) < old.offset);
+        self.sent.iter().filter(has_key).any(is_later) || (old.record.value.is_none() && !hides_older)
+    }
+
+    /// A record that is gone as an earlier config would have it breaks another invariant than a loss.
+    fn explain(&self, sent: &Sent, content: &Content, lost: Violation) -> Violation {
+        let asked = self.asked[&sent.topic];
+        let fits = asked.expires() && sent.offset < Some(content.start)
+            || asked.compacts && self.is_replaced(sent, content);
+        match lost.invariant == 1 && fits {
+            true => Violation {
+                invariant: 4,
+                why: format!("{sent} is gone, but its topic shows {:?}", sent.cleanup),
+            },
+            false => lost,
+        }
+    }
+
+    /// Fails unless a recovery has named the loss of the record, and could not avoid it.
+    fn loss(&self, sent: &Sent, has_topic: bool) -> Verdict {
+        let (number, mut verdict) = (sent.record.number, violation(1, format!("{sent} is lost")));
+        for recovery in self.recoveries.iter().filter(|recovery| number < recovery.first_new) {
+            let named = recovery.partitions.get(&sent.partition).cloned().unwrap_or_default();
+            let is_listed = named.offsets.iter().any(|offsets| offsets.contains(&sent.offset.unwrap()));
+            let is_beyond = named.from.is_some() && sent.offset >= named.from;
+            let is_damaged = self.damaged.contains(&number);
+            let why = match () {
+                () if is_listed && (is_damaged || !recovery.intact_here.contains(&number)) => return Ok(()),
+                () if !(is_listed
+                    || is_beyond
+                    || named.is_given_up
+                    || recovery.names_topics && !has_topic) =>
+                {
+                    continue;
+                }
+                () if recovery.intact_anywhere.contains(&number) => "it was intact on a disk",
+                () if recovery.promised.contains(&number) && !named.is_given_up => {
+                    "it is older than the backups"
+                }
+                () => return Ok(()),
+            };
+            verdict = violation(2, format!("{sent} is lost, although {why}"));
+        }
+        verdict
+    }
+
+    /// The reader has read all partitions to their ends, and then they were judged.
+    pub fn judge_reader(&self, reader: Reader) -> Verdict {
+        let is_due = |sent: &&Sent| matches!(sent.fate, Fate::Stored(_)) && !sent.may_be_passed;
+        match (self.sent.iter().filter(is_due).find(|sent| !sent.readers.contains(&reader)), reader) {
+            (None, _) => Ok(()),
+            (Some(sent), Reader::Alone) => violation(7, format!("a consumer has skipped {sent}")),
+            (Some(sent), Reader::Group) => violation(8, format!("the group has skipped {sent}")),
+        }
+    }
+
+    pub fn judge_rules(&mut self, working: &BTreeSet<String>) -> Verdict {
+        for (rule, exists) in &mut self.rules {
+            match (exists.replace(working.contains(rule)), working.contains(rule)) {
+                (Some(false), true) => return violation(3, format!("the revoked rule {rule} is back")),
+                (Some(true), false) => return violation(1, format!("the rule {rule} is lost")),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// A hash of all offsets, and of what each reader has got.
+    pub fn digest(&self) -> u32 {
+        crc32c::crc32c(
+            format!("{:?}", Vec::from_iter(self.sent.iter().map(|sent| (sent.offset, &sent.readers))))
+                .as_bytes(),
+        )
+    }
+}
+
+impl std::fmt::Display for Sent {
+    fn fmt(&self, out: &mut std::fmt::Formatter) -> std::fmt::Result {
+        let Sent { record: Record { number, key, value }, partition, offset, .. } = self;
+        let (kind, key) = (if value.is_some() { "record" } else { "tombstone" }, key.escape_ascii());
+        write!(out, "{kind} {number} (key {key}, offset {} of {partition})", offset.unwrap_or(-1))
+    }
+}

@@ -1,0 +1,202 @@
+//! Backs up, restores and repairs, and does what each command then proposes.
+//!
+//! Invariant: the model learns of a loss only from the output of a command that has changed files.
+
+use tokio::time::{Instant, sleep};
+
+use super::clients::connection::Client;
+use super::dice::{below, chance, millis, shuffled};
+use super::disks::{Backup, copy_tree, intact};
+use super::judge::losses::{Numbers, Recovery, number_after, unwrapped};
+use super::judge::{Verdict, audit, violation};
+use super::operator::commands;
+use super::world::{Ended, MACHINES, SPARE, State, World, address, seconds};
+
+const ALONE: &str = "This node is now the only member";
+
+async fn back_up(world: &mut World, machine: usize, directory: &'static str) -> (Backup, Ended) {
+    let line = format!("stonelogd backup --data /data {directory} --share");
+    let ended = world.run(machine, &line, seconds(60)).await;
+    let promised = match world.machines[machine].is_live {
+        true => world.model.borrow().stored_before(Instant::now() - seconds(1)),
+        false => Numbers::new(),
+    };
+    let disk = world.disk(machine).fork();
+    disk.process_crash();
+    disk.clear_faults();
+    (Backup { machine, disk, directory, promised }, ended)
+}
+
+/// Backs up one running node, or all, or those that have no backup yet.
+pub async fn back_up_some(world: &mut World) {
+    let (mut machines, is_rest) = (shuffled(world.running()), chance(2));
+    machines.retain(|machine| world.machines[*machine].has_joined || !world.backups.is_empty());
+    machines.retain(|machine| !is_rest || world.backups.iter().all(|backup| backup.machine != *machine));
+    for machine in machines.into_iter().take(if chance(3) { 1 } else { MACHINES }) {
+        if let (backup, Ended { code: 0, .. }) = back_up(world, machine, "/backup").await {
+            world.backups.retain(|older| older.machine != machine);
+            world.backups.push(backup);
+        }
+        sleep(millis(0, 100)).await;
+    }
+}
+
+/// Runs a command that can lose data, and tells the model what it has said.
+async fn run(world: &mut World, machine: usize, line: &str, known: &Recovery) -> Ended {
+    // A person needs a while, and the terms of a recovered log count on that.
+    world.pass_time_of_day(seconds(60));
+    let intact_here = intact(&world.disk(machine), "/data");
+    let ended = world.run(machine, line, seconds(60)).await;
+    if [ALONE, "Repaired.", "The restored node has"].iter().any(|words| ended.output.contains(words)) {
+        world.count_overlaps(line.split(' ').nth(1).unwrap());
+        let (intact_anywhere, promised) = (known.intact_anywhere.clone(), known.promised.clone());
+        let recovery = Recovery { intact_here, intact_anywhere, promised, ..Recovery::read(&ended.output) };
+        world.model.borrow_mut().recover(recovery);
+    }
+    ended
+}
+
+/// Runs a command, and each `repair` that it proposes. Returns the output of the last one.
+async fn run_all(world: &mut World, machine: usize, line: &str, known: &Recovery) -> String {
+    let (mut line, mut output) = (line.to_string(), String::new());
+    for _ in 0..4 {
+        output = run(world, machine, &line, known).await.output;
+        match proposed_repair(&output) {
+            Some(next) => line = next,
+            None => break,
+        }
+    }
+    unwrapped(&output)
+}
+
+fn proposed_repair(output: &str) -> Option<String> {
+    let text = unwrapped(output);
+    let quoted = text.split('`').find(|part| part.starts_with("stonelogd repair"));
+    let command = commands(output).find(|command| !command.contains("--undo")).or(quoted)?;
+    let flags = text.split_once("Add --next-offset").and_then(|(_, rest)| rest.split_once(". Choose an N"));
+    let flags = flags.map(|(logs, _)| format!("--next-offset{}", logs.replace("=N", "=1000000000000")));
+    Some(format!("{command} {}", flags.unwrap_or_default()))
+}
+
+fn on_survivors(world: &World) -> Recovery {
+    let all = world.survivors().into_iter().flat_map(|machine| intact(&world.disk(machine), "/data"));
+    Recovery { intact_anywhere: all.collect(), ..Recovery::default() }
+}
+
+/// Runs a command that the advice has named on a stopped node, and goes on until nodes run again.
+pub async fn follow(world: &mut World, machine: usize, command: &str) -> Verdict {
+    if command.starts_with("stonelogd backup") {
+        return merge_survivors(world).await;
+    }
+    let output = run_all(world, machine, command, &on_survivors(world)).await;
+    if output.contains(ALONE) {
+        return begin_cluster(world, machine).await;
+    }
+    if output.contains("`backup --share` on each") {
+        return merge_survivors(world).await;
+    }
+    // An older backup has what the repair has given up, and the model has forgotten that.
+    world.backups.clear();
+    world.those(&[State::Stopped]).into_iter().for_each(|machine| world.start(machine));
+    Ok(())
+}
+
+async fn merge_survivors(world: &mut World) -> Verdict {
+    world.stop(&world.running()).await;
+    let (known, mut backups) = (on_survivors(world), Vec::new());
+    for machine in world.survivors() {
+        let (backup, ended) = back_up(world, machine, "/last").await;
+        backups.extend((ended.code == 0 || unwrapped(&ended.output).contains("was made")).then_some(backup));
+    }
+    let id = restore(world, &backups, &known).await?;
+    adopt_spare(world, id).await
+}
+
+/// Restores on the spare machine, and gives up what the command proposes. Returns the node's id.
+async fn restore(world: &mut World, backups: &[Backup], known: &Recovery) -> Verdict<usize> {
+    let mut line = "stonelogd restore --data /data".to_string();
+    line.extend(backups.iter().map(|backup| format!(" /backup{}", backup.machine)));
+    for _ in (0..8).filter(|_| !backups.is_empty()) {
+        world.wipe(SPARE, State::Stopped);
+        for Backup { machine, disk, directory, .. } in backups {
+            copy_tree(disk, directory, &world.disk(SPARE), &format!("/backup{machine}"));
+        }
+        let output = run(world, SPARE, &line, known).await.output;
+        let (mut text, id) =
+            (unwrapped(&output), number_after(&output, "has the id ").unwrap_or(backups[0].machine));
+        if let Some(repair) = proposed_repair(&output) {
+            text = run_all(world, SPARE, &repair, known).await;
+        }
+        let between = |start, end| Some(text.split_once(start)?.1.split_once(end)?.0.replace(' ', ""));
+        match between("of these logs: ", ". ").or(between("Or add --lost ", " ")) {
+            _ if text.contains(ALONE) => return Ok(id),
+            Some(logs) => line += &format!(" --lost {logs}"),
+            None => break,
+        }
+    }
+    violation(5, "the backups cannot be restored".to_string())
+}
+
+async fn restore_backups(world: &mut World) -> Verdict<usize> {
+    world.traffic.idle().await;
+    let backups = shuffled(world.backups.clone());
+    let intact_anywhere = backups.iter().flat_map(|backup| intact(&backup.disk, backup.directory)).collect();
+    let promised =
+        backups.iter().map(|backup| backup.promised.clone()).reduce(|one, other| &one & &other).unwrap();
+    restore(world, &backups, &Recovery { intact_anywhere, promised, ..Recovery::default() }).await
+}
+
+pub async fn restore_after_disaster(world: &mut World) -> Verdict {
+    world.history.note("all machines are lost");
+    (1..=MACHINES).for_each(|machine| world.wipe(machine, State::Unused));
+    super::faults::end(world);
+    let id = restore_backups(world).await?;
+    adopt_spare(world, id).await
+}
+
+/// Restores beside the running cluster, judges the result, and throws it away.
+pub async fn trial(world: &mut World) -> Verdict {
+    world.history.note("a trial of the backups");
+    world.traffic.idle().await;
+    let real = world.model.borrow().clone();
+    let id = restore_backups(world).await?;
+    start_alone(world, SPARE, id).await?;
+    audit::of_trial(world).await?;
+    world.wipe(SPARE, State::Unused);
+    world.model.replace(real);
+    Ok(())
+}
+
+async fn adopt_spare(world: &mut World, id: usize) -> Verdict {
+    world.wipe(id, State::Stopped);
+    world.set_disk(id, world.disk(SPARE));
+    world.wipe(SPARE, State::Unused);
+    begin_cluster(world, id).await
+}
+
+/// The very first answer of a new cluster must not send a client to the old one.
+async fn start_alone(world: &mut World, machine: usize, id: usize) -> Verdict {
+    world.configure(machine, "", id, &[]);
+    world.start(machine);
+    match Client::new(vec![address(machine); 3]).metadata().await {
+        Ok(known) if known.brokers.iter().any(|broker| *broker != address(machine)) => {
+            violation(7, format!("the new cluster on machine {machine} lists {:?}", known.brokers))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn begin_cluster(world: &mut World, first: usize) -> Verdict {
+    let others = shuffled((1..=MACHINES).filter(|machine| *machine != first).collect());
+    others.iter().for_each(|machine| world.wipe(*machine, State::Unused));
+    world.backups.clear();
+    (world.machines[first].has_joined, world.machines[first].is_leaving) = (true, false);
+    start_alone(world, first, first).await?;
+    // The producers come back before the consumers, and use the lost offsets again.
+    for _ in 0..below(6) {
+        world.traffic.produce(&[address(first)]);
+        sleep(millis(200, 1000)).await;
+    }
+    others.into_iter().take(if chance(3) { 2 } else { 0 }).for_each(|machine| world.join(machine, ""));
+    Ok(())
+}

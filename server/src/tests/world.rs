@@ -1,0 +1,348 @@
+//! The machines, the programs that run on them, and the history of a run.
+//!
+//! Invariant: a program runs from its command line, as for a user. A killed one keeps a copy of the
+//! disk, so nothing that it does while it is dropped reaches the machine.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use clap::Parser;
+use futures_util::FutureExt;
+use metrics_exporter_prometheus::PrometheusBuilder;
+use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog_cluster::Node;
+use stonelog_cluster::sim::{Network, Tasks, connected};
+use tokio::sync::Notify;
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::clients::connection::Client;
+use super::dice::{chance, pick};
+use super::disks::Backup;
+use super::judge::model::Shared;
+use super::traffic::Traffic;
+use crate::commands::serve::serve;
+use crate::commands::{Arguments, Command, execute};
+use crate::net::shared::Port;
+use crate::security::admins::Admins;
+use crate::support::limits::Handles;
+use crate::support::sockets::ADMIN;
+use crate::support::system::random;
+
+/// The machines of the cluster have the numbers from 1 to this one.
+pub const MACHINES: usize = 5;
+/// The machine for a restore. No client of the cluster knows it.
+pub const SPARE: usize = MACHINES + 1;
+pub const SEGMENT_BYTES: usize = 8 << 10;
+const TICK: Duration = Duration::from_millis(100);
+
+pub fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+pub fn address(machine: usize) -> String {
+    format!("127.0.0.{machine}:9092")
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum State {
+    #[default]
+    Unused,
+    Running,
+    Stopped,
+    /// Its disk is gone for good.
+    Lost,
+}
+
+struct Process {
+    tasks: Arc<Tasks>,
+    end: JoinHandle<Result<(), String>>,
+    stop: Arc<Notify>,
+    port: Arc<Mutex<Weak<Port>>>,
+}
+
+#[derive(Default)]
+pub struct Machine {
+    pub state: State,
+    process: Option<Process>,
+    /// The arguments of its node.
+    line: String,
+    /// Whether it has ever been a healthy member.
+    pub has_joined: bool,
+    /// Whether no fault has touched it since the cluster was last healthy.
+    pub is_live: bool,
+    /// Whether the operator wanted to remove it.
+    pub is_leaving: bool,
+}
+
+/// What a command has printed, and its exit code.
+pub struct Ended {
+    pub code: u8,
+    pub output: String,
+}
+
+#[derive(Clone)]
+pub struct History {
+    begun: Instant,
+    lines: Rc<RefCell<Vec<String>>>,
+}
+
+impl History {
+    pub fn note(&self, line: impl std::fmt::Display) {
+        self.lines.borrow_mut().push(format!("{:6.1} s  {line}", self.begun.elapsed().as_secs_f64()));
+    }
+
+    /// Notes what a program has printed.
+    pub fn quote(&self, text: &str) {
+        self.lines
+            .borrow_mut()
+            .extend(text.lines().filter(|line| !line.is_empty()).map(|line| format!("        | {line}")));
+    }
+}
+
+/// The disks, which also tell the time of day.
+struct Disks {
+    all: Vec<SimDisk>,
+    millis: u64,
+}
+
+impl Disks {
+    fn advance(&mut self, time: Duration) {
+        self.millis += time.as_millis() as u64;
+        self.all.iter().for_each(|disk| disk.set_now_millis(self.millis));
+    }
+}
+
+pub struct World {
+    pub history: History,
+    pub model: Shared,
+    pub network: Arc<Network>,
+    pub traffic: Traffic,
+    /// By their numbers. The operator works on the machine 0.
+    pub machines: Vec<Machine>,
+    disks: Rc<RefCell<Disks>>,
+    move_rate: u64,
+    /// The newest good backup of each node of this cluster.
+    pub backups: Vec<Backup>,
+    /// Whether data was destroyed since the last recovery. A node may find that late.
+    pub is_damaged: bool,
+    /// Whether a change of a topic has failed since the cluster was last healthy.
+    pub is_unsettled: bool,
+    /// What went on when the operator was last called.
+    pub going_on: Vec<&'static str>,
+    /// Each step, with something that went on when it began.
+    pub overlaps: BTreeSet<(String, &'static str)>,
+}
+
+fn new_disk() -> SimDisk {
+    let disk = SimDisk::new(random());
+    disk.set_tick_millis(0);
+    disk
+}
+
+impl World {
+    pub fn new(lines: Rc<RefCell<Vec<String>>>) -> World {
+        let all = (0..=SPARE).map(|_| new_disk()).collect();
+        let (disks, model) =
+            (Rc::new(RefCell::new(Disks { all, millis: 1_800_000_000_000 })), Shared::default());
+        let clock = disks.clone();
+        spawn_local(async move {
+            loop {
+                sleep(TICK).await;
+                clock.borrow_mut().advance(TICK);
+            }
+        });
+        World {
+            history: History { begun: Instant::now(), lines },
+            traffic: Traffic::new(&model),
+            model,
+            network: Arc::default(),
+            machines: (0..=SPARE).map(|_| Machine::default()).collect(),
+            disks,
+            move_rate: pick(&[2 << 10, 64 << 20]).unwrap(),
+            backups: Vec::new(),
+            is_damaged: false,
+            is_unsettled: false,
+            going_on: Vec::new(),
+            overlaps: BTreeSet::new(),
+        }
+    }
+
+    pub fn disk(&self, machine: usize) -> SimDisk {
+        self.disks.borrow().all[machine].clone()
+    }
+
+    pub fn set_disk(&self, machine: usize, disk: SimDisk) {
+        self.disks.borrow_mut().all[machine] = disk;
+        self.pass_time_of_day(Duration::ZERO);
+    }
+
+    pub fn pass_time_of_day(&self, time: Duration) {
+        self.disks.borrow_mut().advance(time);
+    }
+
+    /// The machines of the cluster that are in one of these states.
+    pub fn those(&self, states: &[State]) -> Vec<usize> {
+        (1..=MACHINES).filter(|machine| states.contains(&self.machines[*machine].state)).collect()
+    }
+
+    pub fn running(&self) -> Vec<usize> {
+        self.those(&[State::Running])
+    }
+
+    pub fn survivors(&self) -> Vec<usize> {
+        self.those(&[State::Running, State::Stopped])
+    }
+
+    /// The running nodes that an operator would ask: members that stay, if there are any.
+    pub fn contacts(&self) -> Vec<usize> {
+        let doubt =
+            |machine: &usize| (!self.machines[*machine].has_joined, self.machines[*machine].is_leaving);
+        let least = self.running().iter().map(doubt).min();
+        self.running().into_iter().filter(|machine| Some(doubt(machine)) == least).collect()
+    }
+
+    pub fn client(&self) -> Client {
+        Client::new(self.contacts().into_iter().map(address).collect())
+    }
+
+    pub fn tasks(&self, machine: usize) -> Option<&Arc<Tasks>> {
+        self.machines[machine].process.as_ref().map(|process| &process.tasks)
+    }
+
+    /// Only for aiming faults and counting overlaps. The judge and the operator never look here.
+    pub fn nodes(&self) -> Vec<Arc<Node>> {
+        let ports = self
+            .machines
+            .iter()
+            .filter_map(|machine| machine.process.as_ref()?.port.lock().unwrap().upgrade());
+        ports.filter_map(|port| port.stage.borrow().node.clone()).collect()
+    }
+
+    pub fn count_overlaps(&mut self, step: &str) {
+        self.overlaps.extend(self.going_on.iter().map(|other| (step.to_string(), *other)));
+    }
+
+    /// Sets the arguments of a node. `command` is `replace`, or empty.
+    pub fn configure(&mut self, machine: usize, command: &str, id: usize, peers: &[usize]) {
+        let peers: Vec<String> = peers.iter().map(|peer| format!("127.0.0.{peer}:10092")).collect();
+        self.machines[machine].line = format!(
+            "stonelogd {command} --data /data --id {id} --listen {} --peer-advertise 127.0.0.{machine}:10092 \
+             --peers={} --move-rate {} --auto-create false --group-initial-rebalance-delay-ms 100",
+            address(machine),
+            peers.join(","),
+            self.move_rate,
+        );
+    }
+
+    /// Starts a node with an empty disk. The other machines are its peers.
+    pub fn join(&mut self, machine: usize, command: &str) {
+        self.wipe(machine, State::Unused);
+        self.configure(machine, command, machine, &self.survivors());
+        self.start(machine);
+    }
+
+    pub fn start(&mut self, machine: usize) {
+        self.history.note(format!("start node {machine}"));
+        let arguments = Arguments::try_parse_from(self.machines[machine].line.split_whitespace()).unwrap();
+        let (disk, network) = (Arc::new(self.disk(machine)), self.network.clone());
+        let (tasks, stop, port) =
+            (Tasks::on(disk.clone()), Arc::<Notify>::default(), Arc::<Mutex<_>>::default());
+        let (stopped, opened) = (stop.clone(), port.clone());
+        let end = tasks.run(async move {
+            let mut settings = match arguments.command {
+                Some(Command::Replace(flags)) => flags.check_replacement()?,
+                _ => arguments.flags.check()?,
+            };
+            let node = settings.node.disk(disk).segment_bytes(SEGMENT_BYTES as u64).reserve_bytes(64 << 10);
+            settings.node = connected(node, network, machine);
+            settings.admins = Some(Arc::new(Admins::parse(&[ADMIN.to_string()])?));
+            let metrics = PrometheusBuilder::new().build_recorder().handle();
+            let remember = |port: &Arc<Port>| *opened.lock().unwrap() = Arc::downgrade(port);
+            serve(settings, metrics, |_| Handles::share(4096, 1000), stopped.notified(), remember).await
+        });
+        self.machines[machine].process = Some(Process { tasks, end, stop, port });
+        self.machines[machine].state = State::Running;
+    }
+
+    /// Ends a node at once, by a power cut or by SIGKILL.
+    pub fn crash(&mut self, machine: usize, is_power_cut: bool) {
+        self.warnings();
+        let Some(Process { tasks, .. }) = self.machines[machine].process.take() else { return };
+        let (old, disk) = (self.disk(machine), self.disk(machine).fork());
+        match is_power_cut {
+            true => disk.power_loss(if chance(2) { Loss::Nothing } else { Loss::Seeded(random()) }),
+            false => disk.process_crash(),
+        }
+        old.process_crash();
+        self.set_disk(machine, disk);
+        tasks.stop();
+        tasks.kill();
+        (self.machines[machine].state, self.machines[machine].is_live) = (State::Stopped, false);
+    }
+
+    /// Sends SIGTERM, and SIGKILL after a while.
+    pub async fn stop(&mut self, machines: &[usize]) {
+        self.history.note(format!("stop nodes {machines:?}"));
+        machines
+            .iter()
+            .flat_map(|machine| &self.machines[*machine].process)
+            .for_each(|process| process.stop.notify_one());
+        for machine in machines {
+            if let Some(process) = &mut self.machines[*machine].process {
+                let _ = timeout(seconds(5), &mut process.end).await;
+            }
+            self.crash(*machine, false);
+        }
+    }
+
+    pub fn wipe(&mut self, machine: usize, state: State) {
+        self.crash(machine, false);
+        self.set_disk(machine, new_disk());
+        self.machines[machine] = Machine { state, ..Machine::default() };
+    }
+
+    /// The error with which a node has ended by itself.
+    pub fn failure(&mut self, machine: usize) -> Option<String> {
+        let ended = (&mut self.machines[machine].process.as_mut()?.end).now_or_never()?;
+        self.crash(machine, false);
+        ended.unwrap().err().inspect(|why| self.history.note(format!("node {machine} has ended: {why}")))
+    }
+
+    /// What the nodes have warned of since the last call.
+    pub fn warnings(&self) -> String {
+        let mut all = String::new();
+        for machine in 1..=SPARE {
+            let output = self.tasks(machine).map(|tasks| tasks.take_output()).unwrap_or_default();
+            all.extend(output.lines().map(|line| format!("node {machine}: {line}\n")));
+        }
+        if super::is_verbose() {
+            self.history.quote(&all);
+        }
+        all
+    }
+
+    /// Runs a command on a machine. After `patience`, the operator presses Ctrl-C.
+    pub async fn run_quietly(&self, machine: usize, line: &str, patience: Duration) -> Ended {
+        let tasks = Tasks::on(Arc::new(self.disk(machine)));
+        let arguments = Arguments::try_parse_from(line.split_whitespace()).unwrap();
+        let code = timeout(patience, tasks.run(execute(arguments))).await.map_or(130, Result::unwrap);
+        tasks.kill();
+        Ended { code, output: tasks.take_output() }
+    }
+
+    pub async fn run(&self, machine: usize, line: &str, patience: Duration) -> Ended {
+        let ended = self.run_quietly(machine, line, patience).await;
+        self.history.note(format!("on machine {machine}: {line} (exit code {})", ended.code));
+        self.history.quote(&ended.output);
+        ended
+    }
+
+    pub async fn status(&self, machine: usize) -> Ended {
+        let line = format!("stonelogd status --all --strict --server {}", address(machine));
+        self.run_quietly(0, &line, seconds(60)).await
+    }
+}
