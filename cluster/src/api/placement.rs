@@ -96,6 +96,31 @@ impl Node {
         self.host.names.delete_key(names::epoch_counter(name), Instant::now() + self.host.timeout()).await
     }
 
+    /// Like [`Node::end_epoch`], but fences the calls of [`Node::delete_unclaimed`].
+    ///
+    /// # Errors
+    /// See [`Node::delete_log`].
+    #[doc(hidden)]
+    pub async fn claim(&self, name: &str) -> Result<()> {
+        self.end_epoch(&names::claims(name)).await
+    }
+
+    /// Deletes `log` after `check` has passed, unless any node has claimed it since this call began.
+    ///
+    /// # Errors
+    /// Returns [`Error::Refused`] after a claim, and the errors of `check` and [`Node::delete_log`].
+    #[doc(hidden)]
+    pub async fn delete_unclaimed<E: From<Error>>(
+        &self,
+        log: &ReplicatedLog,
+        check: impl Future<Output = std::result::Result<(), E>>,
+    ) -> std::result::Result<(), E> {
+        let claims = self.epoch(&names::claims(log.key()));
+        check.await?;
+        let deadline = Instant::now() + self.host.timeout();
+        Ok(self.host.names.delete_if(log.key().to_string(), Some(claims), deadline).await?)
+    }
+
     /// Like [`Node::log_with`], or like [`Node::log`] without `copies`.
     ///
     /// # Errors

@@ -37,6 +37,11 @@ pub(crate) fn epoch_counter(name: &str) -> String {
     format!("{EPOCH}{}", name.trim_end_matches(|last: char| last.is_ascii_digit()))
 }
 
+/// The name whose epoch counts the claims on the log `key`, and on those that differ in their last number.
+pub(crate) fn claims(key: &str) -> String {
+    format!("_{}", split(key).0)
+}
+
 pub(crate) fn epoch(deletions: &Deletions, name: &str) -> u64 {
     deletions.get(&epoch_counter(name)).copied().unwrap_or(0)
 }

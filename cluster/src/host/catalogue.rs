@@ -132,7 +132,16 @@ impl LogNames {
     }
 
     pub(crate) async fn delete_key(&self, log: String, deadline: Instant) -> Result<()> {
-        done(self.router.operate(CATALOGUE, Operation::Delete { log }, deadline).await?)?;
+        self.delete_if(log, None, deadline).await
+    }
+
+    /// With `claims`, refuses if the log has had another number of them.
+    pub(crate) async fn delete_if(&self, log: String, claims: Option<u64>, deadline: Instant) -> Result<()> {
+        let delete = Proposed { expected: claims, ..Proposed::alone(Operation::Delete { log }) };
+        match self.router.submit(CATALOGUE, delete, deadline).await? {
+            Outcome::Moved(_) => return Err(Error::Refused("the log's name is in use again".to_string())),
+            outcome => done(outcome)?,
+        }
         // From now on, this node's calls must see the deletion.
         self.router.latest_catalogue(deadline).await.map(|it| self.logs.note_deletions(&it))
     }

@@ -35,12 +35,12 @@ impl Topics {
             }
             log => log?,
         };
-        self.registry.catch_up().await?;
-        if self.orphans([name])?.is_empty() {
+        let has_no_topic = async {
+            self.registry.catch_up().await?;
             let why = format!("log {name} stays, because it belongs to a topic, or is no partition");
-            return Err(Refusal::new(POLICY_VIOLATION, why));
-        }
-        log.delete().await?;
+            self.orphans([name])?.first().map(drop).ok_or(Refusal::new(POLICY_VIOLATION, why))
+        };
+        self.node.delete_unclaimed(&log, has_no_topic).await?;
         tracing::info!(log = name, "an operator has deleted a log without a topic");
         Ok(())
     }

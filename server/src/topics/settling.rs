@@ -167,6 +167,11 @@ impl Topics {
                 && !broken(Rule::PartitionsSettleAlone)
         };
         let (in_use, others): (Vec<_>, Vec<_>) = logs.into_iter().partition(is_in_use);
+        // A new partition takes over a log of its name, which `delete-logs` may be about to delete.
+        let taking = others.iter().filter(|(_, log)| existing.contains(log));
+        let taking = taking.filter_map(|(index, _)| steps.get(*index).filter(|it| it.old.topic.is_growing()));
+        let claimed = BTreeSet::from_iter(taking.map(|step| log_prefix(step.settling.name)));
+        try_join_all(claimed.iter().map(|prefix| self.node.claim(prefix))).await?;
         let (configured, changed) =
             tokio::join!(self.configure_all(steps, &in_use), self.create_and_delete(steps, &others));
         for (index, refusal) in changed?.into_iter().chain(configured) {

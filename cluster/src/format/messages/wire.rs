@@ -185,7 +185,8 @@ pub(crate) struct Proposed {
     pub(crate) operation: Operation,
     pub(crate) records: Payloads,
     /// The records are appended only if the log's next offset equals this value. In the catalogue, a log
-    /// is created only in this epoch of its name. A leader before protocol 6 ignores that.
+    /// is created only in this epoch of its name, and deleted only after this many claims. A leader before
+    /// protocol 6 ignores that.
     pub(crate) expected: Option<u64>,
     /// What to do if the leader's queue is full: wait (`true`), or answer `Busy` (`false`).
     pub(crate) wait: bool,

@@ -205,6 +205,13 @@ impl Gathered {
                 catalogue.perform(proposed.operation.clone());
                 Check::Append
             }
+            Operation::Delete { ref log } if proposed.expected.is_some() => {
+                let deletions = &self.catalogue.as_deref().unwrap_or(&state.catalogue).deletions;
+                match proposed.expected == Some(names::epoch(deletions, &names::claims(log))) {
+                    true => Check::Append,
+                    false => Check::Hold(Answer::Outcome(Outcome::Moved(None))),
+                }
+            }
             Operation::Create { .. } | Operation::Spread(_) => {
                 let catalogue = self.catalogue.get_or_insert_with(|| Box::new(state.catalogue.clone()));
                 let epoch = created(&proposed.operation).map(|log| names::epoch(&catalogue.deletions, log));

@@ -344,3 +344,18 @@ fn a_late_creation_fails_after_the_end_of_its_epoch() {
         scene.finish(0..1).await;
     });
 }
+
+#[test]
+fn a_late_deletion_fails_after_a_claim() {
+    seeded(1, async {
+        let scene = Scene::new(1).await;
+        let (slow, fast) = (node(&scene.world, 1), node(&scene.world, 2));
+        let log = slow.log("t-7").await.unwrap();
+        assert!(matches!(slow.delete_unclaimed(&log, fast.claim("t-")).await, Err(Error::Refused(_))));
+        assert!(slow.logs().await.unwrap().contains(&"t-7".to_string()));
+        slow.delete_unclaimed(&log, fast.claim("other-")).await.unwrap();
+        assert_eq!(fast.logs().await.unwrap(), [LOG]);
+        drop((log, slow, fast));
+        scene.finish(0..1).await;
+    });
+}
