@@ -151,7 +151,11 @@ fn shipping_survives_kills() {
     let home = tempfile::tempdir().unwrap();
     let backup = home.path().join("backup");
     let end = backups::ship_with_kills(backup.to_str().unwrap(), &crate::support::command);
-    holds(&backup, end);
+    // The last kill can come between the catalog and the MANIFEST. The directory then opens as the
+    // backup before, which lacks at most the last 60 records.
+    let shown = Log::open_read_only(&backup).unwrap().offsets().end;
+    assert!((end - 60..=end).contains(&shown), "{shown} of {end}");
+    holds(&backup, shown);
 }
 
 /// Each file of the copy comes from another moment of the writer's work.
