@@ -31,7 +31,7 @@ use crate::heal::inspect::{Found, Need, Usable, accept_loss, inspect};
 use crate::offline::lock::Stopped;
 use crate::offline::overlay::Overlay;
 use crate::offline::progress::Progress;
-use crate::offline::share::{is_named, lacking, read_catalogue, refusal_to_leave, unless_damaged};
+use crate::offline::share::{has_files, is_named, lacking, read_catalogue, refusal_to_leave, unless_damaged};
 use crate::replica::storage::store::{Store, intact};
 use crate::support::error::{Error, Result};
 use crate::support::io::{commands, damage, damaged, is_damage};
@@ -89,7 +89,9 @@ pub fn positions(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>) -> Result<Ve
         let (term, entry) = last.map_or((0, 0), |last| (last.committed_leader_id().term, last.index()));
         Ok(Position { log, term, entry, committed_offset, next_offset, given_up: Vec::new() })
     };
-    let logs = logs(disk, directory)?.into_iter().filter(|log| !absent.contains(log));
+    let known = read_catalogue(disk, directory, State::default()).map_err(Error::io("opening a log"))?;
+    let counts = |log: &String| !absent.contains(log) && !names::is_deleted(&known.catalogue.deletions, log);
+    let logs = logs(disk, directory)?.into_iter().filter(counts);
     logs.map(position).collect::<io::Result<_>>().map_err(Error::io("opening a log"))
 }
 
@@ -182,8 +184,7 @@ pub(super) fn run_locked(
         return Err(Error::Refused(format!("{why}. Nothing was changed")));
     }
     // A log whose directory is lost begins anew.
-    let mut all: BTreeSet<String> = catalogue.logs.keys().cloned().collect();
-    all.extend(logs(disk, directory)?.into_iter().chain([CATALOGUE.to_string()]));
+    let all: BTreeSet<String> = catalogue.logs.keys().cloned().chain([CATALOGUE.to_string()]).collect();
     let (mut cut, mut given_up) = (Vec::new(), BTreeMap::new());
     for (done, log) in all.iter().enumerate() {
         progress.begin("checking", log, done, all.len());
@@ -231,6 +232,7 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> io::R
     let seen = lost.witness.seen();
     accept_loss(config, &lost, old, None)?;
     let (store, mut state) = open_at_end(config, log)?;
+    let is_amended = log == CATALOGUE && list_unknown(config, &mut state.catalogue, identity.raft)?;
     let catalogue = state.catalogue.clone();
     let (last, _) = store.end();
     // The new term must lie above everything that this node has seen.
@@ -247,6 +249,7 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> io::R
     let membership = Membership::new(vec![members], nodes).map_err(io::Error::other)?;
     let mut entries = vec![entry(EntryPayload::Membership(membership))];
     if log == CATALOGUE {
+        entries.extend(is_amended.then(|| entry(restate(&state))));
         entries.push(entry(refound(&catalogue, identity)));
     }
     let mut given_up = Vec::new();
@@ -258,6 +261,25 @@ fn take_over(config: &Config, log: &str, identity: &Identity, old: u64) -> io::R
     store.add(entries, &Vote::new_committed(leader.term, leader.node_id))?;
     store.close()?;
     Ok(Taken { catalogue, was_cut: lost.loss.is_some(), lost: given_up })
+}
+
+/// Adds the logs that have files to a catalogue that has lost their creation. Returns whether there are any.
+fn list_unknown(config: &Config, catalogue: &mut Catalogue, raft: u64) -> io::Result<bool> {
+    let mut is_changed = false;
+    for key in logs(&config.disk, &config.directory).map_err(io::Error::other)? {
+        let is_known = catalogue.logs.contains_key(&key) || names::is_deleted(&catalogue.deletions, &key);
+        if key == CATALOGUE || is_known || !has_files(&config.disk, &config.directory, &key)? {
+            continue;
+        }
+        // The key shows how often its name was deleted.
+        if let (name, deletions @ 1..) = names::split(&key) {
+            catalogue.perform(Operation::Delete { log: catalogue.key(name) });
+            Arc::make_mut(&mut catalogue.deletions).insert(name.to_string(), deletions);
+        }
+        Arc::make_mut(&mut catalogue.logs).insert(key, BTreeSet::from([raft]));
+        is_changed = true;
+    }
+    Ok(is_changed)
 }
 
 /// The content of the entry that makes this node the catalogue's only member, with all logs.

@@ -6,11 +6,13 @@
 use std::io;
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 use stonelog::Log;
 
 use crate::format::entry::Entry;
 use crate::format::ids::LogId;
-use crate::format::parts::kept::Floor;
+use crate::format::operation::Operation;
+use crate::format::parts::kept::{Floor, Piece, end_of};
 use crate::format::state::State;
 use crate::replica::storage::store::saved_base;
 
@@ -46,4 +48,30 @@ pub(super) fn is_partial(
     let decode = |bytes: Option<Bytes>| bytes.and_then(|bytes| State::decode(bytes).ok()).unwrap_or_default();
     let snapshot = decode(snapshot);
     Ok(snapshot.kept.floor.is_some() && newest(&open()?, snapshot, decode(checkpoint)).0.kept.floor.is_some())
+}
+
+/// The piece of compaction in an entry, and the offset at which it begins.
+pub(super) fn piece_in(entry: &Entry) -> Option<(u64, Piece)> {
+    let (true, EntryPayload::Normal(payload)) = (entry.is_keep(), &entry.payload) else { return None };
+    let Operation::Keep(keep) = payload.operations().ok()?.pop()? else { return None };
+    Some((keep.from, Piece { index: Some(entry.log_id.index()), ..keep.piece }))
+}
+
+/// Fills the lost ones of `pieces` from the `intact` ones, of which the oldest comes first.
+///
+/// A replay drops a pass whose last piece is lost, although the entries before that pass are deleted.
+/// A piece of any pass will do, because it lacks only records that a later one replaces.
+pub(super) fn refilled(pieces: &[Piece], intact: &[(u64, Piece)]) -> Vec<Piece> {
+    let mut filled: Vec<Piece> = Vec::new();
+    for piece in pieces {
+        while end_of(&filled) < piece.end {
+            let next = end_of(&filled);
+            filled.push(piece.index.map(|_| *piece).unwrap_or_else(|| {
+                let newest = intact.iter().rev().find(|(from, other)| (*from..other.end).contains(&next));
+                let starts = intact.iter().map(|(from, _)| *from).filter(|from| *from > next);
+                newest.map_or(Piece { end: starts.fold(piece.end, u64::min), ..*piece }, |(_, other)| *other)
+            }));
+        }
+    }
+    filled
 }

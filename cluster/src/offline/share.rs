@@ -97,6 +97,27 @@ pub(super) fn has_current(
     }
 }
 
+/// Whether the node `raft` has joined after this unplaced log began, and has not caught up with it yet.
+pub(super) fn is_joining(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    catalogue: &Catalogue,
+    key: &str,
+    raft: u64,
+) -> io::Result<bool> {
+    let is_founder = catalogue.logs.get(key).is_some_and(|first| first.contains(&raft));
+    if is_founder || catalogue.placements.contains_key(key) || catalogue.gone.contains(&raft) {
+        return Ok(false);
+    }
+    if key == CATALOGUE {
+        return Ok(!catalogue.is_member(raft));
+    }
+    // The checkpoint spares most replays.
+    let votes = |state: State| state.membership.voter_ids().any(|voter| voter == raft);
+    let saved = unless_damaged(load(&Files::new(disk, &directory.join("state"), key).checkpoint))?;
+    Ok(!saved.is_some_and(votes) && !votes(read_state(disk, directory, key, State::default())?))
+}
+
 pub(super) fn has_files(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> io::Result<bool> {
     match retry_interrupted(|| disk.list(&directory.join("logs").join(key))) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),

@@ -478,8 +478,16 @@ fn start_tasks(
     spawn_in(&mut tasks, duties::purge(raft.clone(), applied.clone(), store.clone()));
     spawn_in(&mut tasks, duties::keep_witness(store.clone(), ledger, rest.clone()));
     let (raft, applied, store, space) = (raft.clone(), applied.clone(), store.clone(), shared.space.clone());
-    let compactor =
-        Compactor { config, raft, applied, store, space, proposer: keeping, tally: Arc::default() };
+    let compactor = Compactor {
+        config,
+        raft,
+        applied,
+        store,
+        space,
+        rest: rest.clone(),
+        proposer: keeping,
+        tally: Arc::default(),
+    };
     spawn_in(&mut tasks, expiry::watch(compactor, expiring));
     spawn_in(&mut tasks, proposer.run());
     tasks

@@ -16,12 +16,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use openraft::EntryPayload;
 use stonelog::disk::Disk;
 use stonelog::{DamagePolicy, Options};
 
 use crate::api::reads::record::{Record, each_kept, records};
 use crate::config::Config;
 use crate::format::compacted::runs::Run;
+use crate::format::entry::Entry;
+use crate::format::operation::Operation;
 use crate::replica::storage::store::read;
 pub use crate::support::rules::break_rule;
 pub use crate::support::runtime::Tasks;
@@ -48,8 +51,29 @@ pub fn connected(config: Config, network: Arc<Network>, machine: usize) -> Confi
     Config { transport: Some(Arc::new(network::Cable { network, node: machine })), ..config }
 }
 
-/// The records and survivors in each entry that can be read in the directory of a log, by its index.
-pub fn intact_entries(disk: Arc<dyn Disk>, log: &Path) -> BTreeMap<u64, Vec<Record>> {
+/// An entry that can be read.
+#[derive(Debug)]
+pub struct Intact {
+    /// Its records or survivors.
+    pub records: Vec<Record>,
+    /// Equal for entries that have the same job.
+    pub kind: String,
+    pub bytes: Vec<u8>,
+}
+
+fn kind_of(entry: &Entry) -> String {
+    let EntryPayload::Normal(payload) = &entry.payload else { return "Raft".to_string() };
+    match payload.operations().unwrap_or_default().pop() {
+        Some(Operation::Keep(keep)) if keep.piece.end == keep.goal => "LastKeep".to_string(),
+        last => last
+            .iter()
+            .flat_map(|last| format!("{last:?}").split([' ', '(']).next().map(String::from))
+            .collect(),
+    }
+}
+
+/// The entries in the directory of a log, by their indexes.
+pub fn intact_entries(disk: Arc<dyn Disk>, log: &Path) -> BTreeMap<u64, Intact> {
     let Ok(log) = Options::new().disk(disk).on_damage(DamagePolicy::Serve).open_read_only(log) else {
         return BTreeMap::new();
     };
@@ -63,7 +87,7 @@ pub fn intact_entries(disk: Arc<dyn Disk>, log: &Path) -> BTreeMap<u64, Vec<Reco
             };
             each_kept(run, 0, take).ok()?;
         }
-        Some((index, all))
+        Some((index, Intact { records: all, kind: kind_of(&entry), bytes: log.read(index).ok()?.to_vec() }))
     };
     log.offsets().filter_map(of_entry).collect()
 }

@@ -25,12 +25,16 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub struct Network {
     listeners: Mutex<BTreeMap<usize, mpsc::UnboundedSender<Socket>>>,
     state: Mutex<State>,
+    /// Whether one end learns that the other has closed. Otherwise, only its timeouts tell it.
+    passes_closes: bool,
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// The blocked directions, as (sender, receiver) pairs.
     blocked: BTreeSet<(usize, usize)>,
+    /// The nodes whose connections end without a word, until they listen again.
+    silent: BTreeSet<usize>,
     /// The maximum delay of a message while the network is slow. `None` means normal speed.
     latency: Option<Duration>,
     /// The number of lost messages per 1,000 messages. A lost message breaks its connection,
@@ -45,6 +49,10 @@ struct State {
 }
 
 impl Network {
+    pub fn passing_closes() -> Network {
+        Network { passes_closes: true, ..Network::default() }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
@@ -93,6 +101,11 @@ impl Network {
         }
     }
 
+    /// Call this before a power cut.
+    pub fn silence(&self, node: usize) {
+        self.state().silent.insert(node);
+    }
+
     /// Ends all faults of the network.
     pub fn heal(&self) {
         *self.state() = State::default();
@@ -134,6 +147,10 @@ impl Network {
                 return;
             }
         }
+        // The sender has closed. After a power cut, nothing would tell the receiver.
+        if self.passes_closes && !self.is_blocked(from, to) && !self.state().silent.contains(&from) {
+            let _ = target.shutdown().await;
+        }
     }
 }
 
@@ -172,6 +189,7 @@ impl Transport for Cable {
 
     fn listen<'a>(&'a self, _address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         let (sender, sockets) = mpsc::unbounded_channel();
+        self.network.state().silent.remove(&self.node);
         self.network.listeners.lock().unwrap().insert(self.node, sender);
         Box::pin(async move { Ok(Box::new(Port(sockets)) as Box<dyn Listener>) })
     }

@@ -101,6 +101,8 @@ pub enum Rule {
     PartialCopiesSaved,
     /// A repair keeps the intact pieces of a pass whose end is lost.
     IntactPiecesStay,
+    /// A read gives a survivor once, even if a repair has kept it in two pieces.
+    SurvivorsReadOnce,
     /// The survivors of compaction still show where a term ends.
     SurvivorsEndTerms,
     /// `start-alone` and a restore name each log whose end may be missing.
@@ -115,6 +117,8 @@ pub enum Rule {
     OffsetsStayBehind,
     /// A partition without a majority keeps no other one from following its topic.
     PartitionsSettleAlone,
+    /// Nor does its pass keep the node from compacting the others.
+    PassesYield,
     /// The advice covers a partition whose majority is lost for good.
     AdviceCoversLostMajority,
 }
@@ -127,17 +131,18 @@ pub const fn broken(_rule: Rule) -> bool {
 
 #[cfg(any(test, feature = "_sim"))]
 thread_local! {
-    static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
+    /// One bit for each rule.
+    static BROKEN: std::cell::Cell<u128> = const { std::cell::Cell::new(0) };
 }
 
 /// Whether a test has broken the rule.
 #[cfg(any(test, feature = "_sim"))]
 pub fn broken(rule: Rule) -> bool {
-    BROKEN.get() == Some(rule)
+    BROKEN.get() & (1 << rule as u32) != 0
 }
 
-/// Disables one safety rule in the current thread.
+/// Disables exactly these safety rules in the current thread.
 #[cfg(any(test, feature = "_sim"))]
-pub fn break_rule(rule: Option<Rule>) {
-    BROKEN.set(rule);
+pub fn break_rule(rules: impl IntoIterator<Item = Rule>) {
+    BROKEN.set(rules.into_iter().fold(0, |bits, rule| bits | (1 << rule as u32)));
 }

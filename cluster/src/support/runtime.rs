@@ -39,6 +39,8 @@ pub struct Tasks {
     slow_disk: AtomicU64,
     disk: Option<Arc<dyn Disk>>,
     output: Mutex<String>,
+    /// See [`older_level`].
+    level: Option<u32>,
 }
 
 tokio::task_local! {
@@ -50,10 +52,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Tasks {
-    /// A process on the machine with this disk.
+    /// A process on the machine with this disk. With a `level`, it stands for an older release.
     #[cfg(any(test, feature = "_sim"))]
-    pub fn on(disk: Arc<dyn Disk>) -> Arc<Tasks> {
-        Arc::new(Tasks { disk: Some(disk), ..Tasks::default() })
+    pub fn on(disk: Arc<dyn Disk>, level: Option<u32>) -> Arc<Tasks> {
+        Arc::new(Tasks { disk: Some(disk), level, ..Tasks::default() })
     }
 
     /// What the process has printed since the last call.
@@ -122,6 +124,11 @@ impl Tasks {
 /// The maximum duration of a sync on a simulated disk, in microseconds.
 pub(crate) fn sync_micros() -> u64 {
     3000 + TASKS.try_with(|tasks| tasks.slow_disk.load(Ordering::Relaxed)).unwrap_or_default()
+}
+
+/// The format level of a simulated process that is not upgraded yet.
+pub(crate) fn older_level() -> Option<u32> {
+    TASKS.try_with(|tasks| tasks.level).ok().flatten()
 }
 
 pub(crate) fn current() -> Option<Arc<Tasks>> {

@@ -135,6 +135,10 @@ impl Terms for Kafka {
         "stonelogd"
     }
 
+    fn restores_alone(&self) -> bool {
+        true
+    }
+
     fn data_flag(&self) -> &str {
         "--data "
     }
@@ -164,7 +168,10 @@ impl Terms for Kafka {
     }
 
     fn after_start_alone(&self) -> Option<String> {
-        (!broken(Rule::OlderRulesNamed)).then(|| format!("If you use --admins, the {OLDER_ACLS}."))
+        let rules =
+            (!broken(Rule::OlderRulesNamed)).then(|| format!("If you use --admins, the {OLDER_ACLS}. "));
+        let others = "A partition that is not in the list above has lost all its records.";
+        Some(rules.unwrap_or_default() + if broken(Rule::LostEndsNamed) { "" } else { others })
     }
 
     fn after_doubt(&self) -> &str {

@@ -290,10 +290,14 @@ impl<'a> Examiner<'a> {
     }
 
     fn of_orphans(&self, logs: Vec<Place<'a>>) -> Option<Problem<'a>> {
-        Some(Problem::at(Severity::Note, logs, HAS, "no topic")?.run(
-            "If no program needs them, name the logs to delete:",
-            format!("stonelogd delete-logs LOG... {}", self.server),
-        ))
+        Some(
+            Problem::at(Severity::Note, logs, HAS, "no topic")?
+                .say("To read their records, create the topic again.")
+                .run(
+                    "If no program needs them, name the logs to delete:",
+                    format!("stonelogd delete-logs LOG... {}", self.server),
+                ),
+        )
     }
 
     fn of_this_node(&self) -> [Option<Problem<'a>>; 3] {

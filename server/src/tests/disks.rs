@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use stonelog::disk::sim::SimDisk;
 use stonelog::disk::{Disk, OpenMode};
-use stonelog_cluster::sim::intact_entries;
+use stonelog_cluster::sim::{Intact, intact_entries};
 
 use super::dice::{below, pick};
 use super::judge::losses::Numbers;
@@ -29,8 +29,12 @@ pub enum Damage {
     AnyEntry,
     RecentEntry,
     LastEntry,
+    /// The newest entry of the kind with this number. So rare kinds are hit as often as records.
+    NewestOfKind(usize),
+    /// The entry that ends the last pass. All survivors depend on it.
+    LastSurvivors,
     Manifest,
-    State,
+    State(&'static str),
     Directory,
 }
 
@@ -67,24 +71,43 @@ pub fn is_partition(log: &str) -> bool {
     log.contains('-')
 }
 
-fn entries(disk: &SimDisk, top: &str, log: &str) -> BTreeMap<u64, Numbers> {
+fn entries(disk: &SimDisk, top: &str, log: &str) -> BTreeMap<u64, Intact> {
     let copy = disk.fork();
     copy.process_crash();
     copy.clear_faults();
-    let number = |record: &stonelog_cluster::Record| record.timestamp().unwrap() as usize;
-    let all = intact_entries(Arc::new(copy), &Path::new(top).join("logs").join(log));
-    all.into_iter().map(|(index, records)| (index, records.iter().map(number).collect())).collect()
+    intact_entries(Arc::new(copy), &Path::new(top).join("logs").join(log))
+}
+
+fn numbers(entry: Intact) -> Numbers {
+    entry.records.iter().map(|record| record.timestamp().unwrap() as usize).collect()
 }
 
 /// The records that can be read in a data directory or a backup.
 pub fn intact(disk: &SimDisk, top: &str) -> Numbers {
     let partitions = logs_in(disk, top).into_iter().filter(|log| is_partition(log));
-    partitions.flat_map(|log| entries(disk, top, &log).into_values()).flatten().collect()
+    partitions.flat_map(|log| entries(disk, top, &log).into_values()).flat_map(numbers).collect()
 }
 
 /// The length of a file, without the zeros at its end.
 fn used(disk: &SimDisk, file: &Path) -> usize {
     disk.read_file(file).unwrap().iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+}
+
+fn spoil_newest(
+    disk: &SimDisk,
+    stores: &[PathBuf],
+    entries: &BTreeMap<u64, Intact>,
+    damage: Damage,
+) -> Option<()> {
+    let newest: BTreeMap<_, _> = entries.values().map(|entry| (entry.kind.as_str(), &entry.bytes)).collect();
+    let bytes = match damage {
+        Damage::NewestOfKind(number) => newest.values().cycle().nth(number)?,
+        _ => newest.get("LastKeep").or(newest.values().next())?,
+    };
+    stores.iter().rev().find_map(|store| {
+        let start = disk.read_file(store)?.windows(bytes.len()).rposition(|window| window == *bytes)?;
+        disk.overwrite(store, start as u64, vec![0xa5; bytes.len().min(40)]).ok()
+    })
 }
 
 /// Returns the records of the entries that cannot be read any more.
@@ -105,10 +128,12 @@ pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Numbers {
     let file = match damage {
         Damage::AnyEntry => pick(&stores),
         Damage::RecentEntry | Damage::LastEntry => stores.into_iter().max(),
-        Damage::Manifest => ending(&own, "MANIFEST", 40).pop(),
-        Damage::State => {
-            ending(&states, &format!("{log}.{}", pick(&["snapshot", "checkpoint"]).unwrap()), 40).pop()
+        Damage::NewestOfKind(_) | Damage::LastSurvivors => {
+            spoil_newest(disk, &ending(&own, ".store", 0), &lost, damage);
+            None
         }
+        Damage::Manifest => ending(&own, "MANIFEST", 40).pop(),
+        Damage::State(kind) => ending(&states, &format!("{log}.{kind}"), 40).pop(),
         Damage::Directory => {
             own.iter().for_each(|file| disk.remove_file(file).unwrap());
             None
@@ -124,5 +149,5 @@ pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Numbers {
     }
     let left = entries(disk, "/data", log);
     lost.retain(|index, _| !left.contains_key(index));
-    lost.into_values().flatten().collect()
+    lost.into_values().flat_map(numbers).collect()
 }

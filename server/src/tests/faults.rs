@@ -7,6 +7,7 @@ use std::time::Duration;
 use stonelog::disk::sim::Fault as DiskFault;
 use tokio::time::sleep;
 
+use super::aim;
 use super::dice::{below, chance, millis, pick};
 use super::disks::{self, Damage};
 use super::world::{MACHINES, State, World};
@@ -30,7 +31,12 @@ pub enum Fault {
 }
 
 pub async fn cause(world: &mut World, fault: Fault) -> Option<()> {
-    let machine = pick(&if fault == Fault::LostMachine { world.survivors() } else { world.running() })?;
+    let stops = [Fault::Kill, Fault::PowerCut, Fault::TornWrite, Fault::LostMachine].contains(&fault);
+    let machine = match fault {
+        _ if stops && aim::spares_majority(world) => return None,
+        Fault::LostMachine => aim::machine(world, world.survivors())?,
+        _ => aim::machine(world, world.running())?,
+    };
     let (disk, other) = (world.disk(machine), pick(&world.running())?);
     if fault == Fault::LostMachine {
         world.survivors().into_iter().find(|other| {
@@ -77,29 +83,34 @@ fn damage(world: &mut World, machine: usize) -> Option<()> {
     use Damage::*;
     let (mut logs, is_any, is_everywhere) = (disks::logs(&world.disk(machine)), chance(3), chance(2));
     logs.retain(|log| is_any || disks::is_partition(log));
-    let log = pick(&logs)?;
-    let damage = pick(&[
-        AnyEntry,
-        AnyEntry,
-        RecentEntry,
-        RecentEntry,
-        LastEntry,
-        LastEntry,
-        Manifest,
-        State,
-        Directory,
-    ])?;
+    let log = if is_any || chance(2) { pick(&logs)? } else { logs.first()?.clone() };
+    let damage = match below(4) {
+        0 => NewestOfKind(below(60)),
+        1 => LastSurvivors,
+        _ => pick(&[
+            AnyEntry,
+            RecentEntry,
+            LastEntry,
+            Manifest,
+            State(pick(&["snapshot", "checkpoint"])?),
+            Directory,
+        ])?,
+    };
     let mut hit = world.running();
     hit.retain(|other| *other == machine || is_everywhere && disks::logs(&world.disk(*other)).contains(&log));
-    world.history.note(format!("it hits {damage:?} of {log} on nodes {hit:?}"));
+    spoil(world, hit, &log, damage);
+    Some(())
+}
+
+pub fn spoil(world: &mut World, hit: Vec<usize>, log: &str, damage: Damage) {
+    world.history.note(format!("damage hits {damage:?} of {log} on nodes {hit:?}"));
     world.is_damaged = true;
     for machine in hit {
         world.crash(machine, false);
         world.disk(machine).clear_faults();
-        world.model.borrow_mut().damaged.extend(disks::damage(&world.disk(machine), &log, damage));
+        world.model.borrow_mut().damaged.extend(disks::damage(&world.disk(machine), log, damage));
         world.start(machine);
     }
-    Some(())
 }
 
 /// Ends the faults that need no operator.

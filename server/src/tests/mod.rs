@@ -4,7 +4,8 @@
 //! | module | what it does |
 //! |---|---|
 //! | `search` | the tests: many seeds, and the broken rules |
-//! | `steps`, `faults` | what happens at random |
+//! | `cases` | rare faults that the search has found, as fixed stories |
+//! | `steps`, `faults`, `aim` | what happens at random |
 //! | `operator`, `recovery` | follow the printed advice |
 //! | `judge` | what must be there, and whether it is |
 //! | `traffic`, `clients` | producers, consumers and the admin client |
@@ -12,6 +13,8 @@
 //!
 //! Invariant: one seed gives the same history each time.
 
+mod aim;
+mod cases;
 mod clients;
 mod dice;
 mod disks;
@@ -25,16 +28,24 @@ mod traffic;
 mod world;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use stonelog_cluster::sim::try_seeded;
+use futures_util::future::LocalBoxFuture;
+use stonelog_cluster::sim::{break_rule, try_seeded};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
+use crate::support::system::Rule;
 use judge::{Verdict, violation};
 use steps::Step;
-use world::{State, World};
+use world::{State, Within, World};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The format level of the last release.
+const RELEASED_LEVEL: u32 = 7;
 
 /// Whether each history is printed, with the warnings of the nodes.
 fn is_verbose() -> bool {
@@ -45,7 +56,7 @@ fn is_verbose() -> bool {
 struct Report {
     verdict: Verdict,
     history: String,
-    overlaps: BTreeSet<(String, &'static str)>,
+    overlaps: BTreeSet<(String, Within)>,
 }
 
 /// The standard error of the simulated process that runs at the moment.
@@ -62,30 +73,60 @@ impl std::io::Write for Terminal {
     }
 }
 
-async fn run(world: &mut World, nodes: usize, steps: Vec<Step>) -> Verdict {
+async fn found(world: &mut World, nodes: usize, level: Option<u32>) -> Verdict {
     let all: Vec<usize> = (1..=nodes).collect();
     for machine in 1..=nodes {
         world.wipe(machine, State::Stopped);
+        world.machines[machine].level = level;
         world.configure(machine, "", machine, if nodes > 1 { &all } else { &[] });
         world.start(machine);
     }
-    operator::heal(world).await?;
-    for step in [Step::Create, Step::Rule].into_iter().chain(steps) {
-        Box::pin(steps::take(world, step)).await?;
-        steps::pause(world).await;
-    }
-    Box::pin(steps::take(world, Step::Heal)).await
+    operator::heal(world).await
 }
 
-fn simulate(seed: u64) -> Report {
+async fn at_random(world: &mut World) -> Verdict {
+    let (nodes, steps) = steps::plan();
+    found(world, nodes, steps.contains(&Step::Upgrade).then_some(RELEASED_LEVEL)).await?;
+    let mut left = VecDeque::from_iter([Step::Create, Step::Rule].into_iter().chain(steps));
+    let mut extras = dice::below(6);
+    while let Some(step) = left.pop_front() {
+        Box::pin(steps::take(world, step)).await?;
+        steps::pause(world).await;
+        if extras > 0 && step != Step::BackupAll && !dice::chance(3) {
+            let extra = steps::overlapping(world);
+            extras -= extra.len().min(1);
+            left = extra.into_iter().chain(left).collect();
+        }
+    }
+    Ok(())
+}
+
+type Story = for<'a> fn(&'a mut World) -> LocalBoxFuture<'a, Verdict>;
+
+/// Runs the story, and then lets the operator heal. Each run has a thread of its own, so it inherits nothing.
+fn simulate(seed: u64, broken: &[Rule], story: Story) -> Report {
+    let broken = broken.to_vec();
+    let simulated = std::thread::Builder::new().stack_size(64 << 20).spawn(move || {
+        break_rule(broken);
+        simulate_here(seed, story)
+    });
+    let verdict = violation(0, "the simulation itself has panicked".to_string());
+    simulated.unwrap().join().unwrap_or(Report { verdict, history: String::new(), overlaps: BTreeSet::new() })
+}
+
+fn simulate_here(seed: u64, story: Story) -> Report {
     let warnings =
         tracing_subscriber::fmt::layer().without_time().with_target(false).with_writer(|| Terminal);
-    let ours = Targets::new().with_target("stonelog", tracing::Level::WARN);
+    let level = std::env::var("STONELOG_SERVER_LOG").ok().map(|level| level.parse().unwrap());
+    let ours = Targets::new().with_target("stonelog", level.unwrap_or(tracing::Level::WARN));
     let _ = tracing_subscriber::registry().with(warnings).with(ours).try_init();
     let lines = Rc::<RefCell<Vec<String>>>::default();
     let whole = Box::pin(async {
-        let ((nodes, steps), mut world) = (steps::plan(), World::new(lines.clone()));
-        let verdict = run(&mut world, nodes, steps).await;
+        let mut world = World::new(lines.clone());
+        let verdict = match story(&mut world).await {
+            Ok(()) => Box::pin(steps::take(&mut world, Step::Heal)).await,
+            wrong => wrong,
+        };
         (1..=world::SPARE).for_each(|machine| world.crash(machine, false));
         let model = world.model.borrow();
         world.history.note(format!("the end: {} records, digest {:08x}", model.count(), model.digest()));

@@ -71,7 +71,7 @@ pub async fn heal(world: &mut World) -> Verdict {
 /// Retires the machines that a healthy cluster does not list. Returns `false` while one is joining.
 fn are_all_members(world: &mut World, status: &str) -> bool {
     let mut are_all = true;
-    for machine in world.those(&[State::Running, State::Stopped, State::Lost]) {
+    for machine in world.in_use() {
         let known = &mut world.machines[machine];
         if status.contains(&format!("node {machine}: clients")) {
             (known.has_joined, known.is_live) = (true, true);

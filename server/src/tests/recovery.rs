@@ -2,6 +2,7 @@
 //!
 //! Invariant: the model learns of a loss only from the output of a command that has changed files.
 
+use stonelog::disk::sim::Loss;
 use tokio::time::{Instant, sleep};
 
 use super::clients::connection::Client;
@@ -11,10 +12,14 @@ use super::judge::losses::{Numbers, Recovery, number_after, unwrapped};
 use super::judge::{Verdict, audit, violation};
 use super::operator::commands;
 use super::world::{Ended, MACHINES, SPARE, State, World, address, seconds};
+use crate::support::system::random;
 
 const ALONE: &str = "This node is now the only member";
 
-async fn back_up(world: &mut World, machine: usize, directory: &'static str) -> (Backup, Ended) {
+pub async fn back_up(world: &mut World, machine: usize, directory: &'static str) -> (Backup, Ended) {
+    if chance(if world.running().is_empty() { 4 } else { 24 }) {
+        interrupt_backup(world, machine, directory).await;
+    }
     let line = format!("stonelogd backup --data /data {directory} --share");
     let ended = world.run(machine, &line, seconds(60)).await;
     let promised = match world.machines[machine].is_live {
@@ -27,12 +32,29 @@ async fn back_up(world: &mut World, machine: usize, directory: &'static str) -> 
     (Backup { machine, disk, directory, promised }, ended)
 }
 
-/// Backs up one running node, or all, or those that have no backup yet.
-pub async fn back_up_some(world: &mut World) {
+/// Cuts the power within a backup. The next one must work.
+async fn interrupt_backup(world: &mut World, machine: usize, directory: &str) {
+    world.history.note(format!("machine {machine} loses its power within a backup"));
+    let was_running = world.running().contains(&machine);
+    world.crash(machine, false);
+    let (disk, line) = (world.disk(machine), format!("stonelogd backup --data /data {directory} --share"));
+    world.set_disk(0, disk.fork());
+    world.run_quietly(0, &line, seconds(60)).await;
+    disk.crash_at_mutation(1 + below((world.disk(0).mutations() - disk.mutations()) as usize) as u64);
+    world.run_quietly(machine, &line, seconds(60)).await;
+    disk.power_loss(Loss::Seeded(random()));
+    disk.clear_faults();
+    if was_running {
+        world.start(machine);
+    }
+}
+
+/// Backs up at most this many running nodes: any, or those that have no backup yet.
+pub async fn back_up_some(world: &mut World, most: usize) {
     let (mut machines, is_rest) = (shuffled(world.running()), chance(2));
-    machines.retain(|machine| world.machines[*machine].has_joined || !world.backups.is_empty());
+    machines.retain(|machine| !super::disks::logs(&world.disk(*machine)).is_empty());
     machines.retain(|machine| !is_rest || world.backups.iter().all(|backup| backup.machine != *machine));
-    for machine in machines.into_iter().take(if chance(3) { 1 } else { MACHINES }) {
+    for machine in machines.into_iter().take(most) {
         if let (backup, Ended { code: 0, .. }) = back_up(world, machine, "/backup").await {
             world.backups.retain(|older| older.machine != machine);
             world.backups.push(backup);

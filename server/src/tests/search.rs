@@ -3,60 +3,44 @@
 //! Invariant: a broken rule counts as caught only if the same seed passes without it.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use stonelog_cluster::sim::break_rule;
 use tokio::time::Instant;
 
-use super::{Report, is_verbose, simulate};
+use super::steps::OVERLAPS;
+use super::world::Within;
+use super::{Report, at_random, is_verbose, simulate};
 use crate::support::system::Rule::{self, *};
 
-/// Each step, and what must have gone on at least once when it began.
-const OVERLAPS: [(&str, &str); 14] = [
-    ("Backup", "a move"),
-    ("Backup", "a pass"),
-    ("Backup", "an outage"),
-    ("Cancel", "a move"),
-    ("Configure", "a move"),
-    ("Configure", "a pass"),
-    ("Configure", "an outage"),
-    ("Configure", "a round of backups"),
-    ("Delete", "a move"),
-    ("Fault(Damage)", "a pass"),
-    ("Move", "an outage"),
-    ("Rest", "a move"),
-    ("repair", "a pass"),
-    ("restore", "a move"),
-];
+/// Beside [`OVERLAPS`], these commands must meet the files of something that went on.
+const RECOVERIES: [(&str, Within); 2] = [("repair", Within::Pass), ("restore", Within::Move)];
 
-/// Each rule, the invariant that fails without it, and the seed at which its search begins. A change of
+/// Each rule, the invariant that fails without it, and the seed that is tried first. A change of
 /// the code can give that seed another history. Then the search takes longer, and prints a new seed.
-const RULES: [(Rule, u8, u64); 12] = [
+const RULES: [(Rule, u8, u64); 14] = [
     (OldBrokersForgotten, 7, 0),
-    (LostEndsNamed, 1, 12),
+    (LostEndsNamed, 1, 0),
+    (SurvivorsReadOnce, 1, 30120),
     (VotersHoldShares, 2, 0),
-    (PartialCopiesSaved, 2, 11),
-    (IntactPiecesStay, 2, 0),
-    (OlderRulesNamed, 3, 12),
+    (PartialCopiesSaved, 2, 63),
+    (IntactPiecesStay, 2, 86),
+    (OlderRulesNamed, 3, 114),
     (LimitsCompared, 4, 0),
-    (PartitionsSettleAlone, 4, 0),
-    (AdviceCoversLostMajority, 5, 54),
-    (VotersMakeMajority, 6, 2071),
-    (SurvivorsEndTerms, 7, 120),
-    (OffsetsStayBehind, 8, 0),
+    (PartitionsSettleAlone, 4, 52),
+    (PassesYield, 4, 0),
+    (AdviceCoversLostMajority, 5, 22),
+    (VotersMakeMajority, 6, 5),
+    (SurvivorsEndTerms, 7, 9),
+    (OffsetsStayBehind, 8, 68),
 ];
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// Each run has a thread of its own, so that it inherits nothing.
-fn run(seed: u64, broken: Option<Rule>) -> Report {
-    let simulated = std::thread::Builder::new().stack_size(64 << 20).spawn(move || {
-        break_rule(broken);
-        simulate(seed)
-    });
-    simulated.unwrap().join().unwrap()
+fn run(seed: u64, broken: &[Rule]) -> Report {
+    simulate(seed, broken, |world| Box::pin(at_random(world)))
 }
 
 /// `STONELOG_SERVER_SEEDS` is a list such as `7,20..30`.
@@ -65,19 +49,34 @@ fn seeds() -> Vec<std::ops::Range<u64>> {
         Some((first, end)) => first.parse().unwrap()..end.parse().unwrap_or(u64::MAX),
         None => part.parse().map(|seed: u64| seed..seed + 1).unwrap(),
     };
-    variable("STONELOG_SERVER_SEEDS").unwrap_or("0..8".to_string()).split(',').map(range).collect()
+    variable("STONELOG_SERVER_SEEDS").unwrap_or("0..16".to_string()).split(',').map(range).collect()
+}
+
+/// Runs the seeds on all cores, or on `STONELOG_SERVER_JOBS`.
+#[allow(clippy::disallowed_methods, reason = "these threads are outside the simulation")]
+fn run_all(broken: &[Rule], end: Option<Instant>) -> mpsc::Receiver<(u64, Report)> {
+    let (seeds, (sender, reports)) = (Arc::new(Mutex::new(seeds().into_iter().flatten())), mpsc::channel());
+    let jobs = variable("STONELOG_SERVER_JOBS").map(|jobs| jobs.parse().unwrap());
+    for _ in 0..jobs.unwrap_or(std::thread::available_parallelism().unwrap().get()) {
+        let (seeds, sender, broken) = (seeds.clone(), sender.clone(), broken.to_vec());
+        let next =
+            move || seeds.lock().unwrap().next().filter(|_| end.is_none_or(|end| Instant::now() < end));
+        std::thread::spawn(move || {
+            std::iter::from_fn(next).try_for_each(|seed| sender.send((seed, run(seed, &broken))))
+        });
+    }
+    reports
 }
 
 #[test]
 fn whole_servers_keep_the_invariants() {
-    let broken = variable("STONELOG_SERVER_RULE").map(|name| {
-        RULES.into_iter().map(|(rule, ..)| rule).find(|rule| format!("{rule:?}") == name).unwrap()
-    });
+    let named = |name: &str| RULES.iter().find(|(rule, ..)| format!("{rule:?}") == name).unwrap().0;
+    let broken =
+        Vec::from_iter(variable("STONELOG_SERVER_RULE").iter().flat_map(|all| all.split(',')).map(named));
     let time =
         variable("STONELOG_SERVER_SECONDS").map(|seconds| Duration::from_secs(seconds.parse().unwrap()));
     let (begun, mut overlaps, mut failed, mut count) = (Instant::now(), BTreeMap::new(), Vec::new(), 0);
-    for seed in seeds().into_iter().flatten().take_while(|_| time.is_none_or(|time| begun.elapsed() < time)) {
-        let report = run(seed, broken);
+    for (seed, report) in run_all(&broken, time.map(|time| begun + time)) {
         if report.verdict.is_err() || is_verbose() {
             let verdict = report.verdict.as_ref().map_or_else(
                 |wrong| format!("breaks invariant {}: {}", wrong.invariant, wrong.why),
@@ -91,28 +90,41 @@ fn whole_servers_keep_the_invariants() {
     }
     overlaps
         .iter()
-        .for_each(|((step, other), times)| println!("{times} of {count} seeds: {step} within {other}"));
+        .for_each(|((step, other), times)| println!("{times} of {count} seeds: {step} within {other:?}"));
+    println!("{count} seeds in {} s", begun.elapsed().as_secs());
     assert!(failed.is_empty(), "seeds {failed:?} of {count} fail");
-    let missing = Vec::from_iter(
-        OVERLAPS.iter().filter(|(step, other)| !overlaps.contains_key(&(step.to_string(), other))),
-    );
+    let steps =
+        OVERLAPS.iter().flat_map(|(within, all)| all.iter().map(|step| (format!("{step:?}"), *within)));
+    let mut missing =
+        Vec::from_iter(steps.chain(RECOVERIES.map(|(name, within)| (name.to_string(), within))));
+    missing.retain(|pair| !overlaps.contains_key(pair));
     assert!(count < 1000 || missing.is_empty(), "these never overlapped: {missing:?}");
+}
+
+fn catches(seed: u64, rule: Rule, invariant: u8) -> bool {
+    let wrong = run(seed, &[rule]).verdict.err().filter(|wrong| wrong.invariant == invariant);
+    let caught = wrong.filter(|_| run(seed, &[]).verdict.is_ok());
+    caught.inspect(|wrong| println!("{rule:?} is caught by seed {seed}: {}", wrong.why)).is_some()
 }
 
 #[test]
 fn a_seed_catches_each_broken_rule() {
     let is_full = variable("STONELOG_FULL").is_some_and(|value| value == "1");
-    for (rule, invariant, first) in RULES.into_iter().take(if is_full { RULES.len() } else { 1 }) {
-        let catches = |seed: &u64| {
-            run(*seed, Some(rule)).verdict.is_err_and(|wrong| wrong.invariant == invariant)
-                && run(*seed, None).verdict.is_ok()
-        };
-        let seed = (first..first + if is_full { 3000 } else { 40 }).find(catches);
-        println!("{rule:?} is caught by seed {}", seed.unwrap_or_else(|| panic!("no seed catches {rule:?}")));
+    let mut left = RULES[..if is_full { RULES.len() } else { 1 }].to_vec();
+    left.retain(|(rule, invariant, seed)| !catches(*seed, *rule, *invariant));
+    for seed in 0..if is_full { 5000 } else { 40 } {
+        // Most seeds catch nothing, and one run with all rules broken shows that.
+        let rules = Vec::from_iter(left.iter().map(|(rule, ..)| *rule));
+        if let Some(Err(wrong)) = (!left.is_empty()).then(|| run(seed, &rules).verdict) {
+            left.retain(|(rule, invariant, _)| {
+                *invariant != wrong.invariant || !catches(seed, *rule, *invariant)
+            });
+        }
     }
+    assert!(left.is_empty(), "no seed catches {left:?}");
 }
 
 #[test]
 fn the_same_seed_gives_the_same_history() {
-    assert_eq!(run(1, None), run(1, None));
+    assert_eq!(run(1, &[]), run(1, &[]));
 }

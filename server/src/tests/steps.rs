@@ -9,12 +9,14 @@ use super::clients::connection::{Answered, Client, Partition};
 use super::dice::{below, chance, millis, pick, shuffled};
 use super::faults::{self, Fault};
 use super::judge::{Verdict, audit};
-use super::recovery;
-use super::world::{State, World, address, seconds};
+use super::world::{MACHINES, State, Within, World, address, seconds};
+use super::{aim, recovery};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     Create,
+    /// Gives the logs some age.
+    Write,
     Grow,
     Delete,
     Trim,
@@ -27,7 +29,9 @@ pub enum Step {
     Remove,
     Stop,
     Start,
-    Backup,
+    Upgrade,
+    BackupOne,
+    BackupAll,
     Trial,
     Restore,
     Fault(Fault),
@@ -36,47 +40,78 @@ pub enum Step {
     Heal,
 }
 
-const THEMES: [&[Step]; 10] = {
+/// Each theme, and how many of 12 seeds take it.
+const THEMES: [(usize, &[Step]); 11] = {
     use self::Fault::*;
     use Step::*;
     [
-        &[Create, Create, Grow, Delete, Trim, Rule],
-        &[Configure],
-        &[Move, Move, Move, Move, Cancel, SetFactor],
-        &[Add, Add, Remove],
-        &[Stop, Stop, Stop, Fault(Kill), Start, Rest],
-        &[Backup, Backup, Backup, Trial, Restore, Rule],
-        &[
-            Fault(PowerCut),
-            Fault(TornWrite),
-            Fault(Blackout),
-            Fault(FailedSync),
-            Fault(FullDisk),
-            Start,
-            Start,
-        ],
-        &[Fault(Pause), Fault(CutOff), Fault(OneWay), Fault(Split), Fault(Lossy), Fault(SlowDisk), EndFaults],
-        &[Fault(LostMachine), Fault(LostMachine), Heal],
-        &[Fault(Damage), Fault(Damage), Heal],
+        (3, &[Create, Create, Grow, Delete, Trim, Rule]),
+        (5, &[Configure]),
+        (5, &[Move, Move, Move, Move, Cancel, SetFactor]),
+        (2, &[Add, Add, Remove]),
+        (3, &[Stop, Stop, Stop, Fault(Kill), Start, Rest]),
+        (4, &[BackupOne, BackupOne, BackupOne, BackupAll, Trial, Restore, Rule]),
+        (2, &[Fault(PowerCut), Fault(TornWrite), Fault(Blackout), Fault(FailedSync), Fault(FullDisk), Start]),
+        (
+            2,
+            &[
+                Fault(Pause),
+                Fault(CutOff),
+                Fault(OneWay),
+                Fault(Split),
+                Fault(Lossy),
+                Fault(SlowDisk),
+                EndFaults,
+            ],
+        ),
+        (2, &[Fault(LostMachine), Fault(LostMachine), Heal]),
+        (3, &[Fault(Damage), Fault(Damage), Heal]),
+        (1, &[Upgrade]),
+    ]
+};
+
+/// What can go on for a while, and the steps that must meet it. A step that stands twice is more likely.
+pub const OVERLAPS: [(Within, &[Step]); 7] = {
+    use self::Fault::*;
+    use Step::*;
+    [
+        (
+            Within::Move,
+            &[BackupAll, BackupAll, BackupAll, Stop, Rest, Cancel, Configure, Delete, Fault(LostMachine)],
+        ),
+        (Within::Pass, &[Fault(Damage), Fault(Damage), Fault(Damage), BackupAll, Configure, Trim]),
+        (Within::Change, &[Fault(Damage), Fault(Damage), Fault(Blackout)]),
+        (Within::Outage, &[Move, Move, Move, Configure]),
+        (Within::Request, &[Fault(Kill), Fault(Blackout), BackupAll]),
+        (Within::Upgrade, &[Configure, Move, BackupAll]),
+        (Within::Backups, &[Configure, Configure, Configure, Move, Delete]),
     ]
 };
 
 /// The size of the cluster, and the steps of a run.
 pub fn plan() -> (usize, Vec<Step>) {
-    let nodes = pick(&[1, 1, 3, 3, 4, 5, 5]).unwrap();
-    let mut themes = shuffled(THEMES.to_vec());
+    let (nodes, mut themes) = (pick(&[1, 1, 1, 3, 3, 4, 5, 5, 5]).unwrap(), Vec::new());
     let needs_peers = [Step::Move, Step::Stop, Step::Fault(Fault::Pause), Step::Fault(Fault::LostMachine)];
-    themes.retain(|theme| nodes > 1 || !needs_peers.contains(&theme[0]));
-    themes.truncate(2 + below(3));
-    let mut steps: Vec<Step> = (0..5 + below(8)).filter_map(|_| pick(pick(&themes)?)).collect();
-    // Only a restore judges a backup.
-    steps.extend(pick(&[Step::Trial, Step::Restore]).filter(|_| steps.contains(&Step::Backup)));
+    while themes.len() < 2 {
+        themes = THEMES.to_vec();
+        themes.retain(|(share, theme)| below(12) < *share && (nodes > 1 || !needs_peers.contains(&theme[0])));
+    }
+    let mut steps = Vec::from_iter((nodes == 1 || chance(2)).then_some(Step::Write));
+    // An early outage meets all other steps.
+    steps.extend((nodes > 1 && chance(2)).then_some(Step::Stop));
+    steps.extend((0..1 + below(8)).filter_map(|_| pick(pick(&themes)?.1)));
+    // Healing would hide what `status` and the backups make of the last state.
     steps.extend(Some(Step::Rest).filter(|_| steps.contains(&Step::Stop)));
+    if chance(3) || steps.contains(&Step::BackupOne) || steps.contains(&Step::BackupAll) {
+        let place = steps.len() - below(2);
+        steps.insert(place, Step::BackupAll);
+        steps.extend(pick(&[Step::Trial, Step::Restore]));
+    }
     (nodes, steps)
 }
 
 fn any_cleanup() -> Cleanup {
-    Cleanup { compacts: chance(2), by_age: chance(5), by_size: chance(8) }
+    Cleanup { compacts: !chance(3), by_age: chance(5), by_size: chance(8) }
 }
 
 fn is_compacting(world: &World) -> bool {
@@ -84,15 +119,33 @@ fn is_compacting(world: &World) -> bool {
     logs.filter_map(|log| log.compaction).any(|compaction| compaction.percent.is_some())
 }
 
-fn going_on(world: &World) -> Vec<&'static str> {
+fn going_on(world: &World) -> Vec<Within> {
     let nodes = world.nodes();
     let all = [
-        ("a move", nodes.iter().flat_map(|node| node.placements()).any(|log| log.is_moving)),
-        ("a pass", is_compacting(world)),
-        ("an outage", !world.those(&[State::Stopped, State::Lost]).is_empty()),
-        ("a round of backups", (1..world.running().len()).contains(&world.backups.len())),
+        (Within::Move, nodes.iter().flat_map(|node| node.placements()).any(|log| log.is_moving)),
+        (Within::Pass, is_compacting(world)),
+        (Within::Outage, !world.those(&[State::Stopped, State::Lost]).is_empty()),
+        (Within::Change, world.is_reconfigured),
+        (Within::Request, world.is_hasty),
+        (Within::Upgrade, world.running().iter().any(|machine| world.machines[*machine].level.is_some())),
+        (Within::Backups, (1..world.running().len()).contains(&world.backups.len())),
     ];
     all.into_iter().filter_map(|(name, is_so)| is_so.then_some(name)).collect()
+}
+
+/// Some steps that should meet what goes on now.
+pub fn overlapping(world: &World) -> Vec<Step> {
+    let (going_on, mut open) = (going_on(world), Vec::new());
+    for (within, steps) in OVERLAPS.iter().filter(|(within, _)| going_on.contains(within)) {
+        open.extend(steps.iter().filter(|step| !world.overlaps.contains(&(format!("{step:?}"), *within))));
+    }
+    match pick(&open) {
+        // Only a restore judges a backup.
+        Some(Step::BackupAll) => vec![Step::BackupAll, Step::Trial],
+        // A later config could excuse what the repair loses.
+        Some(damage @ Step::Fault(Fault::Damage)) if chance(2) => vec![damage, Step::Heal],
+        step => Vec::from_iter(step),
+    }
 }
 
 /// Lets the clients work for a moment. A pass is short, so this sometimes ends early, within one.
@@ -100,6 +153,9 @@ pub async fn pause(world: &World) {
     let bootstrap = world.client().bootstrap;
     world.traffic.produce(&bootstrap);
     world.traffic.consume(&bootstrap);
+    if world.is_hasty {
+        return;
+    }
     if chance(4) {
         for _ in (0..150).take_while(|_| !is_compacting(world)) {
             sleep(millis(5, 15)).await;
@@ -111,6 +167,15 @@ pub async fn pause(world: &World) {
     }
 }
 
+/// Lets the producers work, and a pass end.
+pub async fn write(world: &World) {
+    for _ in 0..3 {
+        world.traffic.produce(&world.client().bootstrap);
+        world.traffic.idle().await;
+    }
+    sleep(seconds(6)).await;
+}
+
 pub async fn take(world: &mut World, step: Step) -> Verdict {
     world.warnings();
     // A repair meets the files as the last fault has left them.
@@ -118,22 +183,25 @@ pub async fn take(world: &mut World, step: Step) -> Verdict {
         world.going_on = going_on(world);
         world.count_overlaps(&format!("{step:?}"));
     }
+    (world.is_hasty, world.is_reconfigured) = (false, step == Step::Configure);
     match step {
         Step::Fault(fault) => _ = faults::cause(world, fault).await,
         Step::EndFaults => {
             world.history.note("the faults end");
             faults::end(world);
         }
+        Step::Write => write(world).await,
         Step::Rest => audit::at_rest(world).await?,
         Step::Heal => audit::after_healing(world).await?,
-        Step::Backup => recovery::back_up_some(world).await,
+        Step::BackupOne => recovery::back_up_some(world, 1).await,
+        Step::BackupAll => recovery::back_up_some(world, MACHINES).await,
         Step::Trial | Step::Restore if world.backups.is_empty() => {}
         Step::Trial => recovery::trial(world).await?,
         Step::Restore => {
             recovery::restore_after_disaster(world).await?;
             audit::after_healing(world).await?;
         }
-        Step::Add | Step::Remove | Step::Stop | Step::Start | Step::SetFactor => {
+        Step::Add | Step::Remove | Step::Stop | Step::Start | Step::Upgrade | Step::SetFactor => {
             _ = on_machines(world, step).await
         }
         _ => _ = as_client(world, step).await,
@@ -145,7 +213,18 @@ async fn on_machines(world: &mut World, step: Step) -> Option<()> {
     let contact = pick(&world.contacts());
     match step {
         Step::Add => world.join(pick(&world.those(&[State::Unused]))?, ""),
-        Step::Stop => world.stop(&[pick(&world.running())?]).await,
+        Step::Stop if aim::spares_majority(world) => {}
+        Step::Stop => world.stop(&[aim::machine(world, world.running())?]).await,
+        Step::Upgrade => {
+            for machine in shuffled(world.running()).into_iter().take(1 + below(MACHINES)) {
+                if world.machines[machine].level.take().is_some() {
+                    world.history.note(format!("upgrade node {machine}"));
+                    world.stop(&[machine]).await;
+                    world.start(machine);
+                    pause(world).await;
+                }
+            }
+        }
         Step::Start => world.start(pick(&world.those(&[State::Stopped]))?),
         Step::SetFactor => {
             let line = format!("stonelogd set-factor a {} --server {}", 3 + below(2), address(contact?));
@@ -170,23 +249,36 @@ async fn on_machines(world: &mut World, step: Step) -> Option<()> {
 async fn as_client(world: &mut World, step: Step) -> Option<()> {
     let mut client = world.client();
     let all = client.metadata().await.ok()?.partitions;
+    world.is_hasty = !all.is_empty() && chance(8);
+    if world.is_hasty {
+        client.patience = millis(1, 40);
+    }
     let (what, outcome) = match step {
         Step::Create => {
             let name = ["a", "b"].into_iter().find(|name| all.iter().all(|known| known.topic != *name))?;
-            let (partitions, factor, cleanup) =
-                (pick(&[1, 1, 1, 2, 2, 6])?, pick(&[-1, 1, 1])?, any_cleanup());
-            world.model.borrow_mut().allow(name, cleanup);
-            let what = format!("{name}: {partitions} partitions, factor {factor}, {cleanup:?}");
-            (what, client.create(name, partitions, factor, cleanup).await)
+            create(world, &mut client, name).await?
         }
         Step::Rule => change_rule(world, &mut client).await,
-        _ => change(world, &mut client, step, &pick(&all)?).await?,
+        _ => change(world, &mut client, step, &aim::partition(&all)?).await?,
     };
     world.is_unsettled |=
         outcome.is_err() && [Step::Create, Step::Grow, Step::Configure, Step::Delete].contains(&step);
     let outcome = outcome.map_or_else(|code| format!("error {code}"), |()| "done".to_string());
     world.history.note(format!("{step:?} {what}: {outcome}"));
     Some(())
+}
+
+async fn create(world: &World, client: &mut Client, name: &str) -> Option<(String, Answered<()>)> {
+    let (partitions, factor, cleanup) = (pick(&[1, 1, 2, 2, 3, 6])?, pick(&[-1, 1, 1, 1])?, any_cleanup());
+    world.model.borrow_mut().allow(name, cleanup);
+    if below(partitions as usize + 3) < 3 {
+        let what = format!("{name}: {partitions} partitions, factor {factor}, {cleanup:?}");
+        return Some((what, client.create(name, (partitions, factor), Vec::new(), cleanup).await));
+    }
+    let copies = pick(&[1, 1, 2, 3])?;
+    let list = |_| shuffled(world.in_use()).into_iter().take(copies).map(|node| node as i32).collect();
+    let lists: Vec<Vec<i32>> = (0..partitions).map(list).collect();
+    Some((format!("{name} on {lists:?}, {cleanup:?}"), client.create(name, (-1, -1), lists, cleanup).await))
 }
 
 /// A rule is granted once and revoked once, so that no late request can undo a later one.
@@ -221,14 +313,19 @@ async fn change(
             )
         }
         Step::Configure => {
-            let cleanup = any_cleanup();
+            let mut cleanup = client.cleanup(&topic).await.unwrap_or_default();
+            match below(6) {
+                0 => cleanup = any_cleanup(),
+                1 => cleanup.by_size ^= true,
+                2 | 3 => cleanup.by_age ^= true,
+                _ => cleanup.compacts ^= true,
+            }
             model.borrow_mut().allow(&topic, cleanup);
             (format!("{topic} as {cleanup:?}"), client.configure(&topic, cleanup).await)
         }
         Step::Cancel => (name, client.reassign(of, None).await),
         _ => {
-            let nodes = shuffled(world.those(&[State::Running, State::Stopped, State::Lost])).into_iter();
-            let to: Vec<i32> = nodes.take(pick(&[1, 2, 3, 3, 3, 3])?).map(|node| node as i32).collect();
+            let to = aim::replicas(world, &of.replicas);
             (format!("{name} from {:?} to {to:?}", of.replicas), client.reassign(of, Some(to)).await)
         }
     })

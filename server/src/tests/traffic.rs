@@ -17,6 +17,8 @@ use super::judge::model::{Reader, Shared};
 pub struct Traffic {
     producers: [Arc<Mutex<Producer>>; 2],
     consumers: [Arc<Mutex<Consumer>>; 3],
+    /// A consumer works in one of this many pauses.
+    laziness: usize,
 }
 
 impl Traffic {
@@ -25,6 +27,7 @@ impl Traffic {
         let producer = |name| Producer::new(name, Client::new(Vec::new()), model.clone());
         let consumer = |reader| Consumer::new(reader, Client::new(Vec::new()), model.clone());
         Traffic {
+            laziness: if chance(2) { 2 } else { 6 },
             producers: ['p', 'q'].map(|name| Arc::new(Mutex::new(producer(name)))),
             consumers: [Reader::Alone, Reader::Group, Reader::Group]
                 .map(|reader| Arc::new(Mutex::new(consumer(reader)))),
@@ -44,7 +47,7 @@ impl Traffic {
     /// Lets some of the idle consumers work in the background.
     pub fn consume(&self, bootstrap: &[String]) {
         let idle = self.consumers.iter().filter_map(|consumer| consumer.clone().try_lock_owned().ok());
-        for mut consumer in idle.filter(|_| chance(2)) {
+        for mut consumer in idle.filter(|_| chance(self.laziness)) {
             consumer.client.bootstrap = bootstrap.to_vec();
             spawn_local(async move {
                 sleep(millis(0, 200)).await;

@@ -57,6 +57,21 @@ pub enum State {
     Lost,
 }
 
+/// Something that goes on for a while.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Within {
+    Move,
+    Pass,
+    /// The logs may have no checkpoint yet with the last change of a config.
+    Change,
+    Outage,
+    /// An admin client has stopped waiting for its answer.
+    Request,
+    Upgrade,
+    /// Only some of the nodes have a backup.
+    Backups,
+}
+
 struct Process {
     tasks: Arc<Tasks>,
     end: JoinHandle<Result<(), String>>,
@@ -76,6 +91,8 @@ pub struct Machine {
     pub is_live: bool,
     /// Whether the operator wanted to remove it.
     pub is_leaving: bool,
+    /// Its format level, until it is upgraded.
+    pub level: Option<u32>,
 }
 
 /// What a command has printed, and its exit code.
@@ -131,10 +148,14 @@ pub struct World {
     pub is_damaged: bool,
     /// Whether a change of a topic has failed since the cluster was last healthy.
     pub is_unsettled: bool,
+    /// Whether the last step may still be under way. The next one then follows at once.
+    pub is_hasty: bool,
+    /// Whether the last step has changed a config.
+    pub is_reconfigured: bool,
     /// What went on when the operator was last called.
-    pub going_on: Vec<&'static str>,
+    pub going_on: Vec<Within>,
     /// Each step, with something that went on when it began.
-    pub overlaps: BTreeSet<(String, &'static str)>,
+    pub overlaps: BTreeSet<(String, Within)>,
 }
 
 fn new_disk() -> SimDisk {
@@ -159,13 +180,15 @@ impl World {
             history: History { begun: Instant::now(), lines },
             traffic: Traffic::new(&model),
             model,
-            network: Arc::default(),
+            network: Arc::new(Network::passing_closes()),
             machines: (0..=SPARE).map(|_| Machine::default()).collect(),
             disks,
             move_rate: pick(&[2 << 10, 64 << 20]).unwrap(),
             backups: Vec::new(),
             is_damaged: false,
             is_unsettled: false,
+            is_hasty: false,
+            is_reconfigured: false,
             going_on: Vec::new(),
             overlaps: BTreeSet::new(),
         }
@@ -195,6 +218,10 @@ impl World {
 
     pub fn survivors(&self) -> Vec<usize> {
         self.those(&[State::Running, State::Stopped])
+    }
+
+    pub fn in_use(&self) -> Vec<usize> {
+        self.those(&[State::Running, State::Stopped, State::Lost])
     }
 
     /// The running nodes that an operator would ask: members that stay, if there are any.
@@ -241,6 +268,7 @@ impl World {
     /// Starts a node with an empty disk. The other machines are its peers.
     pub fn join(&mut self, machine: usize, command: &str) {
         self.wipe(machine, State::Unused);
+        self.machines[machine].is_live = self.in_use().iter().all(|other| self.machines[*other].is_live);
         self.configure(machine, command, machine, &self.survivors());
         self.start(machine);
     }
@@ -249,8 +277,11 @@ impl World {
         self.history.note(format!("start node {machine}"));
         let arguments = Arguments::try_parse_from(self.machines[machine].line.split_whitespace()).unwrap();
         let (disk, network) = (Arc::new(self.disk(machine)), self.network.clone());
-        let (tasks, stop, port) =
-            (Tasks::on(disk.clone()), Arc::<Notify>::default(), Arc::<Mutex<_>>::default());
+        let (tasks, stop, port) = (
+            Tasks::on(disk.clone(), self.machines[machine].level),
+            Arc::<Notify>::default(),
+            Arc::<Mutex<_>>::default(),
+        );
         let (stopped, opened) = (stop.clone(), port.clone());
         let end = tasks.run(async move {
             let mut settings = match arguments.command {
@@ -276,6 +307,9 @@ impl World {
         match is_power_cut {
             true => disk.power_loss(if chance(2) { Loss::Nothing } else { Loss::Seeded(random()) }),
             false => disk.process_crash(),
+        }
+        if is_power_cut {
+            self.network.silence(machine);
         }
         old.process_crash();
         self.set_disk(machine, disk);
@@ -327,7 +361,7 @@ impl World {
 
     /// Runs a command on a machine. After `patience`, the operator presses Ctrl-C.
     pub async fn run_quietly(&self, machine: usize, line: &str, patience: Duration) -> Ended {
-        let tasks = Tasks::on(Arc::new(self.disk(machine)));
+        let tasks = Tasks::on(Arc::new(self.disk(machine)), None);
         let arguments = Arguments::try_parse_from(line.split_whitespace()).unwrap();
         let code = timeout(patience, tasks.run(execute(arguments))).await.map_or(130, Result::unwrap);
         tasks.kill();

@@ -49,6 +49,8 @@ struct Witness {
     has_limits: bool,
     /// Whether the limits of a partition are not those of the topic.
     has_other_limits: bool,
+    /// Whether the partitions differ in their compaction.
+    is_split: bool,
 }
 
 /// What all partitions show. Before level 8, a log had no active segment. That is no disagreement, with
@@ -60,6 +62,7 @@ fn agreed(partitions: &[Witness], configs: &Configs) -> Option<Witness> {
     let compaction = policies.next()?.filter(|first| policies.all(|other| other == Some(*first)));
     Some(Witness {
         compaction,
+        is_split: compaction.is_none() && partitions.iter().any(|partition| partition.compaction.is_some()),
         has_limits: partitions.iter().any(|partition| partition.has_limits),
         has_other_limits: partitions.iter().any(|partition| partition.has_other_limits),
     })
@@ -71,7 +74,7 @@ fn corrected_configs(old: &Stored, evidence: Evidence) -> Option<Configs> {
     let (own, witness) = (old.cleanup().compaction, evidence.witness.unwrap_or_default());
     let is_settled = old.topic.phase == Phase::Settled && evidence.witness.is_some();
     let compaction = match evidence.may_be_outdated {
-        _ if own == witness.compaction => return None,
+        _ if own == witness.compaction && !witness.is_split => return None,
         true => witness.compaction,
         // Nothing shows which of the two is newer.
         false if is_settled => None,
@@ -162,7 +165,12 @@ impl Topics {
             let limits = log.retention().await?.unwrap_or_default();
             let has_limits = limits != Retention::new();
             let has_other_limits = limits != shown.retention() && !broken(Rule::LimitsCompared);
-            log.compaction().await.map(|compaction| Witness { compaction, has_limits, has_other_limits })
+            log.compaction().await.map(|compaction| Witness {
+                compaction,
+                has_limits,
+                has_other_limits,
+                is_split: false,
+            })
         };
         // One stopped partition must not keep the others from being checked.
         let is_stopped = |name: &str| {

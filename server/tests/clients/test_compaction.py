@@ -19,6 +19,7 @@ import programs
 from differential.records import batch
 from differential.session import codes
 from harness import PATIENCE, STONELOGD, run, until
+from processing import only_full
 from test_admin import DELETE, SET, AdminCase, new
 
 SOON = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1"}
@@ -142,6 +143,7 @@ class Compacted(AdminCase):
         self.assertEqual(self.admin.alter("plain", ("segment.ms", SET, "1000")), 0)
         self.wait_for("plain", LEFT)
 
+    @only_full
     def test_a_topic_stays_compacted_after_a_restore_and_after_repairs(self):
         def goes_on(start):
             self.assertEqual(self.admin.own("table"), SOON)

@@ -10,6 +10,7 @@ import kafka
 from confluent_kafka import KafkaException, Producer, TopicPartition
 
 from harness import PATIENCE, STONELOGD, Case, refusal, run, until
+from processing import only_full
 
 TOOL = os.path.join(os.path.dirname(STONELOGD), "stonelog-cluster")
 
@@ -95,6 +96,7 @@ class Members(Case):
 
         until(f"{count} nodes are whole", is_whole)
 
+    @only_full
     def test_one_node_grows_to_three_and_members_come_and_go_under_load(self):
         self.cluster.start(1)
         first, errors, done = self.cluster.nodes[0], [], threading.Event()

@@ -16,6 +16,7 @@ import programs
 from differential.records import batch
 from harness import PATIENCE, STONELOGD, until
 from placing import Placing, on_disk
+from processing import only_full
 from test_admin import BROKER, BROKER, SET, new
 from test_fetch import NOT_LEADER, filled, parts, wish
 
@@ -280,6 +281,7 @@ class Reassignments(Placing):
 
 
 class Shares(Placing):
+    @only_full
     def test_a_new_node_takes_its_share_and_a_removed_one_gives_it_back(self):
         self.cluster.start(3)
         nodes, values = self.cluster.nodes, [b"a", b"b"]

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::format::messages::wire::{Answer, Proposed, Reply, Request, STOPPING};
-use crate::format::operation::{LEVEL, Operation};
+use crate::format::operation::Operation;
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::host::logs::{Logs, Serving};
 use crate::host::placement::placing::Placer;
@@ -173,7 +173,7 @@ impl Joining {
             member: identity.member,
             raft: identity.raft,
             address: self.peers.identity.address().to_string(),
-            level: LEVEL,
+            level: self.peers.identity.hello().level,
             replaces,
         }
     }
@@ -252,7 +252,8 @@ impl Joining {
             let own = self.peers.raft();
             let member = self.logs.catalogue().members.into_values().find(|member| member.raft == own);
             if member.is_some_and(|member| {
-                member.address != self.peers.identity.address() || member.level != LEVEL
+                member.address != self.peers.identity.address()
+                    || member.level != self.peers.identity.hello().level
             }) {
                 self.moved().await;
             }

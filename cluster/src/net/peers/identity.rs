@@ -18,6 +18,7 @@ use crate::format::operation::LEVEL;
 use crate::net::notices::Notices;
 use crate::support::io::Io;
 use crate::support::lock;
+use crate::support::runtime::older_level;
 
 #[derive(Debug)]
 pub(crate) struct OwnIdentity {
@@ -89,7 +90,7 @@ impl OwnIdentity {
             address: self.address.clone(),
             refusal: None,
             remembered: None,
-            level: LEVEL,
+            level: older_level().unwrap_or(LEVEL),
         }
     }
 

@@ -3,6 +3,8 @@
 //! Invariant: positions are never newer than the records. Each backup has copied its positions before
 //! its records. So they come from a backup that is no newer than any backup whose records are taken.
 
+use std::ops::Range;
+
 use crate::format::ids::LogId;
 use crate::format::parts::placement::Placement;
 
@@ -16,6 +18,9 @@ pub(super) struct Held {
     /// Its last entry. As in an election, the copy with the highest one has the most committed entries.
     pub(super) last: Option<LogId>,
     pub(super) kind: Kind,
+    pub(super) next_offset: u64,
+    /// Set if it has not got its last pass: the number of offsets whose compacted records it lacks.
+    pub(super) lacking: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +29,7 @@ pub(super) enum Kind {
     Current,
     /// A move had left it behind.
     Outdated,
-    /// It was fenced, damaged or arriving.
+    /// It was fenced, damaged or arriving, or only an earlier run has it.
     Partial,
 }
 
@@ -35,6 +40,21 @@ fn ending_at(copies: &[Held], last: Option<LogId>) -> Vec<usize> {
 /// The backups that have the newest copy.
 pub(super) fn newest(copies: &[Held]) -> Vec<usize> {
     ending_at(copies, copies.iter().filter_map(|copy| copy.last).max())
+}
+
+/// Drops the copies that lack compacted records, except one that is newer than the others and has the most
+/// offsets. Returns `Some` if records are lost either way, with the offsets that only a dropped copy has.
+pub(super) fn drop_lacking(copies: &mut Vec<Held>) -> Option<Range<u64>> {
+    let whole = copies.iter().filter(|copy| copy.lacking.is_none()).max_by_key(|copy| copy.last).copied();
+    let is_newer = |copy: &Held| {
+        whole.is_none_or(|whole| copy.last > whole.last && copy.next_offset > whole.next_offset)
+    };
+    let newer: Vec<Held> = copies.extract_if(.., |copy| copy.lacking.is_some()).filter(is_newer).collect();
+    let end = newer.iter().map(|copy| copy.next_offset).max()?;
+    let offsets = |copy: &Held| copy.next_offset.saturating_sub(copy.lacking.unwrap_or(0));
+    let best = newer.into_iter().chain(whole).max_by_key(offsets)?;
+    copies.extend(best.lacking.map(|_| best));
+    Some(best.next_offset..end)
 }
 
 /// Whether one of the copies can stand for the log. A node that the log has left counts only if its
@@ -80,6 +100,8 @@ mod tests {
             raft: raft.into(),
             last: id(*term, *index),
             kind: Kind::Current,
+            next_offset: *index,
+            lacking: None,
         };
         (0..).zip(ends).map(held).collect()
     }
@@ -87,6 +109,18 @@ mod tests {
     #[test]
     fn a_higher_term_beats_a_longer_log() {
         assert_eq!(newest(&copies(&[(4, 20), (5, 10), (5, 9), (5, 10)])), [1, 3]);
+    }
+
+    #[test]
+    fn a_copy_without_its_last_pass_wins_only_with_more_offsets() {
+        let choose = |end, lacking| {
+            let mut all = copies(&[(1, 30), (1, end)]);
+            all.last_mut().into_iter().for_each(|copy| copy.lacking = Some(lacking));
+            (drop_lacking(&mut all), newest(&all))
+        };
+        assert_eq!(choose(30, 0), (None, vec![0]));
+        assert_eq!(choose(50, 5), (Some(50..50), vec![1]));
+        assert_eq!(choose(50, 25), (Some(30..50), vec![0]));
     }
 
     #[test]

@@ -26,12 +26,15 @@ use crate::files::ledger::is_incomplete;
 use crate::files::logs::logs;
 use crate::files::sidecar::Sidecar;
 use crate::files::unfinished;
+use crate::format::names;
 use crate::format::operation::Operation;
 use crate::format::state::{CATALOGUE, State};
 use crate::offline::kept::is_partial;
 use crate::offline::progress::Progress;
-use crate::offline::share::{has_current, has_files, is_in_share, moving, open_entries, read_catalogue};
-use crate::replica::storage::store::read;
+use crate::offline::share::{
+    has_current, has_files, is_in_share, is_joining, moving, open_entries, read_catalogue,
+};
+use crate::replica::storage::store::{read, saved_base};
 use crate::support::error::{Error, Result};
 use crate::support::io::{damaged, is_damage};
 use crate::support::rules::{Rule, broken};
@@ -199,6 +202,10 @@ impl Tally {
             || self.moving.get(log).is_some_and(|(then, is_current)| *is_current && Some(*then) == version)
     }
 
+    fn is_deleted(&self, log: &str) -> bool {
+        names::is_deleted(&self.state.catalogue.deletions, log)
+    }
+
     fn is_outdated(&self, log: &str) -> bool {
         self.moving.get(log).is_some_and(|(_, is_current)| !is_current)
     }
@@ -221,7 +228,8 @@ impl Copier<'_> {
         let moving = self.moving(&state, raft).map_err(&failed)?;
         let mut tally = Tally { raft, is_known, state, moving, seen, logs, troubles };
         self.check_share(&tally)?;
-        all.retain(|log| tally.holds(log));
+        // The files of a deleted log go one by one, so what is left looks damaged.
+        all.retain(|log| tally.holds(log) && !tally.is_deleted(log));
         all.sort_by_cached_key(|log| self.turn_of(log));
         let plan = self.plan(all, &mut tally).map_err(&failed)?;
         self.write(identity, &plan, &mut tally).map_err(&failed)?;
@@ -278,6 +286,10 @@ impl Copier<'_> {
         for log in logs {
             tally.seen.insert(log.clone());
             match self.admit(&log, tally.is_known, self.mode.is_forced)? {
+                Ok(_) if is_joining(self.disk, self.from, &tally.state.catalogue, &log, tally.raft)? => {
+                    let why = "this node is still joining it. Run the backup again later";
+                    tally.troubles.push(format!("log {log} was skipped: {why}"));
+                }
                 Ok(starts_anew) => plan.push((log, starts_anew)),
                 Err(trouble) => tally.troubles.push(format!("log {log} was skipped: {trouble}")),
             }
@@ -420,6 +432,7 @@ impl Copier<'_> {
         history.add(&run)?;
         node.save(&run.identity)?;
         if self.mode.is_share
+            && !run.logs.is_empty()
             && let Err(error) = history.discard_unnamed()
         {
             tracing::warn!(%error, "the backups of logs that have moved could not be deleted yet");
@@ -438,7 +451,10 @@ impl Copier<'_> {
             let mut troubles = Vec::new();
             let saved = tally.holds(log).then(|| self.copy(log, *starts_anew, &mut troubles));
             tally.state = read_catalogue(self.disk, self.from, std::mem::take(&mut tally.state))?;
-            if let Some(saved) = saved.filter(|_| tally.holds(log)) {
+            if tally.is_deleted(log) && !(matches!(saved, Some(Ok(_))) && troubles.is_empty()) {
+                // The saved catalogue may still list the log.
+                tally.troubles.push(format!("log {log} was deleted meanwhile. Run the backup again"));
+            } else if let Some(saved) = saved.filter(|_| tally.holds(log)) {
                 tally.logs.insert(log.clone(), saved?);
                 tally.troubles.append(&mut troubles);
             } else {
@@ -475,7 +491,8 @@ impl Copier<'_> {
                 continue;
             }
             put(&target("snapshot"), snapshot.as_ref())?;
-            let (number, damage) = match backups.save(&self.open(self.from, log)?) {
+            let entries = self.open(self.from, log)?;
+            let (number, damage) = match backups.save(&entries) {
                 Err(damage @ stonelog::Error::Damaged(_)) => {
                     (backups.list()?.pop().map(|it| it.number), Some(damage))
                 }
@@ -488,6 +505,10 @@ impl Copier<'_> {
             {
                 put(&target("checkpoint"), checkpoint.as_ref())?;
                 troubles.extend(damage.map(|damage| format!("log {log} has {damage}")));
+                if snapshot.is_none() && saved_base(&entries)?.is_some() {
+                    troubles
+                        .push(format!("log {log} has lost its snapshot, so a restore will need a repair"));
+                }
                 return Ok(Saved { number, snapshot, checkpoint });
             }
         }

@@ -71,6 +71,10 @@ pub(super) fn copy(disk: &dyn Disk, from: &Path, to: &Path, key: &str) -> io::Re
     let states = ["snapshot", "checkpoint", "witness"].map(|kind| format!("{key}.{kind}"));
     for (inner, wanted) in [(Path::new("logs").join(key), None), ("state".into(), Some(states))] {
         create_all(disk, to, &inner)?;
+        // A program that copies backups may leave an empty directory out.
+        if !retry_interrupted(|| disk.exists(&from.join(&inner)))? {
+            continue;
+        }
         for file in retry_interrupted(|| disk.list(&from.join(&inner)))? {
             if !file.is_directory && wanted.as_ref().is_none_or(|names| names.contains(&file.name)) {
                 let [source, target] = [from, to].map(|top| top.join(&inner).join(&file.name));

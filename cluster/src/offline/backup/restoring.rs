@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stonelog::RestorePoint;
 use stonelog::disk::{Disk, retry_interrupted};
 
-use super::merge::{Held, Kind, has_whole, newest, not_ahead};
+use super::merge::{Held, Kind, drop_lacking, has_whole, newest, not_ahead};
 use super::runs::History;
 use super::source::Source;
 use super::{create, foreign_name, partial, put, state_file};
@@ -66,7 +67,7 @@ pub fn restore_shares<P: AsRef<Path>>(
         lost: lost.iter().map(ToString::to_string).collect(),
         is_dry_run: false,
     };
-    Ok(copy_back(disk, &options, &|_, _, _| None, &Progress::default())?.member)
+    Ok(copy_back(disk, &options, &|_, _, _| None, false, &Progress::default())?.member)
 }
 
 /// The arguments of the command `restore`.
@@ -96,6 +97,8 @@ pub(crate) struct Restored {
     pub(crate) older: Vec<String>,
     /// The keys of the logs of which no backup has a whole copy.
     pub(crate) lost: Vec<String>,
+    /// Those of them with newer records in a worse copy, and the offsets of those records.
+    pub(crate) left_out: BTreeMap<String, Range<u64>>,
 }
 
 #[derive(Debug)]
@@ -105,15 +108,19 @@ pub(crate) struct Origin {
     pub(crate) made_millis: u64,
 }
 
+/// With `leaves_cluster`, the restored node does not start until `start_alone` has run.
 pub(crate) fn copy_back(
     disk: &Arc<dyn Disk>,
     options: &RestoreOptions,
     rewind: Rewind<'_>,
+    leaves_cluster: bool,
     progress: &Progress,
 ) -> Result<Restored> {
     let (failed, sources) = (Error::io(ACTION), load(disk, options)?);
-    let partial: Vec<_> = sources.iter().map(Source::partial).collect::<io::Result<_>>().map_err(&failed)?;
-    let merge = Merge { disk, options, sources: sources.iter().chain(&partial).collect(), progress };
+    let partial = sources.iter().map(Source::partial).chain(sources.iter().map(Source::moved_away));
+    let partial: Vec<_> = partial.collect::<io::Result<_>>().map_err(&failed)?;
+    let merge =
+        Merge { disk, options, sources: sources.iter().chain(&partial).collect(), leaves_cluster, progress };
     let plan = merge.plan().map_err(&failed)?;
     if let Some(names) = unnamed(&plan.lost, &options.lost) {
         return Err(Error::Refused(format!(
@@ -133,7 +140,7 @@ pub(crate) fn copy_back(
     }
     let origin = |it: &Source<'_>| Origin { member: it.identity.member, made_millis: it.run.made_millis };
     let (member, origins) = (node.identity.member, sources.iter().map(origin).collect());
-    Ok(Restored { member, origins, older: plan.older, lost: plan.lost })
+    Ok(Restored { member, origins, older: plan.older, lost: plan.lost, left_out: plan.left_out })
 }
 
 /// Loads the backups, and checks that they fit together and that the target is empty.
@@ -148,7 +155,11 @@ fn load<'a>(disk: &'a Arc<dyn Disk>, options: &'a RestoreOptions) -> Result<Vec<
         }
         let source = Source::load(History { disk, directory }, *number, &options.to).map_err(&failed)?;
         let source = source.ok_or_else(|| refused("has no such backup of a node"))?;
-        if let Some(first) = sources.first().filter(|it| it.identity.cluster != source.identity.cluster) {
+        // A node that has not joined yet has no cluster, and no log.
+        let is_foreign = |other: &&Source<'_>| {
+            other.identity.cluster.zip(source.identity.cluster).is_some_and(|(theirs, own)| theirs != own)
+        };
+        if let Some(first) = sources.iter().find(is_foreign) {
             let first = first.history.directory.display();
             return Err(refused(&format!("is a backup of another cluster than {first}. Leave one out")));
         }
@@ -170,6 +181,7 @@ struct Plan {
     /// See [`Restored`].
     older: Vec<String>,
     lost: Vec<String>,
+    left_out: BTreeMap<String, Range<u64>>,
 }
 
 /// The copies of one log.
@@ -182,8 +194,9 @@ struct Copies {
 struct Merge<'a> {
     disk: &'a Arc<dyn Disk>,
     options: &'a RestoreOptions,
-    /// The operator's backups, and then the partial copies of each.
+    /// The operator's backups, then the partial copies of each, and then the copies in their earlier runs.
     sources: Vec<&'a Source<'a>>,
+    leaves_cluster: bool,
     progress: &'a Progress,
 }
 
@@ -197,18 +210,16 @@ impl Merge<'_> {
                 self.progress.begin("comparing", key, done, source.run.logs.len());
                 let placement = moving(&then, key);
                 let kind = match placement {
-                    _ if source.partial.is_some() => Kind::Partial,
+                    _ if source.is_last_resort => Kind::Partial,
                     Some(placement) if !is_current(placement, &source.state(key)?, raft) => Kind::Outdated,
                     _ => Kind::Current,
                 };
-                // A later end is no gain in a copy that still lacks its compacted records.
-                if kind == Kind::Partial && all.contains_key(key) && source.state(key)?.kept.floor.is_some() {
-                    continue;
-                }
+                let lacking = if kind == Kind::Partial { source.lacking(key)? } else { None };
                 let end = if has_choice || placement.is_some() { source.end(key)? } else { None };
                 let (copies, last) = (all.entry(key.clone()).or_default(), end.map(|(id, _)| id));
-                copies.held.push(Held { source: place, raft, last, kind });
-                copies.has_records |= end.is_some_and(|(_, next_offset)| next_offset > 0);
+                let next_offset = end.map_or(0, |(_, next_offset)| next_offset);
+                copies.held.push(Held { source: place, raft, last, kind, next_offset, lacking });
+                copies.has_records |= next_offset > 0;
             }
         }
         Ok(all)
@@ -221,7 +232,9 @@ impl Merge<'_> {
     }
 
     fn plan(&self) -> io::Result<Plan> {
-        let all = self.copies()?;
+        let mut all = self.copies()?;
+        let dropped = all.iter_mut().filter_map(|(key, it)| Some((key.clone(), drop_lacking(&mut it.held)?)));
+        let mut left_out: BTreeMap<_, _> = dropped.collect();
         let mut picks: BTreeMap<_, _> = all.iter().map(|(key, it)| (key.clone(), newest(&it.held))).collect();
         let catalogue = self.state(CATALOGUE, picks.get(CATALOGUE))?.catalogue;
         let is_whole = |key: &String| {
@@ -229,7 +242,9 @@ impl Merge<'_> {
             all.get(key).is_some_and(|copies| has_whole(&copies.held, placement))
         };
         let keys = catalogue.logs.keys().cloned().chain([CATALOGUE.to_string()]);
-        let lost = keys.filter(|key| !is_whole(key)).collect();
+        let lost = keys.filter(|key| !is_whole(key) || left_out.contains_key(key)).collect();
+        left_out.retain(|key, offsets| catalogue.logs.contains_key(key) && !offsets.is_empty());
+        picks.retain(|key, _| !names::is_deleted(&catalogue.deletions, key));
 
         let (mut positions, mut records) = (Vec::new(), Vec::new());
         for (key, copies) in all.iter().filter(|(key, _)| catalogue.logs.contains_key(*key)) {
@@ -249,7 +264,7 @@ impl Merge<'_> {
             older.extend((sources.first() != newest(held).first()).then(|| key.clone()));
             picks.insert(key.clone(), sources);
         }
-        Ok(Plan { catalogue, picks, older, lost })
+        Ok(Plan { catalogue, picks, older, lost, left_out })
     }
 
     fn write(&self, plan: &Plan, node: &Source<'_>, rewind: Rewind<'_>) -> io::Result<()> {
@@ -273,7 +288,8 @@ impl Merge<'_> {
         // Under its old identity, the node would drop the logs that it never held.
         let is_merged =
             self.options.from.len() > 1 || plan.picks.values().any(|sources| sources.first() > Some(&0));
-        if is_merged || !plan.catalogue.placements.is_empty() || !plan.lost.is_empty() {
+        if self.leaves_cluster || is_merged || !plan.catalogue.placements.is_empty() || !plan.lost.is_empty()
+        {
             unfinished::start_alone(disk, to).save(&[])?;
         }
         Identity::file(disk.clone(), to).save(&node.run.identity)

@@ -15,7 +15,7 @@ use crate::support::io::shell;
 
 /// What the frames of a log needed.
 #[derive(Debug, Default)]
-pub(super) struct Cure {
+pub(crate) struct Cure {
     /// What was wrong, for the operator. Empty if the log's own start would have done.
     pub(super) damage: Vec<String>,
     /// The indexes of the entries that are intact again.
@@ -26,7 +26,7 @@ pub(super) struct Cure {
 
 /// Makes the log in `directory` fit to be opened. Other files prove that it had the entries below
 /// `known_end`.
-pub(super) fn cure(
+pub(crate) fn cure(
     disk: &Arc<dyn Disk>,
     directory: &Path,
     places: Places,

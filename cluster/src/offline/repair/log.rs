@@ -16,7 +16,7 @@ use stonelog::repair::Places;
 use stonelog::{Change, Log};
 
 use super::frames::{Cure, cure};
-use super::replay::{Gap, Replay, refilled};
+use super::replay::{Gap, Replay};
 use super::report::{End, Finding, Outdated};
 use crate::config::Config;
 use crate::files::sidecar::Sidecar;
@@ -26,6 +26,7 @@ use crate::format::ids::{LeaderId, LogId, Membership, StoredMembership, Vote, un
 use crate::format::state::State;
 use crate::heal::inspect::{Need, Usable, directory, inspect, options, set_aside_states};
 use crate::offline::alone::restate;
+use crate::offline::kept::refilled;
 use crate::replica::storage::machine::{Files, load};
 use crate::replica::storage::store::{intact, read, saved_base, saved_vote, with_marks};
 use crate::support::io::{damaged, is_damage};

@@ -5,7 +5,7 @@
 //! `journal` exchanges the changed files, all at once. Invariant: a placeholder changes what a log
 //! id means. So the caller commits only for logs that no peer has, or for a node that leaves its cluster.
 
-mod frames;
+pub(super) mod frames;
 pub(super) mod journal;
 mod log;
 mod replay;

@@ -12,8 +12,9 @@ use openraft::EntryPayload;
 use crate::format::entry::{Entry, Operations};
 use crate::format::ids::{LeaderId, LogId};
 use crate::format::operation::Operation;
-use crate::format::parts::kept::{Piece, end_of};
+use crate::format::parts::kept::Piece;
 use crate::format::state::{Outcome, State};
+use crate::offline::kept::piece_in;
 
 /// The most placeholders for one gap. A larger number can only come from a forged file.
 const MOST_PLACEHOLDERS: u64 = 1 << 26;
@@ -145,11 +146,7 @@ impl Replay {
         let index = entry.log_id.index();
         self.reach(index, entry.first_offset, *entry.log_id.committed_leader_id())?;
         self.next = (index.saturating_add(1), entry.offsets().end);
-        if let (true, EntryPayload::Normal(operations)) = (entry.is_keep(), &entry.payload)
-            && let Ok([Operation::Keep(keep)]) = operations.operations().as_deref()
-        {
-            self.pieces.push((keep.from, Piece { index: Some(index), ..keep.piece }));
-        }
+        self.pieces.extend(piece_in(entry));
         if index < self.state.end() {
             return Ok(());
         }
@@ -167,25 +164,6 @@ impl Replay {
         self.doubt.take_if(|_| matches!(operations.last(), Some(Operation::Restate { .. })));
         Ok(())
     }
-}
-
-/// Fills the lost ones of `pieces` from the `intact` ones, as in [`Replay::pieces`].
-///
-/// A replay drops a pass whose last piece is lost, although the entries before that pass are deleted.
-/// A piece of any pass will do, because it lacks only records that a later one replaces.
-pub(super) fn refilled(pieces: &[Piece], intact: &[(u64, Piece)]) -> Vec<Piece> {
-    let mut filled: Vec<Piece> = Vec::new();
-    for piece in pieces {
-        while end_of(&filled) < piece.end {
-            let next = end_of(&filled);
-            filled.push(piece.index.map(|_| *piece).unwrap_or_else(|| {
-                let newest = intact.iter().rev().find(|(from, other)| (*from..other.end).contains(&next));
-                let starts = intact.iter().map(|(from, _)| *from).filter(|from| *from > next);
-                newest.map_or(Piece { end: starts.fold(piece.end, u64::min), ..*piece }, |(_, other)| *other)
-            }));
-        }
-    }
-    filled
 }
 
 #[cfg(test)]

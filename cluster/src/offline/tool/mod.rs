@@ -54,7 +54,8 @@ pub fn restore(disk: &Arc<dyn Disk>, options: &RestoreOptions, terms: &dyn Terms
     options.from.iter().try_for_each(|(backups, _)| check_local(backups))?;
     check_local(&options.to)?;
     let rewind = |name: &str, value: &[u8], is_new: &dyn Fn(&str) -> bool| terms.rewind(name, value, is_new);
-    let restored = Progress::show(|progress| copy_back(disk, options, &rewind, progress));
+    let restored =
+        Progress::show(|progress| copy_back(disk, options, &rewind, terms.restores_alone(), progress));
     let restored = restored.map_err(|error| readable(error, terms))?;
     if options.from.len() > 1 || options.is_dry_run || !restored.lost.is_empty() {
         // A closed pipe must not hide that the directory is restored.

@@ -50,6 +50,11 @@ pub trait Terms {
         None
     }
 
+    /// Whether the program's `restore` goes on with `start-alone`.
+    fn restores_alone(&self) -> bool {
+        false
+    }
+
     /// What the operator should check, because the newest changes may be missing.
     fn after_start_alone(&self) -> Option<String> {
         None
@@ -210,6 +215,11 @@ pub(super) fn restored(options: &RestoreOptions, restored: &Restored, now: u64, 
     text.extend(restored.older.iter().map(|key| wrap("", &format!("{}: {older}", terms.log(name(key))))));
     let lost = "lost. It keeps an outdated or incomplete copy, or begins empty";
     text.extend(restored.lost.iter().map(|key| wrap("", &format!("{}: {lost}", terms.log(name(key))))));
+    for (key, offsets) in &restored.left_out {
+        let why =
+            "Lost, because the only copy with them lacks more of the older ones: the records at the offsets";
+        text += &wrap("", &format!("{}: {why} {offsets:?}", terms.log(name(key))));
+    }
     text + &match options.is_dry_run {
         true => {
             "These backups can be restored. Their records were not checked. Nothing was written.\n".into()
@@ -225,7 +235,7 @@ pub(super) fn alone(positions: &[Position], terms: &dyn Terms) -> String {
         if log.starts_with('_') || broken(Rule::LostEndsNamed) && terms.has_records(name(log)) {
             continue;
         }
-        let title = terms.log(log);
+        let title = terms.log(name(log));
         text += &match terms.has_records(name(log)) {
             true => {
                 wrap("", &format!("{title}: any acknowledged records with offset {next_offset} or higher"))

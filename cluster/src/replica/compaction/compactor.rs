@@ -1,15 +1,18 @@
 //! Runs a pass on the leader of a log when one is due, and says why it waits.
 //!
 //! Invariant: the state decides whether a piece counts (`Kept::take`). So a pass may end at any step,
-//! and any leader may resume it. Invariant: a node runs one pass at a time.
+//! and any leader may resume it. Invariant: a node runs one pass at a time, so no pass may wait for a
+//! lost majority.
 
 use std::io;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::Config;
 use crate::files::space::Space;
@@ -21,6 +24,7 @@ use crate::replica::compaction::pass::Pass;
 use crate::replica::compaction::schedule::{Due, IN_ACTIVE_SEGMENT, Schedule};
 use crate::replica::compaction::tally::Tally;
 use crate::replica::consensus::admission::Proposal;
+use crate::replica::consensus::rest::Rest;
 use crate::replica::storage::machine::{Activity, Applied, Progress, Raft};
 use crate::replica::storage::store::Store;
 use crate::support::io::is_damage;
@@ -37,6 +41,9 @@ const USUAL_PIECES: u64 = 16 << 10;
 const LARGEST_PIECE: u64 = 8 << 20;
 /// After a failure, the next attempt waits this many times as long as the failed one took.
 const BACKOFF: u32 = 10;
+/// A pass looks this often whether its log still has a majority.
+const LOOK: Duration = Duration::from_secs(1);
+const NO_MAJORITY: Activity = Activity::Waits("the log has no majority");
 
 #[derive(Debug, Clone)]
 pub(crate) struct Compactor {
@@ -45,6 +52,7 @@ pub(crate) struct Compactor {
     pub(crate) applied: Arc<Applied>,
     pub(crate) store: Arc<Store>,
     pub(crate) space: Arc<Space>,
+    pub(crate) rest: Arc<Rest>,
     pub(crate) proposer: mpsc::Sender<Box<Proposal>>,
     pub(crate) tally: Arc<Mutex<Tally>>,
 }
@@ -147,6 +155,9 @@ impl Compactor {
         if let (Due::Nothing(why), ..) = self.look().await? {
             return Err(Activity::Waits(why));
         }
+        if self.is_cut_off() && !broken(Rule::PassesYield) {
+            return Err(NO_MAJORITY);
+        }
         let _turn = match self.space.passes.try_lock() {
             Ok(turn) => turn,
             Err(_) => {
@@ -162,13 +173,29 @@ impl Compactor {
             (pass, _) = self.step(pass, |pass, store, now| pass.map(store, now)).await?;
         }
         self.check_room(pass.needs()).await?;
-        self.copy(pass, term).await?;
+        let mut copying = pin!(self.copy(pass, term));
+        loop {
+            match timeout(LOOK, &mut copying).await {
+                Ok(copied) => break copied?,
+                Err(_) if self.is_cut_off() && !broken(Rule::PassesYield) => return Err(NO_MAJORITY),
+                Err(_) => {}
+            }
+        }
         let (end, bytes) = {
             let kept = &self.applied.state().kept;
             (kept.end(), bytes_of(&kept.pieces))
         };
         tracing::debug!(name: "stonelog.cluster.compacted", end, bytes, took = ?started.elapsed(), "a pass has ended");
         Ok(())
+    }
+
+    /// Whether no majority answers the heartbeats. A parked log sends none, and the only voter needs none.
+    fn is_cut_off(&self) -> bool {
+        let patience = self.config.election * 8;
+        let is_fresh = |heard| openraft::Instant::elapsed(&heard) < patience;
+        !self.rest.was_parked_within(patience)
+            && self.raft.server_metrics().borrow_watched().membership_config.voter_ids().count() > 1
+            && !self.raft.as_leader().is_ok_and(|leader| leader.last_quorum_acked().is_some_and(is_fresh))
     }
 
     /// Makes each piece while the one before it is written. It proposes a piece only after that one has

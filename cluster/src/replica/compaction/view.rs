@@ -13,6 +13,7 @@ use crate::replica::storage::machine::{Applied, Progress};
 use crate::replica::storage::store::Store;
 use crate::support::error::Error;
 use crate::support::io::damaged;
+use crate::support::rules::{Rule, broken};
 
 /// The progress of a log, with the pieces that belong to it.
 #[derive(Debug, Clone)]
@@ -65,7 +66,7 @@ impl View {
         mut take: impl FnMut(Run) -> io::Result<bool>,
     ) -> io::Result<Option<u64>> {
         let lost = |end| io::Error::other(Error::Lost { offsets: offset..end });
-        let mut taken = 0;
+        let (mut taken, mut end) = (0, 0);
         for piece in self.pieces(offset).iter().filter(|piece| piece.records > 0 || piece.index.is_none()) {
             if taken > 0 && taken + piece.bytes as usize > bytes {
                 break;
@@ -78,6 +79,11 @@ impl View {
             for run in
                 Run::all_of(&entry).map_err(damaged)?.into_iter().filter(|run| run.offsets.end > offset)
             {
+                // A repair can list pieces of two passes, which overlap. The next read skips what this has.
+                if run.offsets.start < end && !broken(Rule::SurvivorsReadOnce) {
+                    return Ok(None);
+                }
+                end = run.offsets.end;
                 taken += run.bytes().max(1);
                 if !take(run)? {
                     return Ok(None);

@@ -18,9 +18,16 @@ use crate::format::types::Types;
 use crate::replica::storage::store::Store;
 use crate::support::io::{Io, damaged, is_damage};
 use crate::support::rules::{Rule, broken};
+use crate::support::runtime::older_level;
 
 /// To send entries to a follower, the leader reads them in chunks of about this many bytes.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
+
+/// Whether a release with this format level can read the entry.
+fn fits(entry: &Entry, level: u32) -> bool {
+    let openraft::EntryPayload::Normal(payload) = &entry.payload else { return true };
+    payload.operations().is_ok_and(|all| all.iter().all(|operation| operation.level() <= level))
+}
 
 impl Store {
     /// Runs blocking work. If the work meets a damaged entry, repeats it until the healer has a
@@ -175,6 +182,9 @@ impl RaftLogStorage<Types> for Arc<Store> {
         I::IntoIter: Send,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
+        if let Some(level) = older_level() {
+            assert!(entries.iter().all(|entry| fits(entry, level)), "an older release gets a newer entry");
+        }
         // A leader creates its entries with `first_offset` 0 (not set). Received entries have the
         // value 0 only if no user record comes before them.
         let is_own = entries.first().is_some_and(|entry| entry.first_offset == 0);

@@ -2,10 +2,12 @@
 //!
 //! Invariant: the first replica is the preferred leader.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
 
-use stonelog_cluster::{Placement, ReplicatedLog};
+use stonelog_cluster::{Health, Placement, ReplicatedLog};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::api::cluster::Nodes;
@@ -13,6 +15,7 @@ use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer};
 use crate::protocol::messages::MetadataResponsePartition;
 use crate::topics::placement::{ids, replicas};
+use crate::topics::topic::log_prefix;
 
 /// One request spends at most this long on creating and opening topics.
 pub const PATIENCE: Duration = Duration::from_secs(5);
@@ -26,10 +29,16 @@ pub async fn partitions(
     topics: &[(&str, Range<u32>)],
     begun: Instant,
 ) -> Answer<Vec<MetadataResponsePartition>> {
-    let mut all = Vec::new();
+    let (mut all, mut damaged) = (Vec::new(), None);
     for (name, indexes) in topics {
         for index in indexes.clone().map(u32::cast_signed) {
-            let log = timeout_at(begun + PATIENCE, elected(broker, name, index, begun + ELECTION)).await;
+            let mut opening = pin!(elected(broker, name, index, begun + ELECTION));
+            let mut log = timeout_at(begun + ELECTION * 2, &mut opening).await;
+            // A damaged log may never open, and must not keep clients from the others.
+            let own = || format!("{}{index}", log_prefix(name));
+            if log.is_err() && !damaged.get_or_insert_with(|| damaged_logs(broker)).contains(&own()) {
+                log = timeout_at(begun + PATIENCE, opening).await;
+            }
             all.push((name, index, log.ok().flatten()));
         }
     }
@@ -55,6 +64,12 @@ pub async fn partitions(
         seen.describe(broker, nodes, index, &everywhere)
     });
     Ok(partitions.collect())
+}
+
+/// This looks at every log.
+fn damaged_logs(broker: &Broker) -> BTreeSet<String> {
+    let logs = broker.node.status().logs.into_iter();
+    logs.filter(|log| matches!(log.health, Health::Damaged | Health::Fenced)).map(|log| log.name).collect()
 }
 
 /// What this node knows about one partition.

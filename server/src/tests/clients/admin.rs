@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use super::connection::{Answered, Client, Partition, checked, with};
 use crate::protocol::messages::*;
 use crate::protocol::wire::{Decode, Encode, Uuid};
+use crate::tests::dice::chance;
 
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
@@ -47,7 +48,7 @@ impl Cleanup {
             ("retention.ms", if self.by_age { "3000" } else { "-1" }),
             ("retention.bytes", if self.by_size { &bytes } else { "-1" }),
             ("max.compaction.lag.ms", "1000"),
-            ("delete.retention.ms", "2000"),
+            ("delete.retention.ms", if chance(6) { "1500" } else { "2000" }),
         ];
         all.map(|(name, value)| (name.to_string(), Some(value.to_string()))).into_iter()
     }
@@ -64,16 +65,19 @@ impl Client {
         self.call(&self.known.clone(), api, request).await
     }
 
+    /// With `lists` of replicas, both numbers must be -1.
     pub async fn create(
         &mut self,
         name: &str,
-        partitions: i32,
-        factor: i16,
+        (num_partitions, replication_factor): (i32, i16),
+        lists: Vec<Vec<i32>>,
         cleanup: Cleanup,
     ) -> Answered<()> {
         let configs = cleanup.configs().map(|(name, value)| CreatableTopicConfig { name, value }).collect();
-        let (name, num_partitions, replication_factor) = (name.to_string(), partitions, factor);
-        let topics = vec![with!(CreatableTopic { name, num_partitions, replication_factor, configs })];
+        let assign =
+            |(partition_index, broker_ids)| CreatableReplicaAssignment { partition_index, broker_ids };
+        let (name, assignments) = (name.to_string(), (0..).zip(lists).map(assign).collect());
+        let topics = vec![CreatableTopic { name, num_partitions, replication_factor, assignments, configs }];
         let answer: CreateTopicsResponse =
             self.ask("CreateTopics", &with!(CreateTopicsRequest { topics })).await?;
         checked(answer.topics[0].error_code)

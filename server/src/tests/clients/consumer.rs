@@ -20,9 +20,11 @@ struct Position {
     epoch: i32,
     /// The epoch of the leader that has confirmed the position.
     confirmed_in: i32,
+    /// Whether it has read nothing since it went to the start.
+    is_reset: bool,
 }
 
-const NOWHERE: Position = Position { offset: -1, epoch: -1, confirmed_in: -1 };
+const NOWHERE: Position = Position { offset: -1, epoch: -1, confirmed_in: -1, is_reset: true };
 
 #[derive(Default)]
 struct Membership {
@@ -65,7 +67,9 @@ impl Consumer {
         };
         let mut position = self.confirm(from, before).await?;
         let outcome = self.fetch_all(from, &mut position).await;
-        self.positions.insert((from.id, from.index), position);
+        // An offset from a reset has no epoch, so no server could confirm it later.
+        let is_unread = position.is_reset && self.reader == Reader::Alone;
+        self.positions.insert((from.id, from.index), if is_unread { NOWHERE } else { position });
         if self.reader == Reader::Group && position.offset >= 0 && position.offset != before.offset {
             self.commit(from, position).await?;
         }
@@ -88,7 +92,8 @@ impl Consumer {
                 for (offset, record) in &batch.records {
                     self.model.borrow_mut().deliver(self.reader, *offset, record);
                 }
-                (position.offset, position.epoch) = (batch.next_offset, batch.epoch);
+                *position =
+                    Position { offset: batch.next_offset, epoch: batch.epoch, is_reset: false, ..*position };
             }
             if position.offset >= end {
                 return Ok(());

@@ -41,7 +41,12 @@ impl Producer {
         let mut known = self.client.metadata().await?;
         for _ in 0..1 + below(5) {
             let Some(partition) = pick(&known.partitions) else { break };
-            let record = |_| (below(24), (!chance(6)).then(|| if chance(8) { 400 } else { 20 }));
+            let record = |_| {
+                (
+                    below(if chance(8) { 1000 } else { 24 }),
+                    (!chance(6)).then(|| if chance(8) { 400 } else { 20 }),
+                )
+            };
             if self.send(&partition, &Vec::from_iter((0..1 + below(6)).map(record))).await.is_err() {
                 sleep(millis(50, 300)).await;
                 known = self.client.metadata().await?;

@@ -14,7 +14,7 @@ use crate::tests::clients::admin::{Cleanup, GUEST, RETENTION_BYTES};
 use crate::tests::clients::connection::{Client, Content, Partition};
 use crate::tests::clients::producer::Producer;
 use crate::tests::dice::{chance, pick};
-use crate::tests::world::{SEGMENT_BYTES, SPARE, World, address, seconds};
+use crate::tests::world::{Ended, SEGMENT_BYTES, SPARE, World, address, seconds};
 use crate::tests::{disks, faults, operator};
 
 /// The seconds within which a partition with a majority must follow a change that was not answered.
@@ -77,6 +77,7 @@ pub async fn after_healing(world: &mut World) -> Verdict {
             .into_iter()
             .try_for_each(|reader| world.model.borrow().judge_reader(reader))?;
         check_leftovers(world, &probed)?;
+        check_backup(world).await?;
         if let Some(line) = world.warnings().lines().next() {
             return Err(late(6, format!("a healthy cluster warns: {line}")));
         }
@@ -84,7 +85,7 @@ pub async fn after_healing(world: &mut World) -> Verdict {
         check_rules(world, &mut client).await
     })
     .await?;
-    world.model.borrow_mut().recoveries.clear();
+    world.model.borrow_mut().close_recoveries();
     Ok(())
 }
 
@@ -244,6 +245,18 @@ async fn check_rules(world: &World, admin: &mut Client) -> Attempt {
     (guest.user, guest.known) = (GUEST, admin.known.clone());
     let working = guest.permitted(rules).await.map_err(refused("the guest"))?;
     Ok(world.model.borrow_mut().judge_rules(&working)?)
+}
+
+/// The backup of a healthy node succeeds, unless it is the first to read some damage.
+async fn check_backup(world: &World) -> Attempt {
+    let Some(machine) = pick(&world.running()).filter(|_| !world.is_damaged) else { return Ok(()) };
+    let line = format!("stonelogd backup --data /data /check{} --share", world.model.borrow().count());
+    match world.run_quietly(machine, &line, seconds(60)).await {
+        Ended { code: 0, output } if output.is_empty() => Ok(()),
+        Ended { output, .. } => {
+            Err(late(6, format!("the backup of the healthy node {machine} says: {output}")))
+        }
+    }
 }
 
 /// Each node has files of exactly the partitions whose replica it is.

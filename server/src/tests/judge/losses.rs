@@ -1,6 +1,6 @@
 //! Reads from the output of a command what it has given up.
 //!
-//! Invariant: a loss counts as named only if the text names its partition and its offsets.
+//! Invariant: a loss counts as named only if the text tells its partition and its offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,11 +23,13 @@ pub struct Named {
 #[derive(Debug, Clone, Default)]
 pub struct Recovery {
     pub partitions: BTreeMap<String, Named>,
+    /// What it has said of all other partitions.
+    pub others: Named,
     /// Whether it has said that topics may be older or missing.
     pub names_topics: bool,
     pub names_rules: bool,
-    /// The number of the first record that was sent afterwards.
-    pub first_new: usize,
+    /// The records that were sent before it, and whose fate has not been judged since.
+    pub concerns: Numbers,
     /// The records that were intact in the directory which it has changed.
     pub intact_here: Numbers,
     /// The records that were intact on any disk which it could use.
@@ -68,7 +70,17 @@ impl Recovery {
         }
         let text = unwrapped(output);
         let names_topics = text.contains("the newest changes") || text.contains("Lost: some changes");
-        Recovery { partitions, names_topics, names_rules: text.contains("ACLs"), ..Recovery::default() }
+        let others = Named {
+            from: text.contains("not in the list above has lost all").then_some(0),
+            ..Named::default()
+        };
+        Recovery {
+            partitions,
+            others,
+            names_topics,
+            names_rules: text.contains("ACLs"),
+            ..Recovery::default()
+        }
     }
 }
 

@@ -65,6 +65,7 @@ pub struct Model {
     pub damaged: Numbers,
     /// Those since all partitions were last judged.
     pub recoveries: Vec<Recovery>,
+    earlier: Vec<Recovery>,
     /// The first one that a client has met.
     pub violation: Option<Violation>,
 }
@@ -202,7 +203,15 @@ impl Model {
             exists.take_if(|exists| recovery.names_rules || (*exists && recovery.names_topics));
         }
         self.shown.clear();
-        self.recoveries.push(Recovery { first_new: self.count(), ..recovery });
+        self.recoveries.push(Recovery { concerns: (0..self.count()).collect(), ..recovery });
+    }
+
+    /// All partitions were judged. But a producer may yet learn the offset of a batch whose loss was named.
+    pub fn close_recoveries(&mut self) {
+        self.earlier.append(&mut self.recoveries);
+        for recovery in &mut self.earlier {
+            recovery.concerns.retain(|number| self.sent[*number].offset.is_none());
+        }
     }
 }
 
@@ -281,8 +290,9 @@ impl Model {
     /// Fails unless a recovery has named the loss of the record, and could not avoid it.
     fn loss(&self, sent: &Sent, has_topic: bool) -> Verdict {
         let (number, mut verdict) = (sent.record.number, violation(1, format!("{sent} is lost")));
-        for recovery in self.recoveries.iter().filter(|recovery| number < recovery.first_new) {
-            let named = recovery.partitions.get(&sent.partition).cloned().unwrap_or_default();
+        for recovery in self.recoveries.iter().chain(&self.earlier).filter(|it| it.concerns.contains(&number))
+        {
+            let named = recovery.partitions.get(&sent.partition).unwrap_or(&recovery.others);
             let is_listed = named.offsets.iter().any(|offsets| offsets.contains(&sent.offset.unwrap()));
             let is_beyond = named.from.is_some() && sent.offset >= named.from;
             let is_damaged = self.damaged.contains(&number);

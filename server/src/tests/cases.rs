@@ -1,0 +1,160 @@
+//! Faults that only a rare seed meets, each as a short story.
+//!
+//! Invariant: the operator and the judge are those of the search. Each story also names words that
+//! its history must have, so that it cannot pass by missing its situation.
+
+use tokio::time::sleep;
+
+use super::clients::admin::Cleanup;
+use super::clients::connection::{Client, Partition};
+use super::disks::Damage;
+use super::faults::spoil;
+use super::judge::Verdict;
+use super::judge::losses::unwrapped;
+use super::steps::write;
+use super::world::{World, seconds};
+use super::{Story, found, recovery, simulate};
+
+fn check(words: &str, story: Story) {
+    let report = simulate(0, &[], story);
+    assert_eq!(report.verdict, Ok(()), "{}", report.history);
+    assert!(unwrapped(&report.history.replace('|', "")).contains(words), "{}", report.history);
+}
+
+/// Creates the topic `a` with one partition, and writes to it. Without `replicas`, every node has it.
+async fn create(world: &World, replicas: &[i32], compacts: bool) -> (Client, Partition) {
+    let (mut client, cleanup) = (world.client(), Cleanup { compacts, ..Cleanup::default() });
+    world.model.borrow_mut().allow("a", cleanup);
+    client.metadata().await.unwrap();
+    let (count, lists) = if replicas.is_empty() { (1, Vec::new()) } else { (-1, vec![replicas.to_vec()]) };
+    client.create("a", (count, -1), lists, cleanup).await.unwrap();
+    write(world).await;
+    let partition = client.metadata().await.unwrap().partitions.remove(0);
+    (client, partition)
+}
+
+/// Makes this the only backup for the next restore.
+async fn back_up(world: &mut World, machine: usize, code: u8) {
+    let (backup, ended) = recovery::back_up(world, machine, "/backup").await;
+    assert_eq!(ended.code, code, "{}", ended.output);
+    world.backups = vec![backup];
+}
+
+#[test]
+fn a_topic_that_was_made_again_is_saved_and_named() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 1, None).await?;
+        let (mut client, first) = create(world, &[1], false).await;
+        client.delete(first.id).await.unwrap();
+        world.model.borrow_mut().delete(first.id, true);
+        create(world, &[1], false).await;
+        back_up(world, 1, 0).await;
+        write(world).await;
+        recovery::trial(world).await
+    }
+    check("topic a, partition 0: any acknowledged", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn the_logs_outlive_their_catalogue() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 2, None).await?;
+        create(world, &[2], false).await;
+        spoil(world, vec![1, 2], "_catalogue", Damage::Directory);
+        // It cannot join, so its backup belongs to no cluster.
+        world.join(3, "");
+        Ok(())
+    }
+    check("--lost _catalogue (exit code 0)", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn a_lagging_copy_does_not_silently_beat_a_damaged_pass() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 3, None).await?;
+        create(world, &[1, 2, 3], true).await;
+        world.stop(&[3]).await;
+        write(world).await;
+        spoil(world, vec![1, 2], "a-0", Damage::LastSurvivors);
+        Ok(())
+    }
+    check("--lost a-0", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn a_lost_log_keeps_the_copy_of_an_earlier_run() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 2, None).await?;
+        let (mut client, partition) = create(world, &[1, 2], false).await;
+        back_up(world, 1, 0).await;
+        client.reassign(&partition, Some(vec![2])).await.unwrap();
+        write(world).await;
+        back_up(world, 1, 0).await;
+        recovery::trial(world).await
+    }
+    check("--lost a-0 (exit code 0)", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn a_restore_that_needs_a_repair_still_begins_a_new_cluster() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 1, None).await?;
+        create(world, &[], true).await;
+        spoil(world, vec![1], "a-0", Damage::State("snapshot"));
+        sleep(seconds(1)).await;
+        back_up(world, 1, 1).await;
+        recovery::trial(world).await
+    }
+    check("has lost its snapshot", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn the_empty_copy_of_a_new_node_does_not_beat_a_damaged_one() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 1, None).await?;
+        create(world, &[1], false).await;
+        world.crash(1, false);
+        world.disk(1).remove_file("/data/logs/stonelogd/MANIFEST").unwrap();
+        world.is_damaged = true;
+        world.start(1);
+        world.join(2, "");
+        Ok(())
+    }
+    check("is still joining", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn no_restored_partition_compacts_if_its_topic_does_not() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 2, None).await?;
+        let (mut client, compact) = (world.client(), Cleanup { compacts: true, ..Cleanup::default() });
+        world.model.borrow_mut().allow("a", compact);
+        client.metadata().await.unwrap();
+        client.create("a", (-1, -1), vec![vec![1], vec![2]], Cleanup::default()).await.unwrap();
+        write(world).await;
+        let (older, _) = recovery::back_up(world, 1, "/backup").await;
+        client.configure("a", compact).await.unwrap();
+        back_up(world, 2, 0).await;
+        world.backups.push(older);
+        recovery::trial(world).await
+    }
+    check("comes from an older backup", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn damaged_partitions_do_not_hold_up_the_metadata() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 1, None).await?;
+        create(world, &[], false).await.0.grow("a", 3).await.unwrap();
+        write(world).await;
+        ["a-0", "a-1"].into_iter().for_each(|log| spoil(world, vec![1], log, Damage::Directory));
+        sleep(seconds(10)).await;
+        let all = world.client().metadata().await.unwrap().partitions;
+        assert_eq!(
+            Vec::from_iter(all.iter().map(|partition| partition.leader.is_empty())),
+            [true, true, false]
+        );
+        Ok(())
+    }
+    check("2 partitions are damaged", |world| Box::pin(story(world)));
+}
