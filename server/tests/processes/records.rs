@@ -16,9 +16,22 @@ pub async fn connect(servers: &[Server]) -> Client {
     ClientBuilder::new(servers.iter().map(|server| server.address.clone()).collect()).build().await.unwrap()
 }
 
+/// Connects to the leader of partition 0. If rskafka has cached metadata without a leader, it retries on
+/// that cache for ever. Listing the topics renews it.
+pub async fn leader_of(client: &Client, topic: &str) -> PartitionClient {
+    for _ in 0..40 {
+        let found = client.partition_client(topic, 0, UnknownTopicHandling::Retry);
+        match tokio::time::timeout(std::time::Duration::from_secs(5), found).await {
+            Ok(partition) => return partition.unwrap(),
+            Err(_) => drop(client.list_topics().await),
+        }
+    }
+    panic!("{topic} never got a leader")
+}
+
 pub async fn create(client: &Client, topic: &str) -> PartitionClient {
     client.controller_client().unwrap().create_topic(topic, 1, 1, 60_000).await.unwrap();
-    client.partition_client(topic, 0, UnknownTopicHandling::Retry).await.unwrap()
+    leader_of(client, topic).await
 }
 
 pub fn record(number: i64) -> Record {
@@ -73,8 +86,7 @@ async fn a_program_that_embeds_the_library_sees_what_clients_have_written() {
 async fn a_fetch_waits_for_a_record_and_knows_the_ends_of_its_partition() {
     let servers = Server::cluster(1, &[]);
     let orders = create(&connect(&servers).await, "orders").await;
-    let other =
-        connect(&servers).await.partition_client("orders", 0, UnknownTopicHandling::Retry).await.unwrap();
+    let other = leader_of(&connect(&servers).await, "orders").await;
     let late = async {
         tokio::time::sleep(Duration::from_millis(300)).await;
         other.produce((0..4).map(record).collect(), Compression::NoCompression).await.unwrap();

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use rskafka::chrono::DateTime;
-use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandling};
+use rskafka::client::partition::{Compression, PartitionClient};
 use rskafka::client::{Client, ClientBuilder};
 use rskafka::record::Record;
 
@@ -23,7 +23,7 @@ async fn connect(server: &Server) -> Client {
 }
 
 async fn partition(server: &Server, topic: &str) -> PartitionClient {
-    connect(server).await.partition_client(topic, 0, UnknownTopicHandling::Retry).await.unwrap()
+    crate::records::leader_of(&connect(server).await, topic).await
 }
 
 async fn create(server: &Server, topic: &str) {

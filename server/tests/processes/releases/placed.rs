@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rskafka::chrono::Utc;
 use rskafka::client::error::{Error, ProtocolError};
-use rskafka::client::partition::{Compression, UnknownTopicHandling};
+use rskafka::client::partition::Compression;
 use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
 use rskafka::record::Record;
 
@@ -36,7 +36,7 @@ async fn has_records_and_rules(server: &Server) {
     let new = vec![Record { key, value, headers: [].into(), timestamp: Utc::now() }];
     let (anna, all) = (log_in(server, "anna").await, [0, 1, 2, 3, 4]);
     for (topic, offsets) in [("table", &[1, 3, 4][..]), ("taxes", &all), ("orders", &all)] {
-        let partition = anna.partition_client(topic, 0, UnknownTopicHandling::Retry).await.unwrap();
+        let partition = crate::records::leader_of(&anna, topic).await;
         let found = read(&partition, 0..5).await.into_iter().map(|(offset, record)| (offset, record.value));
         let expected = offsets.iter().map(|&offset| (offset, Some(record(offset as u64).into())));
         assert_eq!(found.collect::<Vec<_>>(), expected.collect::<Vec<_>>(), "{topic}");
@@ -47,7 +47,7 @@ async fn has_records_and_rules(server: &Server) {
     let bob = log_in(server, "bob").await;
     let listed: Vec<_> = bob.list_topics().await.unwrap().into_iter().map(|topic| topic.name).collect();
     assert_eq!(listed, ["table"]);
-    let table = bob.partition_client("table", 0, UnknownTopicHandling::Retry).await.unwrap();
+    let table = crate::records::leader_of(&bob, "table").await;
     assert_eq!(read(&table, 0..5).await.len(), 3);
     match table.produce(new, Compression::NoCompression).await {
         Err(Error::ServerError { protocol_error: ProtocolError::TopicAuthorizationFailed, .. }) => {}

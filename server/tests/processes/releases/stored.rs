@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Child;
 
 use rskafka::chrono::DateTime;
-use rskafka::client::partition::{Compression, OffsetAt, UnknownTopicHandling};
+use rskafka::client::partition::{Compression, OffsetAt};
 use rskafka::client::{ClientBuilder, Credentials, SaslConfig};
 use rskafka::record::Record;
 
@@ -85,7 +85,7 @@ async fn every_server_starts_with_its_data_and_takes_new_records() {
             let topics = client.list_topics().await.unwrap();
             let topics: Vec<_> = topics.iter().map(|it| (&*it.name, it.partitions.len())).collect();
             assert_eq!(topics, [("orders", 2)]);
-            let orders = client.partition_client("orders", 0, UnknownTopicHandling::Retry).await.unwrap();
+            let orders = crate::records::leader_of(&client, "orders").await;
             assert_eq!(orders.get_offset(OffsetAt::Earliest).await.unwrap(), 10);
             let fetched = orders.fetch_records(10, 1..1 << 20, 0).await.unwrap().0;
             let fetched: Vec<_> = fetched.into_iter().map(|it| (it.offset, it.record)).collect();

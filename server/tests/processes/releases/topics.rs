@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use rskafka::chrono::DateTime;
 use rskafka::client::ClientBuilder;
-use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandling};
+use rskafka::client::partition::{Compression, PartitionClient};
 use rskafka::record::Record;
 
 use super::data::{record, unpack};
@@ -27,7 +27,7 @@ fn message(offset: i64, key: &str) -> (i64, Record) {
 
 async fn partition(server: &Server, topic: &str) -> PartitionClient {
     let client = ClientBuilder::new(vec![server.address.clone()]).build().await.unwrap();
-    client.partition_client(topic, 0, UnknownTopicHandling::Retry).await.unwrap()
+    crate::records::leader_of(&client, topic).await
 }
 
 pub async fn read(partition: &PartitionClient, offsets: Range<i64>) -> Vec<(i64, Record)> {
