@@ -147,9 +147,10 @@ impl<'a> Evidence<'a> {
         let state = match copy.map(|copy| copy.health) {
             _ if self.down.contains(&node) => State::Down,
             Some(Health::Damaged) => State::Damaged,
+            // A copy that moves may vote too. Then its fence can be why the log has stopped.
+            Some(Health::Fenced) => State::Fenced,
             _ if placement.is_some_and(|it| it.adding.contains(&node)) => State::Arriving,
             _ if placement.is_some_and(|it| it.removing.contains(&node)) => State::Leaving,
-            Some(Health::Fenced) => State::Fenced,
             Some(Health::Healing) => State::Healing,
             _ if !self.reports.contains_key(&node) => State::Unknown,
             _ if is_dropped || copy.is_none_or(|copy| copy.offsets.is_none()) => State::Behind,

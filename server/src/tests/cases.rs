@@ -158,3 +158,35 @@ fn damaged_partitions_do_not_hold_up_the_metadata() {
     }
     check("2 partitions are damaged", |world| Box::pin(story(world)));
 }
+
+#[test]
+fn status_lists_nodes_in_the_order_of_their_ids() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 5, None).await?;
+        world.stop(&[2, 3, 4, 5]).await;
+        sleep(seconds(10)).await;
+        let status = world.status(1).await.output;
+        world.history.quote(&status);
+        Ok(())
+    }
+    check("Start nodes 2, 3, 4, 5,", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn a_move_does_not_hide_a_fenced_copy() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 4, None).await?;
+        let (_, partition) = create(world, &[1, 2, 3], false).await;
+        world.stop(&[3]).await;
+        spoil(world, vec![2], "a-0", Damage::Manifest);
+        sleep(seconds(5)).await;
+        let mut client = world.client();
+        client.metadata().await.unwrap();
+        client.reassign(&partition, Some(vec![1, 4, 3])).await.unwrap();
+        sleep(seconds(5)).await;
+        let status = world.status(1).await.output;
+        world.history.quote(&status);
+        Ok(())
+    }
+    check("1 partition is fenced on node 2", |world| Box::pin(story(world)));
+}

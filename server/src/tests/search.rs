@@ -18,10 +18,9 @@ const RECOVERIES: [(&str, Within); 2] = [("repair", Within::Pass), ("restore", W
 
 /// Each rule, the invariant that fails without it, and the seed that is tried first. A change of
 /// the code can give that seed another history. Then the search takes longer, and prints a new seed.
-const RULES: [(Rule, u8, u64); 14] = [
+const RULES: [(Rule, u8, u64); 13] = [
     (OldBrokersForgotten, 7, 0),
     (LostEndsNamed, 1, 0),
-    (SurvivorsReadOnce, 1, 30120),
     (VotersHoldShares, 2, 0),
     (PartialCopiesSaved, 2, 63),
     (IntactPiecesStay, 2, 86),

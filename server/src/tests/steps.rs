@@ -178,6 +178,11 @@ pub async fn write(world: &World) {
 
 pub async fn take(world: &mut World, step: Step) -> Verdict {
     world.warnings();
+    for status in world.nodes().iter().map(|node| node.status()) {
+        for log in status.logs.iter().filter(|log| log.leader == Some(status.id)) {
+            world.model.borrow_mut().show_start(&log.name, log.first_offset as i64);
+        }
+    }
     // A repair meets the files as the last fault has left them.
     if step != Step::Heal {
         world.going_on = going_on(world);

@@ -190,14 +190,19 @@ fn status_of(node: &Host, wanted: impl Fn(&Serving) -> bool) -> Status {
         .filter(|(key, serving)| key != CATALOGUE && wanted(serving) && !node.logs.is_deleted(key));
     let mut logs: Vec<_> = logs.map(|(key, serving)| log_status(node, &members, key, serving)).collect();
     logs.sort_by(|one, other| one.name.cmp(&other.name));
+    // Raft ids are random, so their order means nothing to a person.
+    let sorted = |mut ids: Vec<u64>| {
+        ids.sort_unstable();
+        ids
+    };
     Status {
         id: identity.member,
         cluster: identity.cluster,
         members: members.iter().map(|(id, member)| (*id, member.address.clone())).collect(),
-        peers: identity.peers.values().map(|peer| peer.member).collect(),
-        down: down.map(|(_, peer)| peer.member).collect(),
+        peers: sorted(identity.peers.values().map(|peer| peer.member).collect()),
+        down: sorted(down.map(|(_, peer)| peer.member).collect()),
         has_majority: has_majority(node),
-        without_key: peers.admission.gate().map(|gate| gate.waits_for(&identity)).unwrap_or_default(),
+        without_key: sorted(peers.admission.gate().map(|gate| gate.waits_for(&identity)).unwrap_or_default()),
         disk_full: node.shared.space.is_full(),
         logs,
         catalogue: log_status(
@@ -325,6 +330,7 @@ fn log_status(node: &Host, members: &BTreeMap<u64, Member>, name: String, servin
             status.followers.push(FollowerStatus { id, voter: voters.contains(&raft), lag });
         }
     }
+    status.followers.sort_by_key(|follower| follower.id);
     status
 }
 

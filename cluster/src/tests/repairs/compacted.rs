@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::Compaction;
+use crate::format::parts::kept::Piece;
+use crate::support::rules::{Rule, break_rule};
 
 /// The second half of the records replaces the first one. A plain record from before stays.
 const SURVIVORS: Range<u64> = 21..41;
@@ -114,4 +116,27 @@ async fn lost_state_files_cost_no_survivor() {
         assert!(repair(&sim, &accept()).is_changed);
         check(&sim, "/node", 0..0).await;
     }
+}
+
+#[tokio::test]
+async fn pieces_that_overlap_give_each_survivor_once() {
+    let [_, stopped] = compacted().await.0;
+    let node = Node::start(config(&stopped)).await.unwrap();
+    let group = orders(&node).await.group().await.unwrap();
+    // A repair lists a piece of another pass, which begins before the end of the piece before it.
+    let pieces = group.applied.state().kept.pieces.clone();
+    let overlapping = [&[Piece { end: 1, ..pieces[0] }], &pieces[..]].concat();
+    group.applied.state().kept.pieces = overlapping.into();
+    let now = *group.applied.progress().borrow();
+    let copies = [Some(Rule::SurvivorsReadOnce), None].map(|rule| {
+        break_rule(rule);
+        let mut copies = 0;
+        let read = group.applied.view(now).read(&group.store, 0, 1 << 20, |run| {
+            copies += usize::from(run.offsets.start == 0);
+            Ok(true)
+        });
+        read.map(|_| copies).unwrap()
+    });
+    assert_eq!(copies, [2, 1]);
+    node.shutdown().await.unwrap();
 }

@@ -45,6 +45,8 @@ struct Sent {
     cleanup: Cleanup,
     /// Whether it may have been absent for a time, so that consumers may have passed it.
     may_be_passed: bool,
+    /// Whether its partition has begun beyond it. A repair can lower the first offset again.
+    is_before_start: bool,
     readers: BTreeSet<Reader>,
 }
 
@@ -94,6 +96,7 @@ impl Model {
             fate: Fate::Unknown,
             cleanup: *cleanup,
             may_be_passed: false,
+            is_before_start: false,
             readers: BTreeSet::new(),
         });
         record
@@ -135,7 +138,7 @@ impl Model {
             _ => {}
         }
         let sent = &mut self.sent[record.number];
-        (sent.offset, sent.fate) = (Some(offset), Fate::Stored(Instant::now()));
+        (sent.offset, sent.fate, sent.is_before_start) = (Some(offset), Fate::Stored(Instant::now()), false);
         Ok(())
     }
 
@@ -172,6 +175,13 @@ impl Model {
             .filter(is_below)
             .filter(|sent| is_done && sent.id == partition.id)
             .for_each(|sent| sent.fate = Fate::Gone);
+    }
+
+    /// The status of its leader shows where a partition begins.
+    pub fn show_start(&mut self, partition: &str, start: i64) {
+        for sent in self.sent.iter_mut().filter(|sent| sent.partition == partition) {
+            sent.is_before_start |= sent.offset.is_some_and(|offset| offset < start);
+        }
     }
 
     pub fn delete(&mut self, id: Uuid, is_done: bool) {
@@ -251,7 +261,8 @@ impl Model {
         for number in missing {
             let sent = &self.sent[number];
             let is_trimmed = sent.offset < self.trims.get(partition).copied();
-            let has_expired = sent.offset < Some(content.start) && (is_trimmed || sent.cleanup.expires());
+            let is_before_start = sent.is_before_start || sent.offset < Some(content.start);
+            let has_expired = is_before_start && (is_trimmed || sent.cleanup.expires());
             let is_deleted =
                 self.deletions.contains_key(&sent.id) && (id != Some(sent.id) || !self.recoveries.is_empty());
             if !(has_expired || is_deleted || sent.cleanup.compacts && self.is_replaced(sent, content)) {
