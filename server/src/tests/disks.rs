@@ -10,9 +10,10 @@ use std::sync::Arc;
 use stonelog::disk::sim::SimDisk;
 use stonelog::disk::{Disk, OpenMode};
 use stonelog_cluster::sim::{Intact, intact_entries};
+use tokio::time::Instant;
 
 use super::dice::{below, pick};
-use super::judge::losses::Numbers;
+use super::judge::losses::{Copies, Numbers};
 
 #[derive(Clone)]
 pub struct Backup {
@@ -20,6 +21,7 @@ pub struct Backup {
     /// A copy of the machine's disk.
     pub disk: SimDisk,
     pub directory: &'static str,
+    pub taken: Instant,
     /// The records that it must have even if its node had none of them, or else the restore must say so.
     pub promised: Numbers,
 }
@@ -78,14 +80,14 @@ fn entries(disk: &SimDisk, top: &str, log: &str) -> BTreeMap<u64, Intact> {
     intact_entries(Arc::new(copy), &Path::new(top).join("logs").join(log))
 }
 
-fn numbers(entry: Intact) -> Numbers {
-    entry.records.iter().map(|record| record.timestamp().unwrap() as usize).collect()
+fn copies(entry: Intact) -> Copies {
+    entry.records.iter().map(|record| (record.timestamp().unwrap() as usize, record.offset as i64)).collect()
 }
 
 /// The records that can be read in a data directory or a backup.
-pub fn intact(disk: &SimDisk, top: &str) -> Numbers {
+pub fn intact(disk: &SimDisk, top: &str) -> Copies {
     let partitions = logs_in(disk, top).into_iter().filter(|log| is_partition(log));
-    partitions.flat_map(|log| entries(disk, top, &log).into_values()).flat_map(numbers).collect()
+    partitions.flat_map(|log| entries(disk, top, &log).into_values()).flat_map(copies).collect()
 }
 
 /// The length of a file, without the zeros at its end.
@@ -149,5 +151,5 @@ pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Numbers {
     }
     let left = entries(disk, "/data", log);
     lost.retain(|index, _| !left.contains_key(index));
-    lost.into_values().flat_map(numbers).collect()
+    lost.into_values().flat_map(copies).map(|(number, _)| number).collect()
 }

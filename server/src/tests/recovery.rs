@@ -29,7 +29,7 @@ pub async fn back_up(world: &mut World, machine: usize, directory: &'static str)
     let disk = world.disk(machine).fork();
     disk.process_crash();
     disk.clear_faults();
-    (Backup { machine, disk, directory, promised }, ended)
+    (Backup { machine, disk, directory, taken: Instant::now(), promised }, ended)
 }
 
 /// Cuts the power within a backup. The next one must work.
@@ -162,7 +162,10 @@ async fn restore(world: &mut World, backups: &[Backup], known: &Recovery) -> Ver
 async fn restore_backups(world: &mut World) -> Verdict<usize> {
     world.traffic.idle().await;
     let backups = shuffled(world.backups.clone());
-    let intact_anywhere = backups.iter().flat_map(|backup| intact(&backup.disk, backup.directory)).collect();
+    let saved = |backup: &Backup| {
+        world.model.borrow().unless_repeated(intact(&backup.disk, backup.directory), backup.taken)
+    };
+    let intact_anywhere = backups.iter().flat_map(saved).collect();
     let promised =
         backups.iter().map(|backup| backup.promised.clone()).reduce(|one, other| &one & &other).unwrap();
     restore(world, &backups, &Recovery { intact_anywhere, promised, ..Recovery::default() }).await

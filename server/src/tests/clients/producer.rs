@@ -69,6 +69,8 @@ impl Producer {
                 self.model.borrow_mut().send(to, format!("{}{key}", self.name), *length)
             };
             stream.unanswered = records.iter().map(new).collect();
+        } else {
+            stream.unanswered.iter().for_each(|record| self.model.borrow_mut().repeat(record.number));
         }
         let records = encode(&stream.unanswered, stream.id.unwrap(), stream.sequence);
         let partition_data = vec![PartitionProduceData { index: to.index, records }];

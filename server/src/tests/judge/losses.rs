@@ -7,6 +7,8 @@ use std::ops::Range;
 
 /// The numbers of some records.
 pub type Numbers = BTreeSet<usize>;
+/// The number and the offset of records on a disk. A deposed leader can have a record at another offset.
+pub type Copies = BTreeSet<(usize, i64)>;
 
 /// What a command has said about one partition.
 #[derive(Debug, Clone, Default)]
@@ -31,9 +33,9 @@ pub struct Recovery {
     /// The records that were sent before it, and whose fate has not been judged since.
     pub concerns: Numbers,
     /// The records that were intact in the directory which it has changed.
-    pub intact_here: Numbers,
+    pub intact_here: Copies,
     /// The records that were intact on any disk which it could use.
-    pub intact_anywhere: Numbers,
+    pub intact_anywhere: Copies,
     /// The records that its backups must have, because their nodes were live followers.
     pub promised: Numbers,
 }

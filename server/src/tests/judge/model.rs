@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use tokio::time::Instant;
 
-use super::losses::{Numbers, Recovery};
+use super::losses::{Copies, Numbers, Recovery};
 use super::{Verdict, Violation, violation};
 use crate::protocol::wire::Uuid;
 use crate::tests::clients::admin::Cleanup;
@@ -47,6 +47,9 @@ struct Sent {
     may_be_passed: bool,
     /// Whether its partition has begun beyond it. A repair can lower the first offset again.
     is_before_start: bool,
+    /// When its producer has last repeated it, and when it has first met a recovery.
+    repeated: Option<Instant>,
+    recovered: Option<Instant>,
     readers: BTreeSet<Reader>,
 }
 
@@ -97,9 +100,24 @@ impl Model {
             cleanup: *cleanup,
             may_be_passed: false,
             is_before_start: false,
+            repeated: None,
+            recovered: None,
             readers: BTreeSet::new(),
         });
         record
+    }
+
+    pub fn repeat(&mut self, number: usize) {
+        self.sent[number].repeated = Some(Instant::now());
+    }
+
+    /// Leaves out the copies of failed attempts: only a repetition after the time `taken` was acknowledged.
+    pub fn unless_repeated(&self, mut copies: Copies, taken: Instant) -> Copies {
+        let is_later = |sent: &Sent| {
+            sent.repeated > Some(taken) && !matches!(sent.fate, Fate::Stored(at) if at <= taken)
+        };
+        copies.retain(|(number, _)| !is_later(&self.sent[*number]));
+        copies
     }
 
     /// A producer can repeat a batch whose first copy a consumer has read, and a recovery has lost.
@@ -128,6 +146,8 @@ impl Model {
         let sent = &self.sent[record.number];
         match sent.fate {
             _ if sent.record != *record => return violation(1, format!("{sent} has changed to {record:?}")),
+            // Its producer has brought it back, and it can get its old offset by chance.
+            Fate::Gone if sent.recovered.is_some() && sent.repeated > sent.recovered => {}
             Fate::Gone if sent.offset == Some(offset) => {
                 return violation(3, format!("{sent} was gone, and is back"));
             }
@@ -204,6 +224,7 @@ impl Model {
             let is_named = recovery.names_topics || recovery.partitions.contains_key(&sent.partition);
             let is_plain = sent.cleanup == Cleanup::default() && !self.trims.contains_key(&sent.partition);
             sent.may_be_passed |= !is_plain || !matches!(sent.fate, Fate::Stored(_));
+            sent.recovered.get_or_insert(Instant::now());
             if sent.fate == Fate::Gone && is_named {
                 sent.fate = Fate::Unknown;
             }
@@ -306,9 +327,9 @@ impl Model {
             let named = recovery.partitions.get(&sent.partition).unwrap_or(&recovery.others);
             let is_listed = named.offsets.iter().any(|offsets| offsets.contains(&sent.offset.unwrap()));
             let is_beyond = named.from.is_some() && sent.offset >= named.from;
-            let is_damaged = self.damaged.contains(&number);
+            let (is_damaged, copy) = (self.damaged.contains(&number), (number, sent.offset.unwrap()));
             let why = match () {
-                () if is_listed && (is_damaged || !recovery.intact_here.contains(&number)) => return Ok(()),
+                () if is_listed && (is_damaged || !recovery.intact_here.contains(&copy)) => return Ok(()),
                 () if !(is_listed
                     || is_beyond
                     || named.is_given_up
@@ -316,7 +337,7 @@ impl Model {
                 {
                     continue;
                 }
-                () if recovery.intact_anywhere.contains(&number) => "it was intact on a disk",
+                () if recovery.intact_anywhere.contains(&copy) => "it was intact on a disk",
                 () if recovery.promised.contains(&number) && !named.is_given_up => {
                     "it is older than the backups"
                 }
