@@ -167,6 +167,7 @@ async fn converse(
         if !peers.admission.allows(&peer, &caller.shown, End::Listener) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, NO_CREDENTIAL));
         }
+        peers.admission.check_cluster(&peer).map_err(io::Error::other)?;
         peers.admission.check_level(&peer).map_err(io::Error::other)?;
         let kib = u32::try_from(message.len() >> 10).unwrap_or(OPEN_KIB).saturating_add(1).min(OPEN_KIB);
         let permit = room.clone().acquire_many_owned(kib).await.map_err(io::Error::other)?;

@@ -12,7 +12,7 @@ use super::faults::spoil;
 use super::judge::Verdict;
 use super::judge::losses::unwrapped;
 use super::steps::write;
-use super::world::{World, seconds};
+use super::world::{SPARE, State, World, seconds};
 use super::{Story, found, recovery, simulate};
 
 fn check(words: &str, story: Story) {
@@ -189,4 +189,28 @@ fn a_move_does_not_hide_a_fenced_copy() {
         Ok(())
     }
     check("1 partition is fenced on node 2", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn a_joining_node_forgets_the_members_of_another_cluster() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 1, None).await?;
+        world.wipe(SPARE, State::Stopped);
+        world.configure(SPARE, "", 4, &[]);
+        world.start(SPARE);
+        sleep(seconds(3)).await;
+        world.stop(&[1, SPARE]).await;
+        world.join(2, "");
+        sleep(seconds(1)).await;
+        world.configure(SPARE, "", 4, &[2]);
+        world.start(SPARE);
+        sleep(seconds(3)).await;
+        world.wipe(SPARE, State::Unused);
+        world.start(1);
+        sleep(seconds(15)).await;
+        let peers = Vec::from_iter(world.nodes().iter().map(|node| node.status().peers));
+        world.history.note(format!("peers {peers:?}"));
+        Ok(())
+    }
+    check("peers [[2], [1]]", |world| Box::pin(story(world)));
 }

@@ -118,10 +118,11 @@ class FiveNodes(Placing):
         until("clients see it", lambda: seen()[:2] == [(False, [5], [3, 4]), (True, [2, 1], [3])])
         self.assertEqual(self.cluster.produce("t", [b"c"], partition=1), [None])
         stopped = "WITHOUT A MAJORITY, which take no records: 1\n    t-0 on nodes 3, 4, 5 (by hand)"
+        # The command asks for the advice before the list, so it can be a moment older.
+        both = re.escape(stopped) + r".*too few copies.*Start nodes 3, 4\. The other partitions go on"
         status = until(
-            "status names the log", lambda: stopped in (it := self.command(first, "status").stdout) and it
-        )
-        self.assertRegex(status, r"too few copies(.|\n)*Start nodes 3, 4\. The other partitions go on")
+            "status names the log", lambda: re.search(both, self.command(first, "status").stdout, re.S)
+        ).string
         self.assertEqual(
             [line for line in status.splitlines() if len(line) > 100 and "no answer" not in line], []
         )

@@ -112,19 +112,25 @@ impl Admission {
                 )),
             };
         }
-        if let (Some(ours), Some(theirs)) = (identity.cluster, peer.cluster)
-            && ours != theirs
-        {
-            return Err(format!(
-                "node {} belongs to cluster {theirs:032x}, but node {} belongs to cluster {ours:032x}",
-                peer.member, identity.member
-            ));
-        }
+        self.check_cluster(peer)?;
         self.check_level(peer)?;
         if peer.cluster.is_none() {
             return Ok(());
         }
-        self.addresses.note(peer)
+        self.addresses.note(peer).map(|()| self.identity.note_cluster(peer))
+    }
+
+    /// Refuses a member of another cluster. A new node may have greeted it before it joined its own, so open
+    /// connections are checked again.
+    pub(crate) fn check_cluster(&self, peer: &Hello) -> Result<(), String> {
+        let identity = self.identity.read();
+        match identity.cluster.zip(peer.cluster) {
+            Some((ours, theirs)) if ours != theirs => Err(format!(
+                "node {} belongs to cluster {theirs:032x}, but node {} belongs to cluster {ours:032x}",
+                peer.member, identity.member
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Refuses a program that cannot read what the cluster writes. A node learns the level only after

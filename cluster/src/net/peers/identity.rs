@@ -32,6 +32,8 @@ pub(crate) struct OwnIdentity {
     outrun: AtomicU64,
     /// A background write holds this lock.
     is_shut_down: Arc<tokio::sync::Mutex<bool>>,
+    /// The cluster of each peer that this node has met before it had one.
+    early: Mutex<BTreeMap<u64, u128>>,
     notices: Arc<Notices>,
 }
 
@@ -44,8 +46,9 @@ impl OwnIdentity {
         ledger: Arc<Ledger>,
         io: Io,
     ) -> OwnIdentity {
-        let (identity, (outrun, is_shut_down, notices)) = (Arc::new(identity.into()), Default::default());
-        OwnIdentity { address, run, identity, file, ledger, io, outrun, is_shut_down, notices }
+        let (identity, (outrun, is_shut_down, early, notices)) =
+            (Arc::new(identity.into()), Default::default());
+        OwnIdentity { address, run, identity, file, ledger, io, outrun, is_shut_down, early, notices }
     }
 
     pub(crate) fn get(&self) -> Identity {
@@ -153,6 +156,13 @@ impl OwnIdentity {
         self.save().await.map(|()| true)
     }
 
+    /// Lets [`OwnIdentity::join`] forget the members of other clusters, such as a restored node.
+    pub(super) fn note_cluster(&self, peer: &Hello) {
+        if let (None, Some(cluster)) = (lock(&self.identity).cluster, peer.cluster) {
+            lock(&self.early).insert(peer.raft, cluster);
+        }
+    }
+
     /// Saves the cluster id in this node's identity file. For a new cluster, `founding` is the
     /// number of initial members. Pass 0 when joining an existing cluster.
     pub(crate) async fn join(&self, cluster: u128, founding: u32) -> io::Result<()> {
@@ -160,6 +170,8 @@ impl OwnIdentity {
             let mut identity = lock(&self.identity);
             identity.cluster = Some(cluster);
             identity.founding = founding;
+            let early = std::mem::take(&mut *lock(&self.early));
+            identity.peers.retain(|raft, _| early.get(raft).is_none_or(|theirs| *theirs == cluster));
         }
         self.save().await
     }

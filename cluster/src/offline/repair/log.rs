@@ -223,6 +223,8 @@ impl Examined {
                 state.kept.pieces = refilled(&state.kept.pieces, pieces).into();
             }
             finding.lost.extend(state.kept.lost(state.first_offset).into_iter().filter(|_| self.is_salvaged));
+        } else if self.is_base_guessed && !gaps.is_empty() && doubt.is_some() && hints.has_records {
+            finding.unexplained = Some(state.first_offset..self.base.next_offset).filter(|it| !it.is_empty());
         }
         let front = state.first_offset.max(state.kept.end());
         for gap in gaps.iter() {

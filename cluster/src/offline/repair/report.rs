@@ -30,6 +30,8 @@ pub(crate) struct Finding {
     pub(crate) recovered: Vec<Range<u64>>,
     pub(crate) lost: Vec<Range<u64>>,
     pub(crate) is_compacted: bool,
+    /// The log has dropped these offsets. Only the lost entries knew whether a pass had kept their records.
+    pub(crate) unexplained: Option<Range<u64>>,
     /// Set if the last entries are lost, and may have had records.
     pub(crate) end: Option<End>,
     /// Set if lost entries may have changed more than records.

@@ -156,6 +156,11 @@ fn finding(finding: &Finding, terms: &dyn Terms) -> String {
         (!finding.recovered.is_empty()).then(|| format!("Recovered: {}.", records(&finding.recovered))),
     );
     lines.extend((!finding.lost.is_empty()).then(|| format!("Lost: {}.", records(&finding.lost))));
+    lines.extend(
+        finding.unexplained.as_ref().map(|offsets| {
+            format!("Lost, if the log was compacted: the records at the offsets {offsets:?}.")
+        }),
+    );
     if finding.is_compacted && (!finding.lost.is_empty() || finding.end.is_some()) {
         lines.push(
             "The log is compacted, so fewer records may be lost. But their keys can now be missing, or \

@@ -140,3 +140,14 @@ async fn pieces_that_overlap_give_each_survivor_once() {
     assert_eq!(copies, [2, 1]);
     node.shutdown().await.unwrap();
 }
+
+#[tokio::test]
+async fn the_survivors_are_named_even_if_nothing_shows_the_compaction() {
+    let ([_, sim], pieces) = compacted().await;
+    pieces.iter().for_each(|(start, _)| spoil(&sim, start));
+    ["snapshot", "checkpoint"]
+        .iter()
+        .for_each(|kind| sim.remove_file(format!("/node/state/orders.{kind}")).unwrap());
+    let report = repair(&sim, &plan()).to_string();
+    assert!(report.contains("if the log was compacted: the records at the offsets 0..41."), "{report}");
+}
