@@ -70,6 +70,8 @@ async fn run(world: &mut World, machine: usize, line: &str, known: &Recovery) ->
     let intact_here = intact(&world.disk(machine), "/data");
     let ended = world.run(machine, line, seconds(60)).await;
     if [ALONE, "Repaired.", "The restored node has"].iter().any(|words| ended.output.contains(words)) {
+        // The commands are those of this release, and a rebuilt catalogue has their level.
+        world.machines[machine].level = None;
         world.count_overlaps(line.split(' ').nth(1).unwrap());
         let (intact_anywhere, promised) = (known.intact_anywhere.clone(), known.promised.clone());
         let recovery = Recovery { intact_here, intact_anywhere, promised, ..Recovery::read(&ended.output) };
