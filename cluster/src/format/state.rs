@@ -121,7 +121,9 @@ impl State {
             }
         };
         self.applied = Some(entry.log_id());
-        if self.kept.policy.is_some() && entry.records() > 0 && !entry.is_lost() {
+        // Survivors outlive their policy, and retention weighs them against the later records.
+        let is_counted = self.kept.policy.is_some() || !self.kept.pieces.is_empty();
+        if is_counted && entry.records() > 0 && !entry.is_lost() {
             self.kept.count(entry.bytes(), entry.records());
         }
         self.begin_at(None);

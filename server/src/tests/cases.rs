@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::clients::admin::Cleanup;
 use super::clients::connection::{Client, Partition};
+use super::clients::producer::Producer;
 use super::disks::Damage;
 use super::faults::spoil;
 use super::judge::Verdict;
@@ -213,4 +214,22 @@ fn a_joining_node_forgets_the_members_of_another_cluster() {
         Ok(())
     }
     check("peers [[2], [1]]", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn a_size_limit_holds_for_larger_records_after_compaction_has_ended() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 1, None).await?;
+        let (mut client, partition) = create(world, &[], true).await;
+        let mut producer = Producer::new('y', world.client(), world.model.clone());
+        producer.send(&partition, &[(0, None); 20]).await.unwrap();
+        let by_size = Cleanup { by_size: true, ..Cleanup::default() };
+        world.model.borrow_mut().allow("a", by_size);
+        client.configure("a", by_size).await.unwrap();
+        for key in 0..20 {
+            producer.send(&partition, &[(key, Some(2000))]).await.unwrap();
+        }
+        Ok(())
+    }
+    check("the end", |world| Box::pin(story(world)));
 }

@@ -68,7 +68,8 @@ pub(crate) struct Kept {
     pub(crate) pending: Vec<Piece>,
     /// The goal of the pending pieces.
     pub(crate) goal: u64,
-    /// The bytes and the records of the entries that no pass has seen, since the policy was set.
+    /// The bytes and the records of the entries that no pass has seen, since the policy was set. This is
+    /// only for estimates: before level 8, a node stopped counting when the policy ended.
     pub(crate) dirty: (u64, u64),
     /// Set while this state needs entries that the replica does not have. A snapshot ends before the
     /// pass that has replaced them. Only this field and the first offset differ between replicas.
