@@ -223,7 +223,13 @@ impl Ledger {
     /// Replaces the ledger of a stopped node with one that lists `logs`, and trusts every log.
     pub(crate) fn trust(disk: &Arc<dyn Disk>, directory: &Path, logs: Vec<String>) -> io::Result<()> {
         let logs = logs.into_iter().map(|log| (log, Standing::default())).collect();
-        file(disk, directory).save(&Book { logs, ..Book::default() }.encode())
+        let file = file(disk, directory);
+        let old = match file.load() {
+            Err(error) if is_damage(&error) => None,
+            bytes => bytes?.and_then(|bytes| Book::decode(bytes).ok()),
+        };
+        // A removed member may still run. Without the generations, it would take this node for an old copy.
+        file.save(&Book { logs, runs: old.unwrap_or_default().runs, ..Book::default() }.encode())
     }
 
     /// Saves the ledger. Returns the generation that is now durable.

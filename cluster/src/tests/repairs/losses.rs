@@ -227,3 +227,15 @@ async fn a_backup_copies_positions_before_records() {
     }
     assert!(has_seen_one);
 }
+
+#[tokio::test]
+async fn a_former_peer_does_not_take_a_repaired_node_for_an_old_copy() {
+    let [_, sim] = filled(0).await;
+    let load = |run| crate::files::ledger::Ledger::load(&disk(&sim), Path::new("/node"), run, true).unwrap();
+    let seen = load(7).save().unwrap();
+    spoil(&sim, &record(185));
+    assert!(repair(&sim, &accept()).is_changed);
+    let ledger = load(8);
+    ledger.compare(seen, 3);
+    assert_eq!(ledger.standing("orders").fence, None);
+}
