@@ -72,7 +72,7 @@ pub(crate) struct Kept {
     /// only for estimates: before level 8, a node stopped counting when the policy ended.
     pub(crate) dirty: (u64, u64),
     /// Set while this state needs entries that the replica does not have. A snapshot ends before the
-    /// pass that has replaced them. Only this field and the first offset differ between replicas.
+    /// pass that has replaced them. Only this field, `dirty` and the first offset differ between replicas.
     pub(crate) floor: Option<Floor>,
 }
 

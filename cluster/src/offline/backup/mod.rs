@@ -223,11 +223,17 @@ impl Copier<'_> {
         // The catalogue is read second, so that it knows each of these logs.
         let mut all = logs(disk, self.from)?;
         let state = read_catalogue(disk, self.from, State::default()).map_err(&failed)?;
-        let raft = Identity::decode(identity.clone()).map_err(damaged).map_err(&failed)?.raft;
+        let Identity { raft, cluster, .. } =
+            Identity::decode(identity.clone()).map_err(damaged).map_err(&failed)?;
         let (seen, logs, troubles) = Default::default();
         let moving = self.moving(&state, raft).map_err(&failed)?;
         let mut tally = Tally { raft, is_known, state, moving, seen, logs, troubles };
         self.check_share(&tally)?;
+        // The catalogue shows that another log is missing, but it does not list itself.
+        if cluster.is_some() && !all.iter().any(|log| log == CATALOGUE) {
+            let why = "its directory is missing. Let the node heal, or repair it. Then back up again";
+            tally.troubles.push(format!("log {CATALOGUE} was skipped: {why}"));
+        }
         // The files of a deleted log go one by one, so what is left looks damaged.
         all.retain(|log| tally.holds(log) && !tally.is_deleted(log));
         all.sort_by_cached_key(|log| self.turn_of(log));

@@ -239,3 +239,16 @@ async fn a_former_peer_does_not_take_a_repaired_node_for_an_old_copy() {
     ledger.compare(seen, 3);
     assert_eq!(ledger.standing("orders").fence, None);
 }
+
+#[tokio::test]
+async fn a_backup_names_a_missing_log_and_keeps_its_earlier_copy() {
+    let [_, whole] = filled(0).await;
+    offline::backup(&disk(&whole), "/node", "/backup").unwrap();
+    for log in ["orders", "_catalogue"] {
+        let sim = whole.fork();
+        crate::files::tree::remove_tree(&sim, &Path::new("/node/logs").join(log)).unwrap();
+        let error = offline::backup(&disk(&sim), "/node", "/backup").expect_err(log).to_string();
+        assert!(error.contains(&format!("was made, but log {log} was skipped")), "{error}");
+        offline::restore_shares(&disk(&sim), [("/backup", None)], "/new", &[]).unwrap();
+    }
+}
