@@ -240,15 +240,20 @@ async fn a_former_peer_does_not_take_a_repaired_node_for_an_old_copy() {
     assert_eq!(ledger.standing("orders").fence, None);
 }
 
+/// Needs real files, because a `SimDisk` cannot remove a directory.
 #[tokio::test]
 async fn a_backup_names_a_missing_log_and_keeps_its_earlier_copy() {
-    let [_, whole] = filled(0).await;
-    offline::backup(&disk(&whole), "/node", "/backup").unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(stonelog::disk::OsDisk);
     for log in ["orders", "_catalogue"] {
-        let sim = whole.fork();
-        crate::files::tree::remove_tree(&sim, &Path::new("/node/logs").join(log)).unwrap();
-        let error = offline::backup(&disk(&sim), "/node", "/backup").expect_err(log).to_string();
+        let home = tempfile::tempdir().unwrap();
+        let [data, backup, new] = ["data", "backup", "new"].map(|name| home.path().join(name));
+        let node = Node::start(Config::new(&data).timeout(PATIENCE).reserve_bytes(0)).await.unwrap();
+        orders(&node).await.send(batch(0)).await.unwrap();
+        node.shutdown().await.unwrap();
+        offline::backup(&disk, &data, &backup).unwrap();
+        crate::files::tree::remove_tree(&*disk, &data.join("logs").join(log)).unwrap();
+        let error = offline::backup(&disk, &data, &backup).expect_err(log).to_string();
         assert!(error.contains(&format!("was made, but log {log} was skipped")), "{error}");
-        offline::restore_shares(&disk(&sim), [("/backup", None)], "/new", &[]).unwrap();
+        offline::restore_shares(&disk, [(&backup, None)], &new, &[]).unwrap();
     }
 }
