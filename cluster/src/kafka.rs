@@ -22,12 +22,17 @@ use crate::support::compaction::{Compaction, WHOLE};
 use crate::support::error::Result;
 use crate::support::io::damaged;
 
+pub use crate::api::reads::committed::{Fate, Stable};
 pub use crate::api::reports::survey::{CopyReport, NodeReport};
+pub use crate::api::transactions::{ProducerState, has_transactions, open_transactions};
 pub use crate::format::kafka::MOST_UNPACKED;
 pub use crate::format::kafka::check::{Invalid, Rules};
 pub use crate::format::kafka::codecs::Codec;
 pub use crate::format::parts::kept::COMPACTION_LEVEL;
 pub use crate::format::parts::placement::PLACEMENT_LEVEL;
+pub use crate::format::parts::transactions::{
+    Aborted, Decisions, End, Enlisted, Open, Participant, TRANSACTIONS_LEVEL, Transactions,
+};
 pub use crate::net::tls::{ChainCheck, trim_pem};
 pub use crate::support::compaction::ActiveSegment;
 
@@ -68,6 +73,8 @@ pub struct Claims {
     pub codec: Option<Codec>,
     /// The id, the epoch and the first sequence number of an idempotent producer.
     pub numbers: Option<(u64, u32, u32)>,
+    /// Whether the batch belongs to a transaction.
+    pub is_transactional: bool,
 }
 
 impl Claims {
@@ -77,13 +84,14 @@ impl Claims {
     /// Fails unless `batch` is exactly one batch with the magic 2.
     pub fn of(batch: &[u8]) -> Result<Claims, Invalid> {
         let head = frame(batch)?.0;
-        Ok(Claims { codec: head.codec(), numbers: head.numbers().map(|it| (it.sender, it.epoch, it.first)) })
+        let numbers = head.numbers().map(|it| (it.sender, it.epoch, it.first));
+        Ok(Claims { codec: head.codec(), numbers, is_transactional: head.transaction().is_some() })
     }
 }
 
 /// A valid batch.
 #[derive(Debug, Clone)]
-pub struct Batch(Checked);
+pub struct Batch(Checked, Option<Enlisted>);
 
 /// Where a batch is in its log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,7 +108,15 @@ impl Batch {
     /// # Errors
     /// See [`Invalid`].
     pub fn check(batch: &Bytes, rules: &Rules) -> Result<Batch, Invalid> {
-        check(batch, rules).map(Batch)
+        let checked = check(batch, rules)?;
+        // No log takes the serial number 0.
+        let unproven = checked.head.transaction().map(|_| Enlisted { serial: 0, since: 0 });
+        Ok(Batch(checked, unproven))
+    }
+
+    /// A batch of a transaction needs this.
+    pub fn within(self, enlisted: Enlisted) -> Batch {
+        Batch(self.0, self.1.and(Some(enlisted)))
     }
 
     /// The size as it is stored.
@@ -121,7 +137,7 @@ impl Batch {
         resumes: bool,
     ) -> impl Future<Output = Result<Appended>> + Send + use<> {
         let stamped = self.0.head.is_log_append_time().then(|| log.clone());
-        let sent = log.attempt(Proposed { resumes, ..self.0.propose() });
+        let sent = log.attempt(Proposed { resumes, enlisted: self.1, ..self.0.propose() });
         async move {
             let offsets = sent.await?;
             let time = match stamped {

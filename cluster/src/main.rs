@@ -170,6 +170,7 @@ fn dump(disk: Arc<dyn Disk>, directory: &str, log: &str) -> Done {
             write!(output, "\theader={}", name.escape_ascii())?;
             value.map_or(Ok(()), |value| write!(output, "={}", value.escape_ascii()))?;
         }
+        dumped.fate.word().map_or(Ok(()), |word| write!(output, "\ttransaction={word}"))?;
         writeln!(output, "{}", if record.value().is_none() { "\tnull" } else { "" })?;
     }
     output.flush()?;

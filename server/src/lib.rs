@@ -11,6 +11,7 @@
 //! | `page` | the web page |
 //! | `api`, `status` | answers Kafka's requests; says what is wrong, and what to do |
 //! | `broker` | what all connections share, and the first start after a recovery |
+//! | `transactions` | their coordinator, and their recovery |
 //! | `settings`, `groups` | the flags of a node; consumer groups and their offsets |
 //! | `topics` | topics, their configs, and the logs of their partitions |
 //! | `registry` | the log that stores groups, topics, ACLs and addresses |
@@ -38,6 +39,7 @@ mod settings;
 mod status;
 mod support;
 mod topics;
+mod transactions;
 
 #[doc(hidden)]
 pub use commands::main;

@@ -114,6 +114,8 @@ flags! {
     segment_bytes: u64 = "STONELOGD_SEGMENT_BYTES", "NUMBER";
     /// A group without members and commits loses its offsets after this time [default: 30]
     offsets_retention_days: u32 = "STONELOGD_OFFSETS_RETENTION_DAYS", "NUMBER";
+    /// The highest transaction.timeout.ms that a producer may have [default: 3600000]
+    transaction_max_timeout_ms: u32 = "STONELOGD_TRANSACTION_MAX_TIMEOUT_MS", "NUMBER";
     /// How long an empty group waits for more members before it assigns partitions [default: 3000]
     group_initial_rebalance_delay_ms: u32 = "STONELOGD_GROUP_INITIAL_REBALANCE_DELAY_MS", "NUMBER";
     /// The most connections at a time [default: 1000, or a quarter of ulimit -n]
@@ -137,6 +139,7 @@ pub struct Settings {
     pub factor: Option<u32>,
     pub kept: Kept,
     pub offsets_retention: Duration,
+    pub transaction_max_timeout: Duration,
     pub initial_rebalance_delay: Duration,
     pub max_connections: Option<u32>,
     pub log_level: tracing::Level,
@@ -260,6 +263,7 @@ impl Flags {
                 bytes: limit("retention-bytes", flags.retention_bytes)?,
             },
             offsets_retention: Duration::from_secs(u64::from(days) * 24 * 60 * 60),
+            transaction_max_timeout: flags.transaction_max_timeout()?,
             initial_rebalance_delay: flags.initial_rebalance_delay()?,
             max_connections: flags
                 .max_connections
@@ -270,6 +274,13 @@ impl Flags {
                 .map_err(|_| format!("--log-level {level:?}: use error, warn, info or debug"))?,
             users,
         })
+    }
+
+    fn transaction_max_timeout(&self) -> Result<Duration, String> {
+        let millis = self.transaction_max_timeout_ms.unwrap_or(60 * 60 * 1000);
+        Ok(Duration::from_millis(
+            within("transaction-max-timeout-ms", millis, 1, i32::MAX.cast_unsigned())?.into(),
+        ))
     }
 
     fn admins(&self) -> Result<Option<Arc<Admins>>, String> {

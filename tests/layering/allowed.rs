@@ -72,6 +72,7 @@ pub(super) const SERVER_LAYERS: &[&[&str]] = &[
     &["page"],
     &["api", "status"],
     &["broker"],
+    &["transactions"],
     &["settings", "groups"],
     &["topics"],
     &["registry"],

@@ -37,6 +37,7 @@ RECORD-BATCH-PARTITIONS[-zstd][-cold]
                    produces and consumes: 1k-16k-10 has records of 1 KiB, batches of 16 KiB and 10
                    partitions; a batch of `one` has one record; `cold` also consumes from the disk
 latency            from producer to consumer, at 1,000 records a second
+txn-1, txn-64      transactions of ten records in three partitions, from one producer and from 64
 disk               the speed of the disk alone
 On one node only:
 idle               memory after the start, and with 1,000 idle partitions

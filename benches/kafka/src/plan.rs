@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-16k-1-cold, 1k-16k-10, \
     1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
-    pass, keys, updates, catch-up, busy";
+    txn-1, txn-64, pass, keys, updates, catch-up, busy";
 
 #[derive(Clone)]
 pub struct Row {
@@ -16,6 +16,8 @@ pub struct Row {
 pub enum Kind {
     Throughput(Shape),
     Latency,
+    /// With this many producers.
+    Transactions(usize),
     Disk,
     Idle,
     Wide,
@@ -31,6 +33,8 @@ impl Row {
     pub fn parse(name: &str) -> Result<Row> {
         let kind = match name {
             "latency" => Kind::Latency,
+            "txn-1" => Kind::Transactions(1),
+            "txn-64" => Kind::Transactions(64),
             "disk" => Kind::Disk,
             "idle" => Kind::Idle,
             "wide" => Kind::Wide,
@@ -48,7 +52,7 @@ impl Row {
     pub fn applies_to(&self, server: &str, nodes: usize) -> bool {
         match self.kind {
             Kind::Disk => false,
-            Kind::Throughput(_) | Kind::Latency => true,
+            Kind::Throughput(_) | Kind::Latency | Kind::Transactions(_) => true,
             Kind::Tools => nodes == 1,
             Kind::CatchUp | Kind::Busy => nodes == 3 && server == "stonelogd",
             Kind::Idle | Kind::Wide | Kind::Pass | Kind::Keys | Kind::Updates => {

@@ -89,6 +89,8 @@ impl Cluster {
             min.insync.replicas={majority}
             offsets.topic.replication.factor={nodes}
             offsets.topic.num.partitions=1
+            transaction.state.log.replication.factor={nodes}
+            transaction.state.log.min.isr={majority}
             # Waits that would only make the benchmark longer.
             group.initial.rebalance.delay.ms=0
             log.initial.task.delay.ms=100

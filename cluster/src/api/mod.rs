@@ -11,4 +11,5 @@ pub(crate) mod placement;
 pub(crate) mod reads;
 pub(crate) mod reports;
 pub(crate) mod serving;
+pub(crate) mod transactions;
 pub(crate) mod values;

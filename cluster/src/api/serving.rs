@@ -70,6 +70,7 @@ impl ReplicatedLog {
             Query::EndOfTerm(term) => self.reply(self.end_of_term_here(term).await),
             Query::ByTime(time) => self.reply(self.find_by_time_here(time).await),
             Query::Newest => self.reply(self.find_newest_here().await),
+            Query::Outcomes(offsets) => self.reply(self.outcomes_here(offsets).await),
         }
     }
 

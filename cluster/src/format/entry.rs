@@ -87,6 +87,13 @@ impl Entry {
         matches!(&self.payload, EntryPayload::Normal(it) if it.body.starts_with(&[1, 0, 0, 0, KEEP]))
     }
 
+    /// Whether the entry has a record that is no marker of a transaction.
+    pub(crate) fn has_data(&self) -> bool {
+        let EntryPayload::Normal(payload) = &self.payload else { return false };
+        let ends = payload.operations().into_iter().flatten().filter(|it| matches!(it, Operation::End(_)));
+        payload.records as usize > ends.count()
+    }
+
     /// Whether the entry holds the first survivors of a pass.
     pub(crate) fn begins_pass(&self) -> bool {
         let (EntryPayload::Normal(operations), true) = (&self.payload, self.is_keep()) else { return false };

@@ -13,6 +13,7 @@ use crate::format::parts::ages::Ages;
 use crate::format::parts::kept::{COMPACTION_LEVEL, Keep, level_of, policy, put_policy};
 use crate::format::parts::placement::{PLACEMENT_LEVEL, Spread};
 use crate::format::parts::senders::Sequence;
+use crate::format::parts::transactions::{Begin, End, TRANSACTIONS_LEVEL};
 use crate::format::parts::values::{Pair, pairs, put_pairs};
 use crate::support::compaction::Compaction;
 use crate::support::retention::{Limits, Retention};
@@ -20,7 +21,7 @@ use crate::support::retention::{Limits, Retention};
 /// The highest encoding level (format version) that this build can read. Raise the level when you
 /// add a kind of operation or change the entry format. The catalogue stores each member's level, so
 /// that leaders write only what all members can read.
-pub(crate) const LEVEL: u32 = 8;
+pub(crate) const LEVEL: u32 = TRANSACTIONS_LEVEL;
 
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,6 +77,10 @@ pub(crate) enum Operation {
     Spread(Box<Spread>),
     /// Notes when the entries were written, before a new member copies them.
     Ages(Ages),
+    /// The next operation is a batch of this transaction.
+    Begin(Box<Begin>),
+    /// Ends a transaction. The leader adds the marker, as the next operation.
+    End(Box<End>),
 }
 
 /// A policy, and perhaps the fields of a `RetainIf`. Then both change, or neither.
@@ -91,6 +96,8 @@ const SPREAD: u8 = 21;
 const AGES: u8 = 22;
 /// It has the fields of `COMPACT`. With this tag, an older release asks for an upgrade.
 const COMPACT_WITH_ACTIVE: u8 = 23;
+const BEGIN: u8 = 24;
+const END: u8 = 25;
 
 const WRITE: u8 = 1;
 const REGISTER: u8 = 2;
@@ -148,12 +155,13 @@ impl Operation {
             Operation::Compact(cleanup) => level_of(cleanup.0),
             Operation::Keep(_) => COMPACTION_LEVEL,
             Operation::Spread(_) | Operation::Ages(_) => PLACEMENT_LEVEL,
+            Operation::Begin(_) | Operation::End(_) => TRANSACTIONS_LEVEL,
         }
     }
 
     /// Whether the operation may use the reserved space when the disk is full. Only operations that
-    /// free disk space or change the membership may use all of it. Named values may use a part, until
-    /// the reserve `is_low`.
+    /// free disk space, change the membership or end a transaction may use all of it. Named values may
+    /// use a part, until the reserve `is_low`.
     pub(crate) fn may_use_reserve(&self, is_low: bool) -> bool {
         if let Operation::Put { conditions, changes } = self {
             // A conditional change may be the first step of a deletion.
@@ -174,6 +182,7 @@ impl Operation {
                 | Operation::RetainIf { .. }
                 | Operation::Compact(_)
                 | Operation::Ages(_)
+                | Operation::End(_)
         )
     }
 
@@ -238,6 +247,8 @@ impl Operation {
             Operation::Keep(keep) => keep.encode(tagged(bytes, KEEP)),
             Operation::Spread(spread) => spread.encode(tagged(bytes, SPREAD)),
             Operation::Ages(ages) => ages.encode(tagged(bytes, AGES)),
+            Operation::Begin(begin) => begin.encode(tagged(bytes, BEGIN)),
+            Operation::End(end) => end.encode(tagged(bytes, END)),
             Operation::Put { conditions, changes } => {
                 bytes.put_u8(PUT);
                 for all in [conditions, changes] {
@@ -294,6 +305,8 @@ impl Operation {
             KEEP => Operation::Keep(Box::new(Keep::decode(reader)?)),
             SPREAD => Spread::decode(reader)?.into(),
             AGES => Operation::Ages(Ages::decode(reader)?),
+            BEGIN => Operation::Begin(Box::new(Begin::decode(reader)?)),
+            END => Operation::End(Box::new(End::decode(reader)?)),
             PUT => Operation::Put { conditions: pairs(reader)?, changes: pairs(reader)? },
             _ => return Err(Malformed("operation: a newer version of Stonelog wrote it. Upgrade this node")),
         })

@@ -5,6 +5,7 @@
 //! no random numbers, and no disk.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,8 +21,10 @@ pub(crate) use crate::format::outcome::Outcome;
 use crate::format::parts::ages::Ages;
 use crate::format::parts::kept::{Floor, Kept};
 use crate::format::parts::senders::{Senders, Sequence};
+use crate::format::parts::transactions::{Outcomes, Transactions};
 use crate::format::parts::values::{self, Pair, Values};
 use crate::support::retention::Retention;
+use crate::support::rules::{Rule, broken};
 
 /// The maximum number of producers that `State` tracks. Above this limit, the least recently used
 /// producer is evicted.
@@ -34,9 +37,9 @@ pub(crate) const CATALOGUE: &str = "_catalogue";
 /// The newest format version of an encoded `State`. Version 2 appends the retention and the
 /// deletions, and version 3 the senders, the latest timestamp and the values. Version 4 appends the
 /// version of the limits, version 5 the times of the senders, version 6 the compaction, and version 7
-/// the placements and the ages. In version 8, the compaction can have an active segment. A state has the
-/// lowest version that fits, because older members must read its snapshot.
-const VERSION: u8 = 8;
+/// the placements and the ages. In version 8, the compaction can have an active segment. Version 9 appends
+/// the transactions. A state has the lowest version that fits, because older members must read its snapshot.
+const VERSION: u8 = 9;
 
 /// The replicated state of one producer. The leader uses this data to deduplicate retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,6 +74,7 @@ pub(crate) struct State {
     pub(crate) values: Values,
     pub(crate) kept: Kept,
     pub(crate) ages: Ages,
+    pub(crate) transactions: Transactions,
     next_producer: u64,
     producers: BTreeMap<u64, Producer>,
 }
@@ -127,7 +131,24 @@ impl State {
             self.kept.count(entry.bytes(), entry.records());
         }
         self.begin_at(None);
+        self.transactions.trim(self.front());
         Ok(outcomes)
+    }
+
+    /// The first offset that is read from an ordinary entry.
+    fn front(&self) -> u64 {
+        self.first_offset.max(self.kept.end())
+    }
+
+    /// No readable record below this offset belongs to an open transaction.
+    pub(crate) fn stable_offset(&self) -> u64 {
+        let first = self.transactions.first_open().filter(|_| !broken(Rule::OpenIsUnstable));
+        first.map_or(self.next_offset, |first| first.max(self.front()))
+    }
+
+    /// How the transactions within `offsets` have ended, as far as that is known.
+    pub(crate) fn outcomes(&self, offsets: Range<u64>) -> Outcomes {
+        self.transactions.outcomes(offsets.start.max(self.front())..offsets.end.min(self.stable_offset()))
     }
 
     fn perform(&mut self, operation: Operation, index: u64) -> Outcome {
@@ -186,20 +207,24 @@ impl State {
             }
             Operation::Send { sequence, records, latest }
             | Operation::Kafka { sequence, records, latest, .. } => self.send(sequence, records, latest),
-            Operation::Clock { millis } => {
-                self.senders.set_time(millis);
-                Outcome::Done
-            }
-            Operation::Ages(ages) => {
-                self.ages = ages;
-                Outcome::Done
-            }
             Operation::Compact(cleanup) => self.compact(*cleanup),
             Operation::Keep(keep) if self.kept.take(&keep, index, self.next_offset) => Outcome::Done,
             Operation::Keep(_) => Outcome::Moved(None),
             Operation::Put { conditions, changes } => self.put(&conditions, changes),
-            operation => self.catalogue.perform(operation),
+            operation => self.note(operation),
         }
+    }
+
+    /// Applies what the leader adds of its own. The rest is for the catalogue.
+    fn note(&mut self, operation: Operation) -> Outcome {
+        match operation {
+            Operation::Clock { millis } => self.senders.set_time(millis, self.transactions.first_open()),
+            Operation::Ages(ages) => self.ages = ages,
+            Operation::Begin(begin) => self.transactions.begin(*begin, self.next_offset),
+            Operation::End(end) => self.transactions.end(*end, self.next_offset),
+            operation => return self.catalogue.perform(operation),
+        }
+        Outcome::Done
     }
 
     fn send(&mut self, sequence: Option<Sequence>, records: u32, latest: Option<i64>) -> Outcome {
@@ -295,8 +320,10 @@ impl State {
     }
 
     fn version(&self) -> u8 {
-        if self.kept.policy.is_some_and(|policy| policy.active.is_some()) {
+        if !self.transactions.producers().is_empty() {
             VERSION
+        } else if self.kept.policy.is_some_and(|policy| policy.active.is_some()) {
+            8
         } else if self.catalogue.is_placing() || !self.ages.0.is_empty() {
             7
         } else if self.kept.is_used() {
@@ -365,6 +392,9 @@ impl State {
             self.catalogue.encode_placements(&mut bytes);
             self.ages.encode(&mut bytes);
         }
+        if version > 8 {
+            self.transactions.encode(&mut bytes);
+        }
         bytes
     }
 
@@ -420,6 +450,9 @@ impl State {
         if version > 6 {
             state.catalogue.decode_placements(&mut reader)?;
             state.ages = Ages::decode(&mut reader)?;
+        }
+        if version > 8 {
+            state.transactions = Transactions::decode(&mut reader)?;
         }
         reader.end()?;
         Ok(state)

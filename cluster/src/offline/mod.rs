@@ -26,6 +26,7 @@ use openraft::entry::RaftEntry;
 use stonelog::disk::Disk;
 use stonelog::{Log, Options};
 
+use crate::api::reads::committed::Fate;
 use crate::api::reads::record::{Record, each_kept, records};
 use crate::files::sidecar::Sidecar;
 use crate::format::compacted::runs::Run;
@@ -52,6 +53,8 @@ pub struct DumpedRecord {
     /// is `false` for the records in the last Raft entry. Only the other nodes know whether those
     /// records are committed.
     pub committed: bool,
+    #[doc(hidden)]
+    pub fate: Fate,
 }
 
 fn state(disk: &Arc<dyn Disk>, directory: &Path, log: &str, kind: &str) -> std::io::Result<State> {
@@ -84,6 +87,10 @@ pub fn dump(
     let files = files.map_err(std::io::Error::from).map_err(&failed)?;
     let (mut newest, floor) = kept::newest(&files, snapshot, checkpoint);
     let mut lacking = None;
+    // The outcomes of truncated transactions are forgotten.
+    if !newest.transactions.producers().is_empty() {
+        first = newest.first_offset;
+    }
     if newest.kept.is_used() {
         first = newest.first_offset;
         if newest.kept.lacks(first, floor) {
@@ -104,7 +111,10 @@ pub fn dump(
     });
     let records = Dump { entries, committed, last: None, ready: VecDeque::new() };
     let records = records.filter(move |record| record.as_ref().map_or(true, |it| it.record.offset >= front));
-    Ok(lacking.into_iter().chain(survivors).chain(records))
+    let outcomes = newest.outcomes(0..u64::MAX);
+    let judge =
+        move |dumped: DumpedRecord| DumpedRecord { fate: Fate::of(&dumped.record, &outcomes), ..dumped };
+    Ok(lacking.into_iter().chain(survivors).chain(records).map(move |dumped| dumped.map(&judge)))
 }
 
 /// The records of a piece, from the offset `from` on.
@@ -112,7 +122,7 @@ fn survivors(files: &Log, piece: &Piece, from: u64) -> std::io::Result<Vec<Dumpe
     let (entry, mut records) = (piece.index.map(|index| read(files, index)).transpose()?, Vec::new());
     for run in entry.as_ref().map(Run::all_of).transpose().map_err(damaged)?.into_iter().flatten() {
         let take = |record| {
-            records.push(DumpedRecord { record, committed: true });
+            records.push(DumpedRecord { record, committed: true, fate: Fate::Valid });
             true
         };
         each_kept(run, from, take).map_err(damaged)?;
@@ -137,7 +147,11 @@ impl<I: Iterator<Item = std::io::Result<Entry>>> Dump<I> {
         let committed = committed || last.index() < self.committed;
         match records(&last) {
             Ok(records) => {
-                self.ready.extend(records.into_iter().map(|record| Ok(DumpedRecord { record, committed })));
+                self.ready.extend(
+                    records
+                        .into_iter()
+                        .map(|record| Ok(DumpedRecord { record, committed, fate: Fate::Valid })),
+                );
             }
             Err(error) => self.ready.push_back(Err(Error::io("reading a log")(damaged(error)))),
         }

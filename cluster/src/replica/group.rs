@@ -356,7 +356,7 @@ impl Group {
     /// leader gets no further without this node. Otherwise, one refused entry could hold up the
     /// `TruncateFront` that frees the space.
     fn refuses(&self, request: &AppendEntriesRequest<Types>) -> bool {
-        let Some(last) = request.entries.iter().rfind(|entry| entry.records() > 0 || entry.is_keep()) else {
+        let Some(last) = request.entries.iter().rfind(|entry| entry.has_data() || entry.is_keep()) else {
             return false;
         };
         let committed = request.leader_commit;

@@ -87,6 +87,7 @@ pub fn intact_entries(disk: Arc<dyn Disk>, log: &Path) -> BTreeMap<u64, Intact> 
             };
             each_kept(run, 0, take).ok()?;
         }
+        all.retain(|record| !record.is_marker());
         Some((index, Intact { records: all, kind: kind_of(&entry), bytes: log.read(index).ok()?.to_vec() }))
     };
     log.offsets().filter_map(of_entry).collect()

@@ -121,6 +121,24 @@ pub enum Rule {
     PassesYield,
     /// The advice covers a partition whose majority is lost for good.
     AdviceCoversLostMajority,
+    /// A log lists its aborted transactions.
+    AbortsListed,
+    /// An open transaction holds the stable offset back.
+    OpenIsUnstable,
+    /// A pass drops aborted records.
+    AbortedNeverWins,
+    /// A transaction takes a repeated batch once.
+    TransactionsDeduplicate,
+    /// A commit goes to each enlisted partition.
+    AllPartitionsCommit,
+    /// A producer with an old epoch cannot end a transaction.
+    ZombiesFenced,
+    /// Only a commit publishes pending offsets.
+    AbortDropsOffsets,
+    /// A timeout aborts a transaction.
+    TimeoutsAbort,
+    /// A recovery names the partitions whose transactions may be partial.
+    TornTransactionsNamed,
 }
 
 /// Whether a test has broken the rule.

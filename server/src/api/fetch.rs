@@ -8,11 +8,11 @@ mod reads;
 mod sessions;
 
 use std::collections::HashMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use stonelog_cluster::kafka::Aborted;
 use tokio::time::{Instant, sleep_until};
 
 use super::Caller;
@@ -24,17 +24,16 @@ use crate::protocol::wire::Records;
 use crate::security::rights::Operation;
 use crate::support::limits::SLOW_CLIENT;
 use partitions::{Key, Partitions};
-use reads::{Reads, Source};
+use reads::{Offsets, Reads, Source};
 pub use sessions::Sessions;
 
-const READ_COMMITTED: i8 = 1;
 /// The version from which a client knows zstd.
 const ZSTD_VERSION: i16 = 10;
 /// The version from which a client knows `STORAGE_ERROR`.
 const STORAGE_ERROR_VERSION: i16 = 6;
 
-/// The offsets of a partition, and its records.
-type Found = Answer<(Range<u64>, Vec<Bytes>)>;
+/// The offsets of a partition, its records, and the aborted transactions among them.
+type Found = Answer<(Offsets, Vec<Bytes>, Vec<Aborted>)>;
 
 /// A running fetch.
 struct Fetch<'a> {
@@ -54,7 +53,7 @@ pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse 
     };
     let reads = Reads::new(broker, &request, version >= ZSTD_VERSION, deadline);
     let mut fetch = Fetch { caller, partitions: &mut session.partitions, reads, sources: HashMap::new() };
-    for key in fetch.partitions.take_due() {
+    for key in fetch.partitions.take_due(request.isolation_level) {
         fetch.look(key).await;
     }
     if !fetch.reads.is_enough() && fetch.partitions.len() > 0 && Instant::now() < deadline {
@@ -125,12 +124,14 @@ impl Fetch<'_> {
         if let Some(source) = sources.iter_mut().find_map(|(_, source)| source.as_mut().ok()) {
             source.chunks.extend(reads.into_lease());
         }
-        let found = |(key, source): (Key, Answer<Source>)| (key, source.map(|it| (it.offsets, it.chunks)));
+        let found = |(key, source): (Key, Answer<Source>)| {
+            (key, source.map(|it| (it.offsets, it.chunks, it.aborted)))
+        };
         let mut looked = sources.into_iter().map(found).peekable();
         let Some(all) = all else { return looked.collect() };
         let idle = |key: Key| {
             let offsets = partitions.told(&key).unwrap_or_default();
-            (key, Ok((offsets, Vec::new())))
+            (key, Ok((offsets, Vec::new(), Vec::new())))
         };
         all.into_iter()
             .map(|key| looked.next_if(|(next, _)| *next == key).unwrap_or_else(|| idle(key)))
@@ -153,16 +154,21 @@ fn answer(index: i32, found: Found, isolation: i8, version: i16) -> FetchablePar
     let unopened =
         [codes::UNKNOWN_TOPIC_OR_PARTITION, codes::UNKNOWN_TOPIC_ID, codes::TOPIC_AUTHORIZATION_FAILED];
     let has_list = unopened.contains(&error_code) || (found.is_ok() && isolation == READ_COMMITTED);
-    let (offsets, chunks) = found.map_or((-1..-1, Vec::new()), |(offsets, chunks)| {
-        (offsets.start.cast_signed()..offsets.end.cast_signed(), chunks)
+    let [start, stable, end] =
+        found.as_ref().map_or([-1; 3], |(it, ..)| [it.start, it.stable, it.end].map(u64::cast_signed));
+    let (_, chunks, mut aborted) = found.unwrap_or_default();
+    aborted.sort_unstable_by_key(|aborted| aborted.first);
+    let aborted = aborted.iter().map(|it| AbortedTransaction {
+        producer_id: it.producer.cast_signed(),
+        first_offset: it.first.cast_signed(),
     });
     FetchablePartitionResponse {
         partition_index: index,
         error_code,
-        high_watermark: offsets.end,
-        last_stable_offset: offsets.end,
-        log_start_offset: offsets.start,
-        aborted_transactions: has_list.then(Vec::new),
+        high_watermark: end,
+        last_stable_offset: stable,
+        log_start_offset: start,
+        aborted_transactions: has_list.then(|| aborted.collect()),
         records: Records(chunks),
         ..Default::default()
     }

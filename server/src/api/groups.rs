@@ -31,10 +31,12 @@ fn coordinator(caller: &Caller<'_>, key_type: i8) -> Answer<Address> {
     let leader = caller.broker.registry.log.leader().and_then(|(id, _)| i32::try_from(id).ok());
     let found = caller.brokers().unwrap_or_default().into_iter().find(|it| Some(it.id) == leader);
     match key_type {
-        GROUP => found
+        GROUP | TRANSACTION => found
             .ok_or(Refusal::new(codes::COORDINATOR_NOT_AVAILABLE, "the nodes are electing a coordinator")),
-        TRANSACTION => Err(Refusal::no_transactions()),
-        _ => Err(Refusal::new(codes::INVALID_REQUEST, "only consumer groups have a coordinator")),
+        _ => Err(Refusal::new(
+            codes::INVALID_REQUEST,
+            "only consumer groups and transactions have a coordinator",
+        )),
     }
 }
 
@@ -42,10 +44,14 @@ pub async fn find_coordinator(
     caller: &Caller<'_>,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let (found, key_type) = (coordinator(caller, request.key_type), request.key_type);
+    let (mut found, key_type) = (coordinator(caller, request.key_type), request.key_type);
+    if key_type == TRANSACTION && found.is_ok() {
+        found = caller.broker.transactions.check_level().await.and(found);
+    }
     let for_key = |key: String| {
         let allowed = match key_type {
             GROUP => caller.rights.require(Operation::Describe, Resource::Group(&key)),
+            TRANSACTION => caller.rights.require(Operation::Describe, Resource::Transaction(&key)),
             SHARE => caller.on_cluster(Operation::ClusterAction),
             _ => Ok(()),
         };

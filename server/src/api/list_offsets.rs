@@ -68,7 +68,7 @@ pub async fn list_offsets(caller: &Caller<'_>, request: ListOffsetsRequest) -> L
             let partition_index = wanted.partition_index;
             let found = match counts.insert((&topic.name, partition_index), 0) {
                 _ if allowed.is_err() => allowed.clone().map(|()| Default::default()),
-                Some(1) => find(caller, &topic.name, wanted, request.timeout_ms).await,
+                Some(1) => find(caller, &topic.name, wanted, &request).await,
                 // A repeated partition gets one error.
                 Some(0) => continue,
                 _ => Err(Refusal::new(codes::INVALID_REQUEST, "")),
@@ -91,12 +91,21 @@ async fn find(
     caller: &Caller<'_>,
     name: &str,
     wanted: &ListOffsetsPartition,
-    timeout_ms: i32,
+    request: &ListOffsetsRequest,
 ) -> Answer<ListOffsetsPartitionResponse> {
     let (broker, search) = (caller.broker, Search::of(wanted.timestamp, caller.header.version)?);
-    let log = broker.topics.led(name, wanted.partition_index).await?.with_timeout(allowed_time(timeout_ms));
+    let log =
+        broker.topics.led(name, wanted.partition_index).await?.with_timeout(allowed_time(request.timeout_ms));
     check_lead(broker, &log, wanted.current_leader_epoch).await?;
-    let Some((timestamp, offset)) = search.run(&log).await? else { return Ok(Default::default()) };
+    let is_record = matches!(search, Search::Newest | Search::From(_));
+    let Some((timestamp, mut offset)) = search.run(&log).await? else { return Ok(Default::default()) };
+    if request.isolation_level == READ_COMMITTED {
+        let (_, stable) = soon(log.stable_offsets()).await?;
+        if is_record && offset >= stable {
+            return Ok(Default::default());
+        }
+        offset = offset.min(stable);
+    }
     let leader_epoch = match caller.header.version {
         EPOCH_VERSION.. => broker.epoch(soon(log.term_at(offset)).await?),
         _ => NO_EPOCH,

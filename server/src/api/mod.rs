@@ -17,6 +17,7 @@ pub mod produce;
 mod reassignments;
 pub mod session;
 mod topics;
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -98,7 +99,14 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         Fetch => fetch::fetch,
         ListOffsets => list_offsets::list_offsets,
         OffsetForLeaderEpoch => epoch_ends::epoch_ends,
-        InitProducerId => produce::init_producer_id,
+        InitProducerId => transactions::init_producer_id,
+        AddPartitionsToTxn => transactions::add_partitions,
+        AddOffsetsToTxn => transactions::add_offsets,
+        TxnOffsetCommit => transactions::commit_offsets,
+        EndTxn => transactions::end,
+        DescribeProducers => transactions::describing::producers,
+        DescribeTransactions => transactions::describing::describe,
+        ListTransactions => transactions::describing::list,
         FindCoordinator => groups::find_coordinator,
         JoinGroup => groups::join,
         SyncGroup => groups::sync,
@@ -136,7 +144,7 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         },
         Request::ApiVersions(request) => {
             let own = Some((&caller.broker.cluster_id[..], caller.broker.registry.own));
-            caller.header.frame(&session::api_versions(&caller.header, &request, own))
+            caller.header.frame(&session::api_versions(&caller.header, &request, own, caller.broker.node.level()))
         },
         Request::SaslHandshake(_) => caller.header.frame(&session::needless_handshake()),
         Request::SaslAuthenticate(_) => caller.header.frame(&session::needless_authentication()),

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::groups::{code, named};
 use super::{Caller, distinct};
 use crate::groups::group::Claim;
-use crate::groups::{Committed, Offset, now_millis};
-use crate::protocol::codes::{self, Code};
+use crate::groups::{Committed, Offset, now_millis, pending};
+use crate::protocol::codes::{self, Answer, Code};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
 use crate::security::rights::Operation;
@@ -17,7 +17,7 @@ use crate::support::limits::COMMIT_METADATA_BYTES;
 use crate::topics::topic::Topic;
 
 /// The name of a topic, and the topic if it exists. The coordinator leads the registry, so it is current.
-async fn find(
+pub(super) async fn find(
     caller: &Caller<'_>,
     operation: Operation,
     name: &str,
@@ -35,7 +35,7 @@ async fn find(
 }
 
 /// The name and the id of the topic that has this partition.
-fn with_partition(
+pub(super) fn with_partition(
     found: &Result<(String, Option<Topic>), Code>,
     partition: i32,
 ) -> Result<(String, i64), Code> {
@@ -46,35 +46,76 @@ fn with_partition(
     }
 }
 
+/// The partitions of a commit.
+pub(super) struct Wishes {
+    /// The valid ones.
+    pub offsets: Vec<Offset>,
+    /// A partition has its own error here, or none.
+    topics: Vec<OffsetCommitResponseTopic>,
+}
+
+/// An error of the group comes before that of too much metadata.
+fn reaches_group(partition: &OffsetCommitResponsePartition) -> bool {
+    [codes::NONE, codes::OFFSET_METADATA_TOO_LARGE].contains(&partition.error_code)
+}
+
+impl Wishes {
+    pub async fn check(
+        caller: &Caller<'_>,
+        allowed: Result<(), Code>,
+        group: &str,
+        wanted: Vec<OffsetCommitRequestTopic>,
+    ) -> Wishes {
+        let entered = async {
+            allowed?;
+            caller.on_group(Operation::Read, group)?;
+            caller.broker.groups.enter().await
+        };
+        let (entered, mut offsets, mut topics) = (entered.await, Vec::new(), Vec::new());
+        for OffsetCommitRequestTopic { name, topic_id, partitions } in wanted {
+            let found = async {
+                entered?;
+                find(caller, Operation::Read, &name, topic_id).await
+            }
+            .await;
+            let mut take = |wish: OffsetCommitRequestPartition| {
+                let (partition, metadata) =
+                    (wish.partition_index, wish.committed_metadata.unwrap_or_default());
+                let (name, topic) = with_partition(&found, partition)?;
+                let (offset, epoch) = (wish.committed_offset, wish.committed_leader_epoch.max(-1));
+                let fits = metadata.len() <= COMMIT_METADATA_BYTES;
+                let committed = Committed { topic, offset, millis: now_millis(), metadata, epoch };
+                fits.then(|| offsets.push(Offset { topic: name, partition, committed }))
+                    .ok_or(codes::OFFSET_METADATA_TOO_LARGE)
+            };
+            let partitions = partitions.into_iter().map(|wish| OffsetCommitResponsePartition {
+                partition_index: wish.partition_index,
+                error_code: code(&take(wish)),
+            });
+            topics.push(OffsetCommitResponseTopic { name, topic_id, partitions: partitions.collect() });
+        }
+        Wishes { offsets, topics }
+    }
+
+    pub fn has_partitions(&self) -> bool {
+        self.topics.iter().flat_map(|topic| &topic.partitions).any(reaches_group)
+    }
+
+    pub fn answer(mut self, stored: Result<(), Code>) -> Vec<OffsetCommitResponseTopic> {
+        for partition in self.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            partition.error_code =
+                stored.err().filter(|_| reaches_group(partition)).unwrap_or(partition.error_code);
+        }
+        self.topics
+    }
+}
+
 /// Queues the commit, so that the next one can share its sync. The returned future waits for it.
 pub async fn begin_commit(
     caller: &Caller<'_>,
     request: OffsetCommitRequest,
 ) -> impl Future<Output = OffsetCommitResponse> + Send + use<> {
-    let groups = &caller.broker.groups;
-    let entered = async {
-        caller.on_group(Operation::Read, &request.group_id)?;
-        groups.enter().await
-    };
-    let (entered, mut offsets, mut topics) = (entered.await, Vec::new(), Vec::new());
-    for OffsetCommitRequestTopic { name, topic_id, partitions } in request.topics {
-        let found = async {
-            entered?;
-            find(caller, Operation::Read, &name, topic_id).await
-        }
-        .await;
-        let mut take = |wish: OffsetCommitRequestPartition| {
-            let (partition, metadata) = (wish.partition_index, wish.committed_metadata.unwrap_or_default());
-            let (name, topic) = with_partition(&found, partition)?;
-            let (offset, epoch) = (wish.committed_offset, wish.committed_leader_epoch.max(-1));
-            let fits = metadata.len() <= COMMIT_METADATA_BYTES;
-            let committed = Committed { topic, offset, millis: now_millis(), metadata, epoch };
-            offsets.extend(fits.then_some(Offset { topic: name, partition, committed }));
-            Ok(fits)
-        };
-        let taken: Vec<_> = partitions.into_iter().map(|wish| (wish.partition_index, take(wish))).collect();
-        topics.push((name, topic_id, taken));
-    }
+    let wishes = Wishes::check(caller, Ok(()), &request.group_id, request.topics).await;
     let claim = Claim {
         group: request.group_id,
         generation: request.generation_id_or_member_epoch,
@@ -82,32 +123,37 @@ pub async fn begin_commit(
         instance: request.group_instance_id,
         protocol: None,
     };
-    let has_partitions = topics.iter().flat_map(|it| &it.2).any(|(_, taken)| taken.is_ok());
-    let storing = has_partitions.then(|| groups.commit(&claim, &offsets));
+    let storing = wishes.has_partitions().then(|| caller.broker.groups.commit(&claim, &wishes.offsets));
     let knows_missing_groups = caller.header.version >= 9;
     async move {
         let stored = match async { storing.unwrap_or(Err(codes::NONE))?.await }.await {
             Err(codes::GROUP_ID_NOT_FOUND) if !knows_missing_groups => Err(codes::ILLEGAL_GENERATION),
             stored => stored,
         };
-        let partition = |(partition_index, taken): (i32, Result<bool, Code>)| {
-            let done =
-                taken.and_then(|fits| stored.and(fits.then_some(()).ok_or(codes::OFFSET_METADATA_TOO_LARGE)));
-            OffsetCommitResponsePartition { partition_index, error_code: code(&done) }
-        };
-        let topics = topics.into_iter().map(|(name, topic_id, taken)| OffsetCommitResponseTopic {
-            name,
-            topic_id,
-            partitions: taken.into_iter().map(partition).collect(),
-        });
-        OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
+        OffsetCommitResponse { topics: wishes.answer(stored), ..Default::default() }
     }
+}
+
+/// The offsets of a group, by topic and partition. Each has whether a transaction may still change it.
+type Known = BTreeMap<String, BTreeMap<i32, (Option<Committed>, bool)>>;
+
+fn known(caller: &Caller<'_>, group: &str, is_stable: bool) -> Answer<Known> {
+    let mut all = Known::new();
+    // These come first. A transaction that completes in between then shows in both lists, and not in neither.
+    for pending in if is_stable { pending::of_group(&caller.broker.registry, group)? } else { Vec::new() } {
+        all.entry(pending.topic).or_default().insert(pending.partition, (None, true));
+    }
+    for Offset { topic, partition, committed } in caller.broker.groups.known_offsets(group)? {
+        all.entry(topic).or_default().entry(partition).or_default().0 = Some(committed);
+    }
+    Ok(all)
 }
 
 pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let current = caller.broker.groups.catch_up().await;
     if caller.header.version < 8 {
-        let only = fetch_group(caller, current, request.group_id, request.topics).await;
+        let only =
+            fetch_group(caller, current, request.group_id, request.topics, request.require_stable).await;
         return OffsetFetchResponse {
             topics: only.topics,
             error_code: only.error_code,
@@ -116,7 +162,7 @@ pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> OffsetFe
     }
     let mut groups = Vec::new();
     for group in distinct(request.groups, |group| group.group_id.clone()) {
-        groups.push(fetch_group(caller, current, group.group_id, group.topics).await);
+        groups.push(fetch_group(caller, current, group.group_id, group.topics, request.require_stable).await);
     }
     OffsetFetchResponse { groups, ..Default::default() }
 }
@@ -127,25 +173,26 @@ async fn fetch_group(
     current: Result<(), Code>,
     group_id: String,
     wanted: Option<Vec<OffsetFetchRequestTopic>>,
+    is_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let current = caller.on_group(Operation::Describe, &group_id).and(current);
     // Only version 1 has no other place for the error than the partitions.
     if let (Err(error_code @ codes::GROUP_AUTHORIZATION_FAILED), 2..) = (current, caller.header.version) {
         return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };
     }
-    let known = || caller.broker.groups.known_offsets(&group_id).map_err(|_| codes::NOT_COORDINATOR);
-    let offsets = current.and_then(|()| known());
-    let (error_code, mut all) = (code(&offsets), BTreeMap::<_, BTreeMap<_, _>>::new());
-    for Offset { topic, partition, committed } in offsets.unwrap_or_default() {
-        all.entry(topic).or_default().insert(partition, committed);
-    }
-    let everything = all.iter().filter(|(name, _)| caller.rights.sees(name)).map(|(name, partitions)| {
-        OffsetFetchRequestTopic {
-            name: name.clone(),
-            topic_id: partitions.values().next().map(|committed| Topic::uuid_of(committed.topic)),
-            partition_indexes: partitions.keys().copied().collect(),
-        }
-    });
+    let all = current.and_then(|()| known(caller, &group_id, is_stable).map_err(|_| codes::NOT_COORDINATOR));
+    let (error_code, all) = (code(&all), all.unwrap_or_default());
+    let everything =
+        all.iter().filter(|(name, _)| caller.rights.sees(name)).filter_map(|(name, partitions)| {
+            let committed =
+                partitions.iter().filter_map(|(index, (committed, _))| Some((*index, committed.as_ref()?)));
+            let topic_id = Some(Topic::uuid_of(committed.clone().next()?.1.topic));
+            Some(OffsetFetchRequestTopic {
+                name: name.clone(),
+                topic_id,
+                partition_indexes: committed.map(|(index, _)| index).collect(),
+            })
+        });
     let (mut topics, mut seen) = (Vec::new(), BTreeSet::new());
     for OffsetFetchRequestTopic { name, topic_id, partition_indexes } in
         wanted.unwrap_or_else(|| everything.collect())
@@ -159,6 +206,10 @@ async fn fetch_group(
         let partition = |partition_index| {
             let (name, committed) =
                 committed.and_then(|(name, all)| Some((name, all.get(&partition_index)?))).unzip();
+            let (committed, error_code) = match committed {
+                Some((_, true)) => (None, codes::UNSTABLE_OFFSET_COMMIT),
+                known => (known.and_then(|(committed, _)| committed.as_ref()), error_code),
+            };
             // A repeated partition gets no metadata, or a small request could ask for a huge answer.
             let is_first = seen.insert((name, partition_index));
             OffsetFetchResponsePartition {

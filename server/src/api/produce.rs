@@ -1,10 +1,11 @@
 //! Appends the batches of producers. `checking` judges each batch, and `retries` follows the sequence
-//! numbers on a connection.
+//! numbers on a connection. `enlisting` is for transactions.
 //!
 //! Invariant: [`begin`] queues the batches at their leaders before it returns, so they keep the order
 //! of the requests. Whatever `acks` says, a success means that a majority has synced the records.
 
 mod checking;
+mod enlisting;
 mod retries;
 
 use bytes::Bytes;
@@ -16,10 +17,10 @@ use stonelog_cluster::kafka::{Appended, Claims, Codec};
 use super::{Caller, Hangup};
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
-use crate::registry::random_id;
 use crate::security::rights::Operation;
 use crate::topics::allowed_time;
 use checking::{Checker, Rejection, refusal_of};
+use enlisting::Enlistments;
 use retries::Arrival;
 pub use retries::Retries;
 
@@ -46,18 +47,34 @@ pub async fn begin(
     request: ProduceRequest,
 ) -> impl Future<Output = Result<Option<ProduceResponse>, Hangup>> + Send + use<> {
     let (mut checker, mut topics) = (Checker::new(caller.broker), Vec::new());
+    let enlistments = match &request.transactional_id {
+        Some(id) => Some(Box::pin(Enlistments::of(caller, id, &request)).await),
+        None => None,
+    };
     for TopicProduceData { name, topic_id, partition_data } in request.topic_data {
         let (found, mut all) = (caller.broker.topics.name_of(&name, topic_id).await, Vec::new());
+        let found = if let Some(Err(refusal)) = &enlistments { Err(refusal.clone()) } else { found };
         let found = found.and_then(|name| caller.on_topic(Operation::Write, &name).map(|()| name));
         for PartitionProduceData { index, records } in partition_data {
-            let numbers = Claims::of(&records).ok().and_then(|claims| claims.numbers);
+            let claims = Claims::of(&records).ok();
+            let numbers = claims.and_then(|claims| claims.numbers);
             let arrival = found.as_ref().ok().zip(numbers).map(|(name, it)| retries.arrive(name, index, it));
-            let (log, sent) = match target(caller, &found, index, &records, request.acks).await {
-                Ok((name, log)) => {
+            let is_transactional = claims.is_some_and(|claims| claims.is_transactional) && numbers.is_some();
+            let target = target(caller, &found, index, &records, request.acks).await;
+            let target = target.and_then(|(name, log)| match &enlistments {
+                _ if !is_transactional => Ok((name, log, None)),
+                Some(Ok(all)) => all.get(name, index).map(|(log, enlisted)| (name, log, Some(enlisted))),
+                _ => Err(Refusal::new(
+                    codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+                    "the request has no transactional id",
+                )),
+            });
+            let (log, sent) = match target {
+                Ok((name, log, enlisted)) => {
                     let log = log.with_timeout(allowed_time(request.timeout_ms));
                     let resumes = arrival.as_ref().is_some_and(|arrival| arrival.resumes);
                     let checked = checker.check(name, &records).await;
-                    (Some(log.clone()), checked.map(|checked| checked.send(&log, resumes)))
+                    (Some(log.clone()), checked.map(|checked| checked.send(&log, resumes, enlisted)))
                 }
                 Err(refusal) => (None, Err(refusal.into())),
             };
@@ -147,25 +164,4 @@ async fn finish(
         return all.find_map(|it| it.error_message).map_or(Ok(None), |why| Err(Hangup(why)));
     }
     Ok(Some(ProduceResponse { responses, ..Default::default() }))
-}
-
-/// Without transactions, Kafka gives a new id also to a producer that names its old one.
-pub async fn init_producer_id(caller: &Caller<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
-    let invalid = |why| Err(Refusal::new(codes::INVALID_REQUEST, why));
-    let id = match request.transactional_id.as_deref() {
-        _ if (request.producer_id == -1) != (request.producer_epoch == -1) => {
-            invalid("a producer id needs an epoch, and an epoch needs a producer id")
-        }
-        Some("") => invalid("the transactional id is empty"),
-        Some(_) => Err(Refusal::no_transactions()),
-        // Among 2^63 ids, random ones need no coordination.
-        None => Ok(random_id()),
-    };
-    let allowed = request.transactional_id.is_none().then(|| caller.rights.require_some_writing());
-    match allowed.unwrap_or(Ok(())).and(id) {
-        Ok(producer_id) => InitProducerIdResponse { producer_id, ..Default::default() },
-        Err(refusal) => {
-            InitProducerIdResponse { error_code: refusal.code, producer_epoch: -1, ..Default::default() }
-        }
-    }
 }

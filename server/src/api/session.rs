@@ -3,9 +3,12 @@
 //! Invariant: a client that asks for the versions in an unknown version gets an error, and learns
 //! in which versions it can ask.
 
+use stonelog_cluster::kafka::TRANSACTIONS_LEVEL;
+
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::{
-    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, Feature, SaslAuthenticateResponse,
+    SaslHandshakeResponse,
 };
 use crate::protocol::requests::{APIS, Header};
 
@@ -14,6 +17,7 @@ pub fn api_versions(
     header: &Header,
     request: &ApiVersionsRequest,
     own: Option<(&str, u64)>,
+    level: u32,
 ) -> ApiVersionsResponse {
     let all = APIS.iter().map(|api| ApiVersion {
         api_key: api.key,
@@ -25,7 +29,16 @@ pub fn api_versions(
         Some(Ok(())) => (codes::NONE, all.collect()),
         Some(Err(code)) => (code, Vec::new()),
     };
-    ApiVersionsResponse { error_code, api_keys, ..Default::default() }
+    let from =
+        |min_version| vec![Feature { name: "transaction.version".to_string(), min_version, max_version: 2 }];
+    // Before version 4, clients fail on a feature that begins at 0.
+    let supported = if header.version >= 4 { from(0) } else { Vec::new() };
+    let has_features = error_code == codes::NONE && level >= TRANSACTIONS_LEVEL;
+    ApiVersionsResponse {
+        error_code,
+        api_keys,
+        features: has_features.then(|| (supported, level.into(), from(2))),
+    }
 }
 
 fn check(version: i16, request: &ApiVersionsRequest, own: Option<(&str, u64)>) -> Result<(), Code> {

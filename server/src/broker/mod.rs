@@ -22,6 +22,7 @@ use crate::settings::Settings;
 use crate::support::limits::{ANSWERS_BYTES, SESSIONS_BYTES, SHARED_BYTES};
 use crate::support::memory::Memory;
 use crate::topics::Topics;
+use crate::transactions;
 
 pub const NO_EPOCH: i32 = -1;
 /// The cluster's level from which all members know leader epochs.
@@ -70,6 +71,7 @@ pub struct Broker {
     pub registry: Registry,
     pub topics: Arc<Topics>,
     pub groups: Arc<Coordinator>,
+    pub transactions: transactions::Coordinator,
     pub permissions: Permissions,
     pub salt_secret: SaltSecret,
     pub metrics: PrometheusHandle,
@@ -94,7 +96,14 @@ impl Broker {
             Arc::new(Coordinator::new(registry.clone(), topics.clone(), settings.initial_rebalance_delay));
         let cluster_id = format!("{:032x}", node.status().cluster.unwrap_or_default());
         let [requests, inflated] = [SHARED_BYTES; 2].map(Budget::new);
+        let timeout = settings.transaction_max_timeout;
         Broker {
+            transactions: transactions::Coordinator::new(
+                node.clone(),
+                registry.clone(),
+                topics.clone(),
+                timeout,
+            ),
             permissions: Permissions::new(registry.clone(), settings.admins.clone()),
             salt_secret: SaltSecret::new(registry.clone()),
             settings,
@@ -129,6 +138,21 @@ impl Broker {
                 self.groups.tick().await;
             }
         };
+        let transactions = async {
+            loop {
+                sleep(Duration::from_millis(250)).await;
+                self.transactions.tick().await;
+            }
+        };
+        let leftovers = async {
+            for round in 1_u64.. {
+                sleep(Duration::from_secs(5)).await;
+                let _ = self.transactions.end_forgotten().await;
+                if round % 12 == 0 {
+                    let _ = self.transactions.expire().await;
+                }
+            }
+        };
         let others = async {
             for round in 0_u64.. {
                 let _ = self.registry.announce(&self.node, &self.address).await;
@@ -147,6 +171,6 @@ impl Broker {
                 sleep(Duration::from_secs(1)).await;
             }
         };
-        tokio::join!(groups, others);
+        tokio::join!(groups, transactions, leftovers, others);
     }
 }

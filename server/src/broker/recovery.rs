@@ -82,6 +82,16 @@ async fn has_stayed_fenced(broker: &Broker) -> bool {
     true
 }
 
+/// Each with its key. The newest comes last.
+fn all_offsets(broker: &Broker) -> Answer<Vec<(Committed, String)>> {
+    let mut offsets = Vec::new();
+    for (key, bytes) in broker.registry.log.values(OFFSET)? {
+        offsets.push((Committed::decode(&bytes).map_err(|why| registry::unreadable(&key, why))?, key));
+    }
+    offsets.sort_by_key(|(committed, _)| committed.millis);
+    Ok(offsets)
+}
+
 async fn reconcile(broker: &Broker, doubtful: &Doubtful) -> Answer<()> {
     broker.registry.catch_up().await?;
     // The old cluster may still run, and a client would write to it.
@@ -89,15 +99,14 @@ async fn reconcile(broker: &Broker, doubtful: &Doubtful) -> Answer<()> {
         broker.registry.forget_former(&broker.node).await?;
         broker.registry.announce(&broker.node, &broker.address).await?;
     }
-    let mut offsets = Vec::new();
-    for (key, bytes) in broker.registry.log.values(OFFSET)? {
-        offsets.push((Committed::decode(&bytes).map_err(|why| registry::unreadable(&key, why))?, key));
-    }
-    offsets.sort_by_key(|(committed, _)| committed.millis);
+    let offsets = all_offsets(broker)?;
     let ids = offsets.iter().filter_map(|(committed, key)| Some((parse_offset_key(key)?.1, committed.topic)));
     broker.topics.reconcile(doubtful, &ids.collect()).await?;
+    // This can publish offsets, so those are read again.
+    let transactions = broker.transactions.recover(doubtful).await;
+    let offsets = all_offsets(broker)?;
     // One stopped partition must not keep the others from being checked.
-    let (mut failures, mut outcome) = (BTreeMap::<_, Refusal>::new(), Ok(()));
+    let (mut failures, mut outcome) = (BTreeMap::<_, Refusal>::new(), transactions);
     for (committed, key) in &offsets {
         let Some((_, topic, partition)) = parse_offset_key(key) else { continue };
         if !failures.contains_key(&(topic, partition))

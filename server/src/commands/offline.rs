@@ -3,17 +3,18 @@
 //! `stonelog-cluster` does the work. This module gives it the words of a Kafka operator. Invariant: a
 //! restored directory never starts as a member of its old cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use stonelog_cluster::offline::RepairOptions;
-use stonelog_cluster::offline::tool::{self, Done, Mode, RestoreOptions, Terms};
+use stonelog_cluster::offline::tool::{self, Contents, Done, Mode, RestoreOptions, Terms};
 
 use crate::broker::recovery::{OLDER_ACLS, describe};
 use crate::groups::{Committed, parse_offset_key};
 use crate::registry;
-use crate::support::system::{Rule, broken, disk};
+use crate::support::system::{Rule, broken, disk, print};
 use crate::topics::recovered::split_log;
 use crate::topics::topic::log_prefix;
+use crate::transactions::doubts::Doubts;
 
 #[derive(clap::Args)]
 pub struct Data {
@@ -99,6 +100,8 @@ pub enum Command {
     },
 }
 
+const REPAIRED: u8 = 1;
+
 impl Repair {
     /// Returns the exit code.
     pub fn run(self) -> u8 {
@@ -106,7 +109,11 @@ impl Repair {
         (options.search, options.next_offset) = (self.search, self.next_offset);
         (options.apply, options.accept_loss) = (self.apply, self.accept_loss);
         (options.start_alone, options.undo, options.lost) = (self.start_alone, self.undo, self.lost.lost);
-        tool::repair_command(&disk(), &options, &Kafka)
+        let code = tool::repair_command(&disk(), &options, &Kafka);
+        if code <= REPAIRED && options.apply && !options.undo {
+            tell_doubts(&options.directory);
+        }
+        code
     }
 }
 
@@ -121,11 +128,30 @@ impl Command {
                 let options =
                     RestoreOptions { from: tool::sources(backups), to: data.data, lost, is_dry_run: dry_run };
                 tool::restore(&disk(), &options, &Kafka)?;
-                if dry_run { Ok(()) } else { tool::start_alone(&disk(), &options.to, &[], &Kafka) }
+                if dry_run { Ok(()) } else { start_alone(&options.to, &[]) }
             }
-            Command::StartAlone { data, lost } => tool::start_alone(&disk(), &data.data, &lost.lost, &Kafka),
+            Command::StartAlone { data, lost } => start_alone(&data.data, &lost.lost),
         }
     }
+}
+
+fn start_alone(data: &Path, lost: &[String]) -> Done {
+    tool::start_alone(&disk(), data, lost, &Kafka).map(|()| tell_doubts(data))
+}
+
+/// Says where transactions may not be exact. The recovery has succeeded, so nothing here fails it.
+fn tell_doubts(data: &Path) {
+    let found =
+        Contents::read(&disk(), data, registry::NAME).map_err(|error| error.to_string()).and_then(|all| {
+            Doubts::find(&all.values, &all.transactions, &all.doubtful).map_err(|refusal| refusal.message)
+        });
+    let sentences = match found {
+        Ok(doubts) => doubts.sentences(|log| Kafka.log(log)),
+        Err(why) => {
+            vec![format!("The last transactions may be partial, because they cannot be checked: {why}")]
+        }
+    };
+    let _ = print(&sentences.iter().map(|sentence| tool::wrap("", sentence)).collect::<String>());
 }
 
 struct Kafka;

@@ -469,6 +469,15 @@ impl Group {
         }
     }
 
+    /// Like [`Group::may_commit`]. A producer need not name a member, and it may commit during a rebalance.
+    pub fn may_commit_pending(&mut self, claim: &Claim, now: Instant) -> Result<(), Code> {
+        let is_anonymous = claim.member.is_empty() && claim.instance.is_none();
+        if claim.generation < 0 && (is_anonymous || self.members.is_empty()) {
+            return Ok(());
+        }
+        self.hear(claim, now).map(drop)
+    }
+
     pub fn leave(&mut self, id: &str, instance: Option<&str>, now: Instant) -> Result<(), Code> {
         if self.promised.remove(id).is_some() {
             return Ok(());

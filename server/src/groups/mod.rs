@@ -8,6 +8,7 @@
 pub mod consumers;
 pub mod group;
 mod offsets;
+pub mod pending;
 pub mod stored;
 #[cfg(test)]
 mod tests;

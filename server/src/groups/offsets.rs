@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use stonelog_cluster::Change;
 use tokio::time::Instant;
 
-use super::group::Claim;
+use super::group::{Claim, Group};
 use super::stored::{Committed, group_key, offset_key, offsets_prefix, split_offset_key};
-use super::{Coordinator, consumers, now_millis, unstored};
+use super::{Coordinator, consumers, now_millis, pending, unstored};
 use crate::protocol::codes::{self, Answer, Code};
 use crate::registry::unreadable;
 
@@ -37,6 +38,39 @@ impl Coordinator {
         claim: &Claim,
         offsets: &[Offset],
     ) -> Result<impl Future<Output = Result<(), Code>> + Send + use<>, Code> {
+        let change = offsets.iter().fold(Change::default(), |all, it| {
+            all.set(offset_key(&claim.group, &it.topic, it.partition), Some(it.committed.encode()))
+        });
+        let is_set =
+            |topic: &str, partition| offsets.iter().any(|it| it.partition == partition && it.topic == topic);
+        let change = self.without_pending(change, &claim.group, is_set)?;
+        Ok(self.queue(claim, change, Group::may_commit)?.map_ok(drop))
+    }
+
+    /// Like [`Coordinator::commit`], for the change of a transaction. Gives `false` if its condition fails.
+    pub fn commit_pending(
+        self: &Arc<Self>,
+        claim: &Claim,
+        change: Change,
+    ) -> Result<impl Future<Output = Result<bool, Code>> + Send + use<>, Code> {
+        self.queue(claim, change, Group::may_commit_pending)
+    }
+
+    fn without_pending(
+        &self,
+        change: Change,
+        group: &str,
+        goes: impl Fn(&str, i32) -> bool,
+    ) -> Result<Change, Code> {
+        pending::remove(&self.registry, change, group, goes).map_err(|_| codes::NOT_COORDINATOR)
+    }
+
+    fn queue(
+        self: &Arc<Self>,
+        claim: &Claim,
+        change: Change,
+        check: fn(&mut Group, &Claim, Instant) -> Result<(), Code>,
+    ) -> Result<impl Future<Output = Result<bool, Code>> + Send + use<>, Code> {
         let mut seat = self.seat();
         match seat.term {
             None => return Err(codes::NOT_COORDINATOR),
@@ -44,15 +78,12 @@ impl Coordinator {
             Some(_) if !seat.groups.contains_key(&claim.group) => return Err(codes::GROUP_ID_NOT_FOUND),
             Some(_) => {}
         }
-        let change = offsets.iter().fold(Change::default(), |all, it| {
-            all.set(offset_key(&claim.group, &it.topic, it.partition), Some(it.committed.encode()))
-        });
         let storing = self.on_group(&mut seat, &claim.group, |group, term| {
-            group.may_commit(claim, Instant::now())?;
+            check(group, claim, Instant::now())?;
             group.used_millis = now_millis();
             Ok::<_, Code>(self.registry.log.change(change.as_leader(term)))
         })??;
-        Ok(async { storing.await.map(drop).map_err(unstored) })
+        Ok(storing.map_err(unstored))
     }
 
     /// Deletes the offsets for these partitions, unless the group reads their topic. Returns the
@@ -72,8 +103,10 @@ impl Coordinator {
                 None => partitions.iter().map(|(topic, _)| topic.clone()).collect(),
             };
             let unread = partitions.iter().filter(|(topic, _)| !subscribed.contains(topic));
-            let keys = unread.map(|(topic, partition)| offset_key(name, topic, *partition));
+            let keys = unread.clone().map(|(topic, partition)| offset_key(name, topic, *partition));
             let change = keys.fold(Change::default(), |all, key| all.set(key, None));
+            let goes = |topic: &str, partition| unread.clone().any(|it| it.1 == partition && it.0 == topic);
+            let change = self.without_pending(change, name, goes)?;
             (self.registry.log.change(change.as_leader(term)), subscribed)
         };
         deleting.await.map(|_| subscribed).map_err(unstored)
@@ -127,6 +160,7 @@ impl Coordinator {
             let keys = self.registry.log.values(&offsets_prefix(name)).map_err(unstored)?.into_iter();
             let change =
                 keys.fold(Change::default().set(group_key(name), None), |all, (key, _)| all.set(key, None));
+            let change = self.without_pending(change, name, |_, _| true)?;
             (self.registry.log.change(change.as_leader(term)), (group.generation, group.used_millis))
         };
         removing.await.map_err(unstored)?;
@@ -146,6 +180,9 @@ impl Coordinator {
         let before =
             |age: Duration| now_millis().saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX));
         for name in self.each(|name, _| name.to_string()).await? {
+            if !pending::of_group(&self.registry, &name).is_ok_and(|all| all.is_empty()) {
+                continue;
+            }
             let offsets = self.known_offsets(&name).map_err(|_| codes::NOT_COORDINATOR)?;
             let unused_since = before(if offsets.is_empty() { GRACE } else { retention });
             let is_old = offsets.iter().all(|it| it.committed.millis <= unused_since);

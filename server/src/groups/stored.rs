@@ -9,6 +9,7 @@ use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
 
 pub const GROUP: &str = "group/";
 pub const OFFSET: &str = "offset/";
+pub const PENDING: &str = "pending/";
 
 pub fn group_key(group: &str) -> String {
     format!("{GROUP}{group}")
@@ -20,6 +21,14 @@ pub fn offsets_prefix(group: &str) -> String {
 
 pub fn offset_key(group: &str, topic: &str, partition: i32) -> String {
     format!("{}{topic}/{partition}", offsets_prefix(group))
+}
+
+pub fn pending_prefix(group: &str) -> String {
+    format!("{PENDING}{}/{group}/", group.len())
+}
+
+pub fn pending_key(group: &str, topic: &str, partition: i32, owner: &str) -> String {
+    format!("{}{topic}/{partition}/{owner}", pending_prefix(group))
 }
 
 /// The topic and the partition in a key of this group.
@@ -35,7 +44,7 @@ pub fn parse_offset_key(key: &str) -> Option<(&str, &str, i32)> {
     split_offset_key(key, group).map(|(topic, partition)| (group, topic, partition))
 }
 
-fn versioned(bytes: &[u8]) -> Decoded<Reader<'_>> {
+pub fn versioned(bytes: &[u8]) -> Decoded<Reader<'_>> {
     let mut input = Reader::of_stored(bytes);
     if input.i8()? == 1 { Ok(input) } else { Err(Malformed("a newer version of stonelogd wrote it")) }
 }

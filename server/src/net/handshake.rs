@@ -172,7 +172,8 @@ impl Stranger<'_> {
             let (header, request) = self.request().await?;
             let (reply, exchange) = match request {
                 Request::ApiVersions(request) => {
-                    (header.frame(&session::api_versions(&header, &request, None)), None)
+                    let level = self.port.stage.borrow().node.as_ref().map_or(0, |node| node.level());
+                    (header.frame(&session::api_versions(&header, &request, None, level)), None)
                 }
                 Request::SaslHandshake(request) => {
                     let exchange = Exchange::new(&request.mechanism);

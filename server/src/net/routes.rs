@@ -252,6 +252,11 @@ fn metrics(port: &Port, shown: &Shown) -> String {
     };
     let unhealthy = status::unhealthy_partitions(&status::judged(&node));
     metrics::gauge!("stonelogd_unhealthy_partitions").set(unhealthy as f64);
+    let broker = port.stage.borrow().broker.clone();
+    let open = broker.map(|broker| status::snapshot::unfinished(&broker.registry)).unwrap_or_default();
+    metrics::gauge!("stonelogd_open_transactions").set(open.len() as f64);
+    metrics::gauge!("stonelogd_oldest_transaction_seconds")
+        .set(open.first().map_or(0, |(age, _)| *age) as f64);
     status::current_metrics(&shown.only(node.status()), &port.metrics.render())
 }
 

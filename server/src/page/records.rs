@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use std::ops::Range;
 
 use serde_json::{Value, json};
+use stonelog_cluster::kafka::Fate;
 use stonelog_cluster::{Error, Record, ReplicatedLog};
 
 use super::content;
@@ -72,8 +73,11 @@ impl Part {
         }
     }
 
-    fn add(&mut self, record: &Record) {
-        let (json, room) = (content::of(record), &mut self.room);
+    fn add(&mut self, record: &Record, fate: Fate) {
+        let (mut json, room) = (content::of(record), &mut self.room);
+        if let Some((fields, word)) = json.as_object_mut().zip(fate.word()) {
+            fields.insert("transaction".to_string(), word.into());
+        }
         let headers = record.headers().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
         let read = record.bytes.len() + record.key().map_or(0, <[u8]>::len) + headers.sum::<usize>();
         room.records = room.records.saturating_sub(1);
@@ -108,13 +112,13 @@ async fn forward(log: &ReplicatedLog, offsets: Range<u64>, room: Room) -> Result
         if next >= end || part.room.percent() == 0 {
             break;
         }
-        match log.read_many(next, READ_BYTES).await {
+        match log.read_with_fates(next, READ_BYTES).await {
             Ok(records) if records.is_empty() => part.skip_to(end, "compacted"),
             Ok(records) => {
-                for record in &records {
+                for (fate, record) in &records {
                     if part.room.percent() > 0 {
                         part.skip_to(record.offset.min(end), "compacted");
-                        (record.offset < end).then(|| part.add(record));
+                        (record.offset < end).then(|| part.add(record, *fate));
                     }
                 }
             }

@@ -16,6 +16,7 @@ pub const NOT_LEADER_OR_FOLLOWER: Code = 6;
 pub const REQUEST_TIMED_OUT: Code = 7;
 pub const MESSAGE_TOO_LARGE: Code = 10;
 pub const OFFSET_METADATA_TOO_LARGE: Code = 12;
+pub const COORDINATOR_LOAD_IN_PROGRESS: Code = 14;
 pub const COORDINATOR_NOT_AVAILABLE: Code = 15;
 pub const NOT_COORDINATOR: Code = 16;
 pub const INVALID_TOPIC: Code = 17;
@@ -44,8 +45,13 @@ pub const INVALID_REQUEST: Code = 42;
 pub const POLICY_VIOLATION: Code = 44;
 pub const OUT_OF_ORDER_SEQUENCE_NUMBER: Code = 45;
 pub const INVALID_PRODUCER_EPOCH: Code = 47;
+pub const INVALID_TXN_STATE: Code = 48;
+pub const INVALID_PRODUCER_ID_MAPPING: Code = 49;
+pub const INVALID_TRANSACTION_TIMEOUT: Code = 50;
+pub const CONCURRENT_TRANSACTIONS: Code = 51;
 pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: Code = 53;
 pub const SECURITY_DISABLED: Code = 54;
+pub const OPERATION_NOT_ATTEMPTED: Code = 55;
 pub const STORAGE_ERROR: Code = 56;
 pub const SASL_AUTHENTICATION_FAILED: Code = 58;
 pub const NON_EMPTY_GROUP: Code = 68;
@@ -64,10 +70,14 @@ pub const ELECTION_NOT_NEEDED: Code = 84;
 pub const NO_REASSIGNMENT_IN_PROGRESS: Code = 85;
 pub const GROUP_SUBSCRIBED_TO_TOPIC: Code = 86;
 pub const INVALID_RECORD: Code = 87;
+pub const UNSTABLE_OFFSET_COMMIT: Code = 88;
+pub const PRODUCER_FENCED: Code = 90;
 pub const UNKNOWN_TOPIC_ID: Code = 100;
+pub const TRANSACTIONAL_ID_NOT_FOUND: Code = 105;
 pub const FETCH_SESSION_TOPIC_ID_ERROR: Code = 106;
 pub const MISMATCHED_ENDPOINT_TYPE: Code = 114;
 pub const UNSUPPORTED_ENDPOINT_TYPE: Code = 115;
+pub const TRANSACTION_ABORTABLE: Code = 120;
 pub const REBOOTSTRAP_REQUIRED: Code = 129;
 
 /// An error for a client. Only some answers have room for the message.
@@ -82,14 +92,6 @@ pub type Answer<T> = Result<T, Refusal>;
 impl Refusal {
     pub fn new(code: Code, message: impl Into<String>) -> Refusal {
         Refusal { code, message: message.into() }
-    }
-
-    /// Clients give up at once only after this code. After others, they wait for a coordinator.
-    pub fn no_transactions() -> Refusal {
-        Refusal::new(
-            TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-            "stonelogd has no transactions. Remove transactional.id",
-        )
     }
 }
 

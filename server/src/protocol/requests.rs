@@ -62,6 +62,11 @@ apis! {
     21 DeleteRecords(DeleteRecordsRequest) 0..=2, flexible 2;
     22 InitProducerId(InitProducerIdRequest) 0..=5, flexible 2;
     23 OffsetForLeaderEpoch(OffsetForLeaderEpochRequest) 2..=4, flexible 4;
+    // Only brokers use the later versions.
+    24 AddPartitionsToTxn(AddPartitionsToTxnRequest) 0..=3, flexible 3;
+    25 AddOffsetsToTxn(AddOffsetsToTxnRequest) 0..=4, flexible 3;
+    26 EndTxn(EndTxnRequest) 0..=5, flexible 3;
+    28 TxnOffsetCommit(TxnOffsetCommitRequest) 0..=6, flexible 3;
     29 DescribeAcls(DescribeAclsRequest) 1..=3, flexible 2;
     30 CreateAcls(CreateAclsRequest) 1..=3, flexible 2;
     31 DeleteAcls(DeleteAclsRequest) 1..=3, flexible 2;
@@ -77,6 +82,9 @@ apis! {
     46 ListPartitionReassignments(ListPartitionReassignmentsRequest) 0..=0, flexible 0;
     47 OffsetDelete(OffsetDeleteRequest) 0..=0, flexible NEVER;
     60 DescribeCluster(DescribeClusterRequest) 0..=2, flexible 0;
+    61 DescribeProducers(DescribeProducersRequest) 0..=0, flexible 0;
+    65 DescribeTransactions(DescribeTransactionsRequest) 0..=0, flexible 0;
+    66 ListTransactions(ListTransactionsRequest) 0..=1, flexible 0;
     75 DescribeTopicPartitions(DescribeTopicPartitionsRequest) 0..=0, flexible 0;
 }
 

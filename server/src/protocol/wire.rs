@@ -90,6 +90,21 @@ impl Output {
         }
     }
 
+    /// Writes the tagged fields 0, 1, 2 and so on. None may have records.
+    pub fn tags(&mut self, fields: &[&dyn Encode]) {
+        if self.is_flexible {
+            self.writer.unsigned_varint(fields.len() as u64);
+            for (tag, field) in (0..).zip(fields) {
+                let mut own = Output::new(self.version, true);
+                field.encode(&mut own);
+                self.writer
+                    .unsigned_varint(tag)
+                    .unsigned_varint(own.writer.0.len() as u64)
+                    .raw(&own.writer.0);
+            }
+        }
+    }
+
     fn end_chunk(&mut self) {
         if !self.writer.0.is_empty() {
             self.chunks.push(std::mem::take(&mut self.writer.0).into());

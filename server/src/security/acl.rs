@@ -12,6 +12,7 @@ pub const ANY: i8 = 1;
 pub const TOPIC: i8 = 2;
 pub const GROUP: i8 = 3;
 pub const CLUSTER: i8 = 4;
+const TRANSACTIONAL_ID: i8 = 5;
 /// A filter with this pattern finds the rules that apply to a name.
 pub const MATCH: i8 = 2;
 pub const LITERAL: i8 = 3;
@@ -54,6 +55,7 @@ impl Operation {
 pub enum Resource<'a> {
     Topic(&'a str),
     Group(&'a str),
+    Transaction(&'a str),
     Cluster,
 }
 
@@ -62,6 +64,7 @@ impl<'a> Resource<'a> {
         match self {
             Resource::Topic(name) => (TOPIC, name),
             Resource::Group(name) => (GROUP, name),
+            Resource::Transaction(id) => (TRANSACTIONAL_ID, id),
             Resource::Cluster => (CLUSTER, CLUSTER_NAME),
         }
     }
@@ -74,6 +77,7 @@ impl<'a> Resource<'a> {
                 &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
             }
             Resource::Group(_) => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+            Resource::Transaction(_) => &[Write, Describe],
             Resource::Cluster => {
                 &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
             }

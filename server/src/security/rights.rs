@@ -71,6 +71,9 @@ impl Rights {
         let (code, kind, name) = match resource {
             Resource::Topic(name) => (codes::TOPIC_AUTHORIZATION_FAILED, "topic", name),
             Resource::Group(name) => (codes::GROUP_AUTHORIZATION_FAILED, "group", name),
+            Resource::Transaction(id) => {
+                (codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "transactional id", id)
+            }
             Resource::Cluster => (codes::CLUSTER_AUTHORIZATION_FAILED, "cluster", ""),
         };
         static LOG: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);

@@ -12,8 +12,9 @@ use stonelog::internals::names::shell;
 use super::partitions::{Partition, State};
 use super::snapshot::{Member, Snapshot};
 use super::{Length, nodes};
-use crate::security::rights::Rights;
+use crate::security::rights::{Operation, Resource, Rights};
 use crate::support::system::{Rule, broken};
+use crate::transactions::stored::Target;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -66,6 +67,8 @@ pub struct Viewer<'a> {
 
 /// A brief problem names this many of its places.
 const EXAMPLES: usize = 6;
+/// A transaction is old after this many seconds.
+const OLD_SECONDS: u64 = 60;
 
 impl<'a> Problem<'a> {
     fn new(severity: Severity, title: String) -> Problem<'a> {
@@ -126,6 +129,7 @@ pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
     all.extend(now.members.iter().filter_map(|member| examiner.of_member(member)));
     all.extend(examiner.of_partitions().into_iter().chain(examiner.of_this_node()).flatten());
     all.extend(examiner.of_orphans(others.filter(|place| now.orphans.contains(place.name)).collect()));
+    all.extend(of_transactions(now, viewer));
     for problem in &mut all {
         // Only the cause of a partition's trouble is sure to name no other topic.
         if !is_admin && problem.places.first().is_none_or(|place| place.partition.is_none()) {
@@ -138,6 +142,40 @@ pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
     }
     all.sort_by_key(|problem| problem.severity);
     all
+}
+
+/// The oldest transactions, with the partitions that they hold back.
+fn of_transactions<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
+    let sees = |resource: Resource<'_>| viewer.rights.allows(Operation::Describe, resource);
+    let place = |(name, index): (&str, i32)| {
+        let topic =
+            now.topics.iter().find(|topic| topic.name == name).filter(|_| viewer.rights.sees(name))?;
+        let index = usize::try_from(index).ok()?;
+        Some(Place { name: &topic.name, partition: Some(index), state: topic.partitions.get(index)? })
+    };
+    let old = now
+        .transactions
+        .iter()
+        .filter(|(age, it)| *age >= OLD_SECONDS && sees(Resource::Transaction(&it.id)));
+    let problems = old.take(EXAMPLES).map(|(age, transaction)| {
+        let title = format!("Transaction {:?} began {age} s ago, and holds back consumers", transaction.id);
+        let places = transaction.partitions().filter_map(place).collect();
+        let mut problem = Problem { places, ..Problem::new(Severity::Warning, title) };
+        for target in transaction.enlisted.keys() {
+            if let Target::Group(group) = target && sees(Resource::Group(group)) {
+                problem = problem.say(format!("A new member of group {group:?} waits for its offsets."));
+            }
+        }
+        let Some(head) = transaction.head.filter(|_| transaction.is_open()) else {
+            return problem.say("It is decided. It ends when its partitions and the registry have leaders.");
+        };
+        let [server, id] = [viewer.address, &format!("={}", transaction.id)].map(|word| shell(Path::new(word)));
+        Problem { severity: Severity::Note, ..problem }.run(
+            format!("Its timeout of {} s will abort it. To abort it now:", head.timeout_millis / 1000),
+            format!("kafka-transactions --bootstrap-server {server} forceTerminateTransaction --transactionalId{id}"),
+        )
+    });
+    problems.collect()
 }
 
 /// The option that names the data directory of a node.

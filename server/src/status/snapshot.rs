@@ -17,8 +17,10 @@ use crate::groups::{Committed, OFFSET, parse_offset_key};
 use crate::protocol::codes::Answer;
 use crate::registry::permissions::RULES_KEY;
 use crate::registry::{self, Registry};
+use crate::support::system::now_millis;
 use crate::topics::Topics;
 use crate::topics::topic::log_prefix;
+use crate::transactions::stored::{Transaction, Values};
 
 /// Where the topics and the groups are stored.
 pub struct Stores {
@@ -96,6 +98,8 @@ pub struct Snapshot {
     /// The nodes that check no permissions, although others do or ACLs are stored.
     pub unchecked: Vec<u64>,
     pub has_rules: bool,
+    /// Those that are not complete, each with its age in seconds. The oldest comes first.
+    pub transactions: Vec<(u64, Transaction)>,
 }
 
 impl Snapshot {
@@ -128,6 +132,7 @@ impl Snapshot {
             .collect();
         let without_majority =
             placed.filter(|log| evidence.judge(log).lacks_majority).map(String::from).collect();
+        let transactions = stores.iter().flat_map(|it| unfinished(&it.registry)).collect();
         let read = stores.and_then(|stores| {
             let topics = topics(&stores.topics, &evidence).map_err(|refusal| refusal.message)?;
             Ok((groups(&stores.registry, &topics).map_err(|refusal| refusal.message)?, topics))
@@ -161,8 +166,16 @@ impl Snapshot {
             unread,
             unchecked,
             has_rules,
+            transactions,
         }
     }
+}
+
+/// See [`Snapshot::transactions`].
+pub fn unfinished(registry: &Registry) -> Vec<(u64, Transaction)> {
+    let (mut all, now) = (registry.unfinished().unwrap_or_default(), now_millis());
+    all.sort_by_key(Transaction::started_millis);
+    all.into_iter().map(|transaction| (transaction.age_millis(now) / 1000, transaction)).collect()
 }
 
 fn topics(topics: &Topics, evidence: &Evidence<'_>) -> Answer<Vec<Topic>> {

@@ -49,6 +49,15 @@ pub const GROUP_MEMBERS: usize = 1000;
 pub const GROUPS_BYTES: usize = 16 << 20;
 /// The metadata of one committed offset.
 pub const COMMIT_METADATA_BYTES: usize = 4096;
+pub const TRANSACTIONAL_ID_BYTES: usize = 1024;
+/// The share of all transactional ids in the registry.
+pub const TRANSACTIONAL_IDS_BYTES: usize = 8 << 20;
+/// An unused transactional id expires after this time, as in Kafka.
+pub const TRANSACTIONAL_ID_LIFE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// Transactions do not enlarge the registry beyond this size. The rest of its 32 MiB is for topics and groups.
+pub const TRANSACTIONS_REGISTRY_BYTES: usize = 28 << 20;
+/// The pending offsets of one transaction, with its partitions. One change must be able to complete it.
+pub const TRANSACTION_BYTES: usize = 4 << 20;
 /// The ACLs of a cluster. Each change writes them all.
 pub const RULES: usize = 10_000;
 pub const RULES_BYTES: usize = 1 << 20;

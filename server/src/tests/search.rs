@@ -18,7 +18,7 @@ const RECOVERIES: [(&str, Within); 2] = [("repair", Within::Pass), ("restore", W
 
 /// Each rule, the invariant that fails without it, and the seed that is tried first. A change of
 /// the code can give that seed another history. Then the search takes longer, and prints a new seed.
-const RULES: [(Rule, u8, u64); 13] = [
+const RULES: [(Rule, u8, u64); 22] = [
     (OldBrokersForgotten, 7, 0),
     (LostEndsNamed, 1, 0),
     (VotersHoldShares, 2, 1589),
@@ -32,6 +32,15 @@ const RULES: [(Rule, u8, u64); 13] = [
     (VotersMakeMajority, 6, 5),
     (SurvivorsEndTerms, 7, 9),
     (OffsetsStayBehind, 8, 68),
+    (AbortsListed, 9, 0),
+    (OpenIsUnstable, 9, 0),
+    (AbortedNeverWins, 9, 0),
+    (TransactionsDeduplicate, 1, 3),
+    (AllPartitionsCommit, 9, 0),
+    (ZombiesFenced, 9, 0),
+    (AbortDropsOffsets, 9, 0),
+    (TimeoutsAbort, 5, 0),
+    (TornTransactionsNamed, 9, 76),
 ];
 
 fn variable(name: &str) -> Option<String> {

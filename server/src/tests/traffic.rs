@@ -11,11 +11,13 @@ use tokio::time::sleep;
 use super::clients::connection::{Answered, Client};
 use super::clients::consumer::Consumer;
 use super::clients::producer::Producer;
+use super::clients::transactor::{NAMES, Transactor};
 use super::dice::{chance, millis};
 use super::judge::model::{Reader, Shared};
 
 pub struct Traffic {
     producers: [Arc<Mutex<Producer>>; 2],
+    transactors: Vec<Arc<Mutex<Transactor>>>,
     consumers: [Arc<Mutex<Consumer>>; 3],
     /// A consumer works in one of this many pauses.
     laziness: usize,
@@ -26,7 +28,10 @@ impl Traffic {
     pub fn new(model: &Shared) -> Traffic {
         let producer = |name| Producer::new(name, Client::new(Vec::new()), model.clone());
         let consumer = |reader| Consumer::new(reader, Client::new(Vec::new()), model.clone());
+        let transactor =
+            |name| Arc::new(Mutex::new(Transactor::new(name, Client::new(Vec::new()), model.clone())));
         Traffic {
+            transactors: NAMES.into_iter().filter(|_| chance(2)).map(transactor).collect(),
             laziness: if chance(2) { 2 } else { 6 },
             producers: ['p', 'q'].map(|name| Arc::new(Mutex::new(producer(name)))),
             consumers: [Reader::Alone, Reader::Group, Reader::Group]
@@ -41,6 +46,10 @@ impl Traffic {
         {
             (producer.client.bootstrap, producer.client.is_lossy) = (bootstrap.to_vec(), chance(2));
             spawn_local(async move { producer.work().await });
+        }
+        for mut transactor in self.transactors.iter().filter_map(|it| it.clone().try_lock_owned().ok()) {
+            (transactor.client.bootstrap, transactor.client.is_lossy) = (bootstrap.to_vec(), chance(3));
+            spawn_local(async move { transactor.work().await });
         }
     }
 
@@ -59,6 +68,9 @@ impl Traffic {
     pub async fn idle(&self) {
         for producer in &self.producers {
             drop(producer.lock().await);
+        }
+        for transactor in &self.transactors {
+            drop(transactor.lock().await);
         }
         for consumer in &self.consumers {
             drop(consumer.lock().await);

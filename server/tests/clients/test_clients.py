@@ -115,8 +115,6 @@ class Clients:
         # librdkafka ignores the error in the answer to DescribeAcls.
         self.assertEqual(refusal(admin.delete_acls([everything])[everything]), "SECURITY_DISABLED")
         self.assertEqual(refusal(admin.describe_user_scram_credentials()), "_UNSUPPORTED_FEATURE")
-        with self.assertRaisesRegex(KafkaException, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"):
-            Producer(self.cluster.config({"transactional.id": "t"})).init_transactions(PATIENCE)
 
     def share(self, consumers, sizes):
         def is_shared():

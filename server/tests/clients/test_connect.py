@@ -12,9 +12,8 @@ TOPICS = {kind: f"connect-{kind}" for kind in ("config", "offset", "status")}
 TEXT = "org.apache.kafka.connect.storage.StringConverter"
 
 
-@only_full
-class Connect(Processing):
-    def start(self):
+class Worker(Processing):
+    def start(self, more=None):
         config = {
             "bootstrap.servers": self.cluster.servers,
             "group.id": "connect",
@@ -26,6 +25,7 @@ class Connect(Processing):
             "offset.storage.partitions": 3,
             "status.storage.partitions": 2,
             "plugin.discovery": "service_load",
+            **(more or {}),
         }
         for kind, topic in TOPICS.items():
             config |= {f"{kind}.storage.topic": topic, f"{kind}.storage.replication.factor": -1}
@@ -53,6 +53,9 @@ class Connect(Processing):
             source.write("".join(f"{line}\n" for line in lines))
         self.lines += lines
 
+
+@only_full
+class Connect(Worker):
     def expect_all(self):
         copied = lambda: self.sink.read_text().splitlines()
         self.until("the sink has the last line", lambda: self.lines[-1] in copied())

@@ -13,9 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import jvm
-from differential import acls, admin, compacted, frames, groups, logs, permissions, tools
+from differential import acls, admin, compacted, frames, groups, logs, permissions, tools, transactions
 from differential.compare import compare
-from differential.intended import INTENDED, RULES, WITH_PERMISSIONS
+from differential.intended import INTENDED, LAST_VERSIONS, RULES, WITH_PERMISSIONS
 from differential.session import Session, codes, offered, warm_up, with_schemas
 from differential.wire import CLOSED
 from harness import Cluster
@@ -23,7 +23,7 @@ from harness import Cluster
 REPLAY = os.environ.get("STONELOG_SEED")
 SEEDS = [int(REPLAY)] if REPLAY else range(1, 21 if os.environ.get("STONELOG_FULL") == "1" else 2)
 SEQUENCES = logs.SEQUENCES + admin.SEQUENCES + groups.SEQUENCES + compacted.SEQUENCES
-SEQUENCES += frames.SEQUENCES + tools.SEQUENCES
+SEQUENCES += frames.SEQUENCES + tools.SEQUENCES + transactions.SEQUENCES
 ACLS = {"CreateAcls", "DescribeAcls", "DeleteAcls"}
 # On a port without SASL, these can only fail.
 SASL = {"SaslHandshake", "SaslAuthenticate"}
@@ -130,8 +130,8 @@ class Differential(Comparison):
 
     def test_each_api_has_all_versions_of_kafka(self):
         for api, versions in self.ours.items():
-            self.assertEqual(self.versions[api], self.theirs[api], api)
-            self.assertEqual(versions[-1], self.theirs[api][-1], api)
+            wanted = [version for version in self.theirs[api] if version <= LAST_VERSIONS.get(api, 99)]
+            self.assertEqual((self.versions[api], versions[-1]), (wanted, wanted[-1]), api)
 
     def test_the_answers_are_those_of_kafka(self):
         needed = [rule for rule in RULES if rule not in WITH_PERMISSIONS]

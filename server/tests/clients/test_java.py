@@ -70,7 +70,8 @@ class JavaFeatures(Case):
     def test_what_stays_out_gets_a_final_error(self):
         self.cluster.start(1), self.cluster.create("t")
         self.addCleanup(self.step, "close", 0)
-        self.assert_fails(self.step("transact", 0, "transactional.id=x"), "(?i)Exception.*transaction")
+        ended = self.step("transact", 0, "transactional.id=x", "transaction.timeout.ms=3600001")
+        self.assert_fails(ended, "Exception.*transaction timeout is larger")
         ended = self.step("consume", 1, "group.id=g", "group.protocol=consumer")
         self.assert_fails(ended, "UnsupportedVersionException.*group.protocol=classic")
         self.assert_fails(self.step("share", 0, "group.id=s"), "UnsupportedVersionException.*(?i:share)")

@@ -23,14 +23,16 @@ TOPICS, GROUPS = ["hush.topic", "_hush"], ["hush-group"]
 THERE, MISSING = ("hush.topic", "hush-group"), ("hush.other", "hush-other")
 RECORD = "hush record"
 CODES = {
-    None: "ApiVersions DescribeCluster ListGroups",
+    None: "ApiVersions DescribeCluster ListGroups ListTransactions",
     29: "Produce Fetch ListOffsets Metadata OffsetForLeaderEpoch DeleteRecords CreateTopics DeleteTopics "
-    "CreatePartitions DescribeConfigs AlterConfigs IncrementalAlterConfigs DescribeTopicPartitions",
+    "CreatePartitions DescribeConfigs AlterConfigs IncrementalAlterConfigs DescribeTopicPartitions "
+    "DescribeProducers",
     30: "FindCoordinator JoinGroup SyncGroup Heartbeat LeaveGroup OffsetCommit OffsetFetch OffsetDelete "
     "DescribeGroups DeleteGroups",
     31: "InitProducerId DescribeLogDirs AlterPartitionReassignments ListPartitionReassignments DescribeAcls "
     "CreateAcls DeleteAcls ElectLeaders",
     34: "SaslHandshake SaslAuthenticate",
+    53: "AddPartitionsToTxn AddOffsetsToTxn TxnOffsetCommit EndTxn DescribeTransactions",
 }
 REFUSALS = {api: {code} - {None} for code, apis in CODES.items() for api in apis.split()}
 UNSUPPORTED_VERSION = 35

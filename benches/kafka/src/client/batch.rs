@@ -12,6 +12,7 @@ pub const HEADER: usize = 61;
 /// The checksum covers the batch from here on.
 const CHECKED: usize = 21;
 const ZSTD: i16 = 4;
+const TRANSACTIONAL: i16 = 16;
 
 /// The fields of a header that change from batch to batch.
 #[derive(Clone, Copy)]
@@ -48,7 +49,7 @@ impl Builder {
     pub fn finish(self, zstd: bool) -> Result<Body> {
         let bytes = if zstd { zstd::bulk::compress(&self.records.0, 3)? } else { self.records.0 };
         let (crc, shift) = (crc32c::crc32c(&bytes), shift(bytes.len()));
-        Ok(Body { bytes, count: self.count, codec: if zstd { ZSTD } else { 0 }, crc, shift })
+        Ok(Body { bytes, count: self.count, attributes: if zstd { ZSTD } else { 0 }, crc, shift })
     }
 }
 
@@ -56,16 +57,20 @@ impl Builder {
 pub struct Body {
     pub bytes: Vec<u8>,
     pub count: usize,
-    codec: i16,
+    attributes: i16,
     crc: u32,
     shift: u32,
 }
 
 impl Body {
+    pub fn transactional(self) -> Body {
+        Body { attributes: self.attributes | TRANSACTIONAL, ..self }
+    }
+
     pub fn write_header(&self, stamp: Stamp, out: &mut Writer) {
         let start = out.0.len();
         out.i64(0).count(HEADER - 12 + self.bytes.len()).i32(-1).i8(2).i32(0);
-        out.i16(self.codec).count(self.count - 1).i64(stamp.millis).i64(stamp.millis);
+        out.i16(self.attributes).count(self.count - 1).i64(stamp.millis).i64(stamp.millis);
         out.i64(stamp.producer).i16(stamp.epoch).i32(stamp.sequence).count(self.count);
         let crc = self.crc_after(&out.0[start..]);
         out.0[start + CHECKED - 4..start + CHECKED].copy_from_slice(&crc.to_be_bytes());

@@ -22,6 +22,7 @@ pub struct Consumer {
     pub offsets: Vec<i64>,
     /// The offsets that the session knows.
     told: Vec<i64>,
+    pub is_read_committed: bool,
     session: i32,
     epoch: i32,
     /// The bytes of all answers.
@@ -36,6 +37,7 @@ impl Consumer {
             order: leader.partitions.clone(),
             offsets: topic.starts.clone(),
             told: Vec::new(),
+            is_read_committed: false,
             session: 0,
             epoch: 0,
             received: 0,
@@ -44,7 +46,8 @@ impl Consumer {
 
     fn request(&self, partitions: &[usize]) -> Writer {
         let mut request = Writer::request(FETCH);
-        request.i32(-1).i32(WAIT_MILLIS).i32(1).i32(MAX_BYTES).i8(0).i32(self.session).i32(self.epoch);
+        request.i32(-1).i32(WAIT_MILLIS).i32(1).i32(MAX_BYTES).i8(self.is_read_committed.into());
+        request.i32(self.session).i32(self.epoch);
         if partitions.is_empty() {
             request.count(0);
         } else {

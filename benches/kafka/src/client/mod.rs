@@ -6,6 +6,7 @@ pub mod batch;
 pub mod consumer;
 pub mod producer;
 pub mod topic;
+pub mod transactor;
 mod wire;
 
 pub use wire::is_retriable;

@@ -15,15 +15,19 @@ pub const IN_FLIGHT: usize = 5;
 #[derive(Clone, Copy)]
 pub struct Identity {
     pub id: i64,
-    epoch: i16,
+    pub epoch: i16,
 }
 
 impl Identity {
     pub fn new(address: &str) -> Result<Identity> {
+        Identity::named(address, None)
+    }
+
+    pub fn named(address: &str, transactional_id: Option<&str>) -> Result<Identity> {
         eventually("asking for a producer id", || {
             let (mut connection, mut request) =
                 (Connection::open(address)?, Writer::request(INIT_PRODUCER_ID));
-            request.i16(-1).i32(60_000);
+            request.nullable(transactional_id).i32(60_000);
             let mut answer = connection.ask(request)?;
             let _throttle = answer.i32()?;
             answer.success("InitProducerId")?;
@@ -36,6 +40,7 @@ pub struct Producer {
     connection: Connection,
     topic: String,
     pub identity: Identity,
+    pub transactional_id: Option<String>,
     /// The number of records that were sent to each partition, up to the highest one used.
     pub sent: Vec<usize>,
     /// Is subtracted from the timestamps.
@@ -47,7 +52,15 @@ pub struct Producer {
 impl Producer {
     pub fn open(address: &str, topic: &str, identity: Identity) -> Result<Producer> {
         let connection = Connection::open(address)?;
-        Ok(Producer { connection, topic: topic.into(), identity, sent: Vec::new(), age_millis: 0, open: 0 })
+        Ok(Producer {
+            connection,
+            topic: topic.into(),
+            identity,
+            transactional_id: None,
+            sent: Vec::new(),
+            age_millis: 0,
+            open: 0,
+        })
     }
 
     pub fn sent_to(&self, partition: usize) -> usize {
@@ -57,7 +70,8 @@ impl Producer {
     /// Sends one request, with one batch for each of the partitions.
     pub fn send<'a>(&mut self, batches: impl ExactSizeIterator<Item = (usize, &'a Body)>) -> Result<()> {
         let (mut request, mut bodies) = (Writer::request(PRODUCE), Vec::new());
-        request.i16(-1).i16(-1).i32(30_000).count(1).string(&self.topic).count(batches.len());
+        request.nullable(self.transactional_id.as_deref()).i16(-1).i32(30_000);
+        request.count(1).string(&self.topic).count(batches.len());
         let (Identity { id: producer, epoch }, millis) = (self.identity, now_millis() - self.age_millis);
         for (partition, body) in batches {
             self.sent.resize(self.sent.len().max(partition + 1), 0);

@@ -70,6 +70,13 @@ impl Writer {
         self
     }
 
+    pub fn nullable(&mut self, text: Option<&str>) -> &mut Writer {
+        match text {
+            Some(text) => self.string(text),
+            None => self.i16(-1),
+        }
+    }
+
     pub fn varint(&mut self, value: i64) -> &mut Writer {
         let mut rest = ((value << 1) ^ (value >> 63)) as u64;
         while rest >= 0x80 {

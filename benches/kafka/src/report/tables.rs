@@ -9,6 +9,7 @@ pub fn all(results: &Results) -> Vec<(&'static str, String)> {
         ("producing", producing(results)),
         ("consuming", consuming(results)),
         ("other", other(results)),
+        ("transactions", transactions(results)),
         ("replicas", replicas(results)),
         ("bounds", bounds(results)),
     ]
@@ -63,6 +64,21 @@ fn mean(results: &Results, server: &str, nodes: usize, name: &str) -> Option<f64
     let rows = results.rows_with(name).into_iter().filter(|row| row.0 == nodes);
     let values: Vec<f64> = rows.filter_map(|(_, row)| results.get(server, nodes, row, name)).collect();
     (!values.is_empty()).then(|| values.iter().sum::<f64>() / values.len() as f64)
+}
+
+fn transactions(results: &Results) -> String {
+    let lines = results.rows_with("commits /s").into_iter().map(|(nodes, row)| {
+        let get = |server, name| cell(results.get(server, nodes, row, name));
+        let [syncing, kafka] =
+            [SYNCING, KAFKA].map(|other| marked(ratio(results, other, nodes, row, "commits /s")));
+        let [p50, p99] =
+            ["p50 ms", "p99 ms"].map(|name| [OWN, SYNCING, KAFKA].map(|it| get(it, name)).join(" / "));
+        let (producers, rate) = (row.trim_start_matches("txn-"), get(OWN, "commits /s"));
+        format!("{nodes} | {producers} | {rate} | {syncing} | {kafka} | {p50} | {p99}")
+    });
+    let head = "nodes | producers | commits/s | ÷ Kafka, syncing | ÷ Kafka, defaults \
+        | p50 ms: ours / syncing / defaults | p99 ms";
+    table(head, lines)
 }
 
 pub const LOADED: [&str; 3] = ["produce MiB", "consume MiB", "cold MiB"];

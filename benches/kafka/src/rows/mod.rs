@@ -9,6 +9,7 @@ mod idle;
 mod latency;
 mod throughput;
 mod tools;
+mod transactions;
 
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -69,6 +70,7 @@ impl<'a> Turn<'a> {
         let outcome = match self.row.kind {
             Kind::Throughput(shape) => throughput::measure(&mut self, shape),
             Kind::Latency => latency::measure(&mut self),
+            Kind::Transactions(producers) => transactions::measure(&mut self, producers),
             Kind::Idle => idle::memory(&mut self),
             Kind::Wide => idle::wide_fetch(&mut self),
             Kind::Tools => tools::measure(&mut self),

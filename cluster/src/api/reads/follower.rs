@@ -1,6 +1,7 @@
 //! Reads the committed records of a log in order, and waits for new records.
 //!
-//! Invariant: the follower skips no record silently, except those that compaction has removed.
+//! Invariant: the follower skips no record silently, except those that compaction has removed, and those
+//! that `read_committed` hides.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -13,10 +14,12 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::api::log::ReplicatedLog;
+use crate::api::reads::committed::Fate;
 use crate::api::reads::reading::{failed, refuse_lost, survivors};
 use crate::api::reads::record::{Record, each_record};
 use crate::format::entry::Entry;
 use crate::format::messages::inquiry::{Query, Reached};
+use crate::format::parts::transactions::Outcomes;
 use crate::replica::compaction::view::View;
 use crate::replica::group::Group;
 use crate::replica::storage::machine::Progress;
@@ -33,6 +36,7 @@ const PIECE_BYTES: usize = 1 << 20;
 pub struct Follower {
     log: ReplicatedLog,
     position: Position,
+    is_read_committed: bool,
     /// The pending read of the next record. Only the `Stream` implementation uses this field.
     pending: Option<BoxFuture<'static, (Position, Result<Record>)>>,
 }
@@ -44,6 +48,7 @@ struct Position {
     /// The index of the next entry to read, if it is known.
     entry: Option<u64>,
     ready: VecDeque<Record>,
+    outcomes: Outcomes,
     source: Option<(Arc<Group>, watch::Receiver<Progress>)>,
 }
 
@@ -58,11 +63,17 @@ impl ReplicatedLog {
     /// waits for new records. Skips the records that compaction has removed.
     pub fn follow(&self, from: u64) -> Follower {
         let position = Position { next: from, ..Position::default() };
-        Follower { log: self.clone(), position, pending: None }
+        Follower { log: self.clone(), position, is_read_committed: false, pending: None }
     }
 }
 
 impl Follower {
+    /// Skips the markers and the aborted records of Kafka transactions, and waits at an open transaction.
+    /// Call this before the first read.
+    pub fn read_committed(self) -> Follower {
+        Follower { is_read_committed: true, ..self }
+    }
+
     /// Waits for the next record, and returns it. This method is cancel-safe: if you drop the
     /// future, you do not miss a record.
     ///
@@ -77,7 +88,7 @@ impl Follower {
             self.position = position;
             return record;
         }
-        self.position.next(&self.log).await
+        self.position.next(&self.log, self.is_read_committed).await
     }
 
     /// Moves the follower, so that its next read starts at `offset`.
@@ -88,8 +99,16 @@ impl Follower {
 }
 
 impl Position {
-    async fn next(&mut self, log: &ReplicatedLog) -> Result<Record> {
+    async fn next(&mut self, log: &ReplicatedLog, is_read_committed: bool) -> Result<Record> {
         loop {
+            while let Some(record) = self.ready.front().filter(|_| is_read_committed) {
+                let offset = record.offset;
+                match Fate::of(record, &self.outcomes) {
+                    Fate::Valid => break,
+                    Fate::Unstable => Box::pin(self.learn_outcome(log, offset)).await?,
+                    _ => (self.next, _) = (offset.saturating_add(1), self.ready.pop_front()),
+                }
+            }
             if let Some(record) = self.ready.pop_front() {
                 self.next = record.offset.saturating_add(1);
                 return Ok(record);
@@ -105,6 +124,26 @@ impl Position {
                 (self.entry, self.source) = (None, None);
                 Box::pin(self.fill_elsewhere(log)).await?;
             }
+        }
+    }
+
+    /// Tries to find out how the transaction of the record at `offset` has ended.
+    async fn learn_outcome(&mut self, log: &ReplicatedLog, offset: u64) -> Result<()> {
+        let last = self.ready.back().map_or(offset, |last| last.offset);
+        let learnt = async {
+            let end = log.end().await?;
+            self.outcomes = log.outcomes(offset..last.saturating_add(1)).await?;
+            if self.outcomes.offsets.start > offset {
+                // A pass or a truncation has overtaken the read.
+                (self.entry, self.ready) = Default::default();
+            } else if self.outcomes.offsets.is_empty() {
+                log.wait_for(end.saturating_add(1)).await?;
+            }
+            Ok(())
+        };
+        match learnt.await {
+            Err(Error::Behind { .. } | Error::TimedOut { .. }) => Ok(()),
+            learnt => learnt,
         }
     }
 
@@ -231,7 +270,9 @@ impl Stream for Follower {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
         let this = &mut *self;
+        let is_read_committed = this.is_read_committed;
         if this.pending.is_none()
+            && !is_read_committed
             && let Some(record) = this.position.ready.pop_front()
         {
             this.position.next = record.offset.saturating_add(1);
@@ -240,7 +281,7 @@ impl Stream for Follower {
         let pending = this.pending.get_or_insert_with(|| {
             let (log, mut position) = (this.log.clone(), std::mem::take(&mut this.position));
             Box::pin(async move {
-                let record = position.next(&log).await;
+                let record = position.next(&log, is_read_committed).await;
                 (position, record)
             })
         });

@@ -1,5 +1,6 @@
 //! Reads committed records: by offset, by time or by term, from this node or from another one.
 
+pub(crate) mod committed;
 pub(crate) mod follower;
 pub(crate) mod reading;
 pub(crate) mod record;

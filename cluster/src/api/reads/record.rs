@@ -13,7 +13,7 @@ use crate::format::kafka::records::Fields;
 use crate::format::kafka::{self, Head};
 use crate::format::messages::inquiry::Wire;
 use crate::format::operation::Operation;
-use crate::format::payloads::Attributes;
+use crate::format::payloads::{Attributes, put_record};
 
 /// A record of a replicated log. Only a record from [`ReplicatedLog::send`](crate::ReplicatedLog::send)
 /// or from a Kafka producer has a key, headers and a timestamp.
@@ -24,7 +24,17 @@ pub struct Record {
     pub offset: u64,
     /// The bytes. They are empty if the [value](Record::value) is null.
     pub bytes: Bytes,
+    /// As in `format::payloads`. Then follows one byte for a marker, or the producer of a transaction.
     attributes: Bytes,
+}
+
+/// What a record has to do with transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Plain,
+    Transactional(u64),
+    /// Of a commit, or else of an abort.
+    Marker(bool),
 }
 
 impl Record {
@@ -55,6 +65,18 @@ impl Record {
     #[inline]
     pub fn timestamp(&self) -> Option<i64> {
         self.attributes().timestamp
+    }
+
+    /// Whether the record only marks the end of a Kafka producer's transaction. It is then empty.
+    pub fn is_marker(&self) -> bool {
+        matches!(self.role(), Role::Marker(_))
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        match Attributes::decode(&self.attributes).unwrap_or_default().1 {
+            [kind] => Role::Marker(*kind == 1),
+            rest => rest.first_chunk().map_or(Role::Plain, |id| Role::Transactional(u64::from_le_bytes(*id))),
+        }
     }
 
     /// What the record costs in a read that is limited by bytes.
@@ -131,7 +153,13 @@ impl StoredBatch {
                 continue;
             }
             attributes.clear();
+            if head.is_marker() {
+                put_record(&mut attributes, head.timestamp(&fields), None, Some(&[]), &[]);
+                attributes.extend(fields.key.and_then(<[u8]>::last));
+                return Ok(take(Record { offset, bytes: Bytes::new(), attributes: attributes.into() }));
+            }
             fields.put_attributes(&mut attributes, head.timestamp(&fields));
+            head.transaction().into_iter().for_each(|producer| attributes.put_u64(producer));
             let bytes = records.slice_ref(fields.value.unwrap_or_default());
             if !take(Record { offset, bytes, attributes: Bytes::copy_from_slice(&attributes) }) {
                 return Ok(false);

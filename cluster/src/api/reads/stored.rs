@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::api::log::ReplicatedLog;
 use crate::api::reads::reading::{missing, refuse_lost};
-use crate::api::reads::record::{Part, Record, each_kept_part, each_part};
+use crate::api::reads::record::{Part, Record, StoredBatch, each_kept_part, each_part};
 use crate::api::reads::terms::term_of;
 use crate::format::codec::Malformed;
 use crate::format::entry::Entry;
@@ -51,11 +51,23 @@ pub enum Stored {
     },
 }
 
+impl Stored {
+    /// The offset after its last record.
+    pub(super) fn end(&self) -> u64 {
+        match self {
+            Stored::Batch { offsets, .. } => offsets.end,
+            Stored::Records { records, .. } => records.last().map_or(0, |last| last.offset + 1),
+        }
+    }
+}
+
 /// What to read. See [`ReplicatedLog::read_stored`].
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
     /// The first record. Its batch may begin earlier.
     pub offset: u64,
+    /// No record from this offset on is read. No batch may span it.
+    pub end: u64,
     /// The limit for the result. A record counts as in [`ReplicatedLog::read_many`].
     pub bytes: usize,
     /// The first batch or record may have this size, even if that exceeds `bytes`.
@@ -75,7 +87,8 @@ impl Wanted {
 }
 
 impl ReplicatedLog {
-    /// Reads at least one batch or record, and inflates no batch. Only `stonelogd` calls this.
+    /// Reads at least one batch or record, if there is any below [`Wanted::end`]. Inflates no batch. Only
+    /// `stonelogd` calls this.
     ///
     /// # Errors
     /// Returns [`Error::TooLarge`] with the size of the first batch or record, if that does not fit.
@@ -134,6 +147,7 @@ fn read(store: &Store, now: &View, wanted: Wanted) -> io::Result<Result<Vec<Stor
     })?;
     taken.detach(0);
     match (next, taken.refused.filter(|_| taken.parts.is_empty())) {
+        (Some(offset), _) if offset >= wanted.end => Ok(Ok(Vec::new())),
         (Some(offset), _) => gather(store, Wanted { offset, ..wanted }, now.end),
         (None, Some(bytes)) => Ok(Err(Error::TooLarge { bytes, limit: wanted.first_limit() })),
         (None, None) => Ok(Ok(taken.parts)),
@@ -202,7 +216,7 @@ impl Taken {
             _ => 1,
         };
         let size = || store.size_at(self.wanted.at(self.next)).unwrap_or_else(guess);
-        self.refused.is_none() && self.bytes + size() <= self.wanted.bytes
+        self.refused.is_none() && self.next < self.wanted.end && self.bytes + size() <= self.wanted.bytes
     }
 
     fn take_entry(&mut self, entry: &Entry) -> Result<(), Malformed> {
@@ -220,6 +234,12 @@ impl Taken {
     /// Returns whether all of it has fit.
     fn take_part(&mut self, term: u64, part: Part) -> Result<bool, Malformed> {
         match part {
+            Part::Record(Record { offset: first, .. })
+            | Part::Batch(StoredBatch { offsets: Range { start: first, .. }, .. })
+                if first >= self.wanted.end =>
+            {
+                Ok(false)
+            }
             Part::Record(record) => Ok(self.take_record(term, record)),
             Part::Batch(batch) if !self.wanted.knows_zstd && is_zstd(&batch.bytes) => {
                 batch.each_record(self.next, |record| self.take_record(term, record))

@@ -139,7 +139,7 @@ impl Run {
                     let fields = Fields::take(&mut rest)?;
                     take(Item {
                         offset: place(fields.offset_delta.cast_unsigned())?,
-                        key: fields.key,
+                        key: fields.key.filter(|_| !head.is_marker()),
                         is_tombstone: fields.key.is_some() && fields.value.is_none(),
                         timestamp: head.timestamp(&fields),
                         own_time: head.base_timestamp.wrapping_add(fields.time_delta),

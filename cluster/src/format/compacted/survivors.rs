@@ -163,7 +163,7 @@ impl Survivors {
     /// Adds the records of `source` that `survive`. They must come after all earlier ones.
     pub(crate) fn add(
         &mut self,
-        source: Run,
+        mut source: Run,
         now: u64,
         mut survives: impl FnMut(&Item<'_>) -> bool,
     ) -> Result<(), Malformed> {
@@ -175,7 +175,16 @@ impl Survivors {
         })?;
         let form = match (source.head()?, &source.body) {
             _ if !stays.contains(&true) => return Ok(()),
-            (Some(_), _) if !stays.contains(&false) && source.bytes() >= whole_bytes() => {
+            (Some(head), _)
+                if head.is_marker() || !stays.contains(&false) && source.bytes() >= whole_bytes() =>
+            {
+                // Its marker goes, so the batch must not look as if it waited for one.
+                if let Body::Kafka { batch, .. } = &mut source.body
+                    && head.transaction().is_some()
+                    && !head.is_marker()
+                {
+                    *batch = head.plain().join(Head::split(batch)?.1);
+                }
                 self.close()?;
                 self.push(Packed { unpacked: opened.len(), run: source, summary });
                 return Ok(());

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use super::codecs::{Codec, Failure};
-use super::records::{Fields, renumber};
+use super::records::{Fields, put_fields, renumber};
 use super::{
     CONTROL, COUNTED_AT, COVERED_AT, Head, LOG_APPEND_TIME, MAGIC, MAGIC_AT, MOST_UNPACKED, NO_TIMESTAMP,
     TRANSACTIONAL,
@@ -17,6 +17,7 @@ use super::{
 use crate::format::codec::{Malformed, length};
 use crate::format::messages::wire::Proposed;
 use crate::format::operation::Operation;
+use crate::format::parts::transactions::End;
 use crate::format::payloads::Payloads;
 
 /// An error names at most this many records.
@@ -67,8 +68,6 @@ pub enum Invalid {
     TooLargeUnpacked,
     /// The compression is unknown, or this build lacks it.
     UnknownCodec,
-    /// The batch belongs to a transaction.
-    Transactional,
     /// The index and the timestamp of the first records whose timestamp is not allowed.
     Timestamps(Vec<(i32, i64)>),
     /// The index of the first records without a key.
@@ -101,6 +100,27 @@ pub(crate) struct Checked {
 }
 
 impl Checked {
+    /// The control batch that ends a transaction.
+    pub(crate) fn marker(end: &End, millis: i64) -> Checked {
+        // The key is a version and a type. The value is a version and the coordinator's epoch, which no
+        // consumer reads. Each follows its length, and there are no headers.
+        let content = [8, 0, 0, 0, end.decisions.is_commit().into(), 12, 0, 0, 0, 0, 0, 0, 0];
+        let mut record = Vec::new();
+        put_fields(&mut record, 0, 0, &content);
+        let head = Head {
+            attributes: TRANSACTIONAL | CONTROL,
+            base_timestamp: millis,
+            max_timestamp: millis,
+            producer: end.producer.cast_signed(),
+            epoch: end.epoch.try_into().unwrap_or(i16::MAX),
+            sequence: -1,
+            count: 1,
+            ..Head::default()
+        };
+        let bytes = head.join(&record);
+        Checked { unpacked: length(bytes.len()), bytes, head }
+    }
+
     pub(crate) fn propose(self) -> Proposed {
         let Checked { bytes, head, unpacked } = self;
         let (sequence, records) = (head.numbers(), head.count.cast_unsigned());
@@ -142,7 +162,8 @@ pub(crate) fn check(batch: &Bytes, rules: &Rules) -> Result<Checked, Invalid> {
         return Err(Invalid::TooLargeUnpacked);
     }
     let target = rules.codec.unwrap_or(source);
-    let attributes = target as i16 | if rules.is_log_append_time { LOG_APPEND_TIME } else { 0 };
+    let stamped = if rules.is_log_append_time { LOG_APPEND_TIME } else { 0 };
+    let attributes = target as i16 | stamped | head.attributes & TRANSACTIONAL;
     let stored = Head { attributes, max_timestamp: highest.unwrap_or(NO_TIMESTAMP), ..head };
     let bytes = match is_numbered && target == source && is_portable {
         true if stored == head => batch.clone(),
@@ -157,9 +178,7 @@ pub(crate) fn check(batch: &Bytes, rules: &Rules) -> Result<Checked, Invalid> {
 }
 
 fn check_head(head: &Head, batch: &[u8], rules: &Rules) -> Result<(), Invalid> {
-    Err(if head.attributes & TRANSACTIONAL != 0 {
-        Invalid::Transactional
-    } else if head.base_offset != 0 {
+    Err(if head.base_offset != 0 {
         Invalid::Malformed("batch: its base offset must be 0")
     } else if batch.len() > rules.most_bytes {
         Invalid::TooLarge(batch.len())
@@ -171,6 +190,8 @@ fn check_head(head: &Head, batch: &[u8], rules: &Rules) -> Result<(), Invalid> {
         Invalid::Malformed("batch: a client may not write control records")
     } else if head.producer >= 0 && head.numbers().is_none() {
         Invalid::Malformed("batch: it has a producer id, but no epoch or no sequence number")
+    } else if head.producer < 0 && head.transaction().is_some() {
+        Invalid::Malformed("batch: it belongs to a transaction, but has no producer id")
     } else {
         return Ok(());
     })

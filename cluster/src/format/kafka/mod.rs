@@ -114,6 +114,20 @@ impl Head {
         Head { attributes, max_timestamp, producer: -1, epoch: -1, sequence: -1, ..Head::default() }
     }
 
+    /// The same head, without a producer and a transaction.
+    pub(crate) fn plain(&self) -> Head {
+        Head { attributes: self.attributes & !TRANSACTIONAL, producer: -1, epoch: -1, sequence: -1, ..*self }
+    }
+
+    /// The producer, if the batch belongs to a transaction or is its marker.
+    pub(crate) fn transaction(&self) -> Option<u64> {
+        (self.attributes & TRANSACTIONAL != 0).then_some(self.producer.cast_unsigned())
+    }
+
+    pub(crate) fn is_marker(&self) -> bool {
+        self.attributes & CONTROL != 0
+    }
+
     pub(crate) fn codec(&self) -> Option<Codec> {
         Codec::ALL.into_iter().find(|codec| *codec as i16 == self.attributes & CODEC)
     }

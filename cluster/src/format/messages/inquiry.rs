@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::operation::{put_retention, retention};
 use crate::format::parts::kept::{policy, put_policy};
+use crate::format::parts::transactions::{Aborted, Outcomes};
 use crate::support::compaction::Compaction;
 use crate::support::retention::Retention;
 
@@ -67,6 +68,8 @@ pub(crate) enum Query {
     EndOfTerm(u64),
     ByTime(i64),
     Newest,
+    /// Only a reader that has met a transaction asks this, so all members know it.
+    Outcomes(Range<u64>),
 }
 
 /// The answer to [`Query::Limits`].
@@ -142,6 +145,20 @@ impl<T: Wire> Wire for Vec<T> {
     }
 }
 
+impl Wire for Outcomes {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        (self.offsets.start, self.offsets.end).put(bytes);
+        bytes.put_u32(length(self.aborted.len()));
+        self.aborted.iter().for_each(|aborted| aborted.encode(bytes));
+    }
+
+    fn take(reader: &mut Reader) -> Result<Outcomes, Malformed> {
+        let offsets = reader.u64()?..reader.u64()?;
+        let aborted = (0..reader.count(25)?).map(|_| Aborted::decode(reader)).collect::<Result<_, _>>()?;
+        Ok(Outcomes { offsets, aborted })
+    }
+}
+
 impl Wire for ByLog {
     fn put(&self, bytes: &mut Vec<u8>) {
         bytes.put_u32(length(self.len()));
@@ -204,6 +221,10 @@ impl Wire for Query {
             Query::EndOfTerm(term) => start(8, Some(*term)),
             Query::ByTime(time) => start(9, Some(time.cast_unsigned())),
             Query::Newest => start(10, None),
+            Query::Outcomes(offsets) => {
+                start(11, Some(offsets.start));
+                offsets.end.put(bytes);
+            }
         }
     }
 
@@ -219,6 +240,7 @@ impl Wire for Query {
             8 => Query::EndOfTerm(reader.u64()?),
             9 => Query::ByTime(reader.u64()?.cast_signed()),
             10 => Query::Newest,
+            11 => Query::Outcomes(reader.u64()?..reader.u64()?),
             _ => return Err(Malformed("read: its kind is unknown")),
         })
     }

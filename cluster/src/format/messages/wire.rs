@@ -17,6 +17,7 @@ use crate::format::messages::inquiry::{Inquiry, PLACING, Wire};
 use crate::format::messages::pulse::{Mark, Pulse};
 use crate::format::operation::{LEVEL, Operation};
 use crate::format::parts::senders::Misfit;
+use crate::format::parts::transactions::Enlisted;
 use crate::format::payloads::Payloads;
 use crate::format::state::Outcome;
 use crate::format::types::Types;
@@ -196,6 +197,8 @@ pub(crate) struct Proposed {
     /// Whether an unknown sender may begin with any number.
     pub(crate) resumes: bool,
     pub(crate) compress: bool,
+    /// Set for the batch of a transaction.
+    pub(crate) enlisted: Option<Enlisted>,
 }
 
 impl Proposed {
@@ -210,6 +213,7 @@ impl Proposed {
             term: None,
             resumes: false,
             compress: false,
+            enlisted: None,
         }
     }
 }

@@ -4,4 +4,5 @@ pub(crate) mod ages;
 pub(crate) mod kept;
 pub(crate) mod placement;
 pub(crate) mod senders;
+pub(crate) mod transactions;
 pub(crate) mod values;

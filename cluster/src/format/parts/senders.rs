@@ -54,6 +54,12 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
+    /// The epoch, the number and the time of its last record.
+    pub(crate) fn last(&self) -> Option<(u32, u32, u64)> {
+        let (first, count, _) = self.batches.back()?;
+        Some((self.epoch, first.wrapping_add(*count).wrapping_sub(1) & LAST_NUMBER, self.millis))
+    }
+
     fn last_offset(&self) -> u64 {
         self.batches.back().map_or(0, |(.., offset)| *offset)
     }
@@ -126,6 +132,10 @@ impl Senders {
         self.all.get(&sender)
     }
 
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.all.keys().copied()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
@@ -167,24 +177,26 @@ impl Senders {
         }
     }
 
-    /// Sets the log's time, and forgets the senders that have expired.
-    pub(crate) fn set_time(&mut self, millis: u64) {
+    /// Sets the log's time, and forgets the senders that have expired. `open` is the first offset of the
+    /// open transactions. No sender expires that has written since.
+    pub(crate) fn set_time(&mut self, millis: u64, open: Option<u64>) {
         if self.millis.replace(millis).is_none() {
             self.all.values_mut().for_each(|sender| sender.millis = millis);
         }
-        self.forget(self.expired(millis).count());
+        self.forget(self.expired(millis, open).count());
     }
 
     /// Whether one more sender fits at the time `millis`, after `new` others.
-    pub(crate) fn has_room(&self, new: usize, millis: u64) -> bool {
+    pub(crate) fn has_room(&self, new: usize, millis: u64, open: Option<u64>) -> bool {
         let excess = (self.all.len() + new).checked_sub(MOST_SENDERS);
-        excess.is_none_or(|excess| self.expired(millis).nth(excess).is_some())
+        excess.is_none_or(|excess| self.expired(millis, open).nth(excess).is_some())
     }
 
     /// The oldest senders, while they may be forgotten. A time far in the future has expired too.
     /// Otherwise one leader with a wrong clock could fill the log with senders for ever.
-    fn expired(&self, millis: u64) -> impl Iterator<Item = &Sender> {
+    fn expired(&self, millis: u64, open: Option<u64>) -> impl Iterator<Item = &Sender> {
         let oldest = self.by_age.iter().take(self.all.len().saturating_sub(KEPT_SENDERS));
+        let oldest = oldest.take_while(move |(last, _)| open.is_none_or(|open| *last < open));
         let oldest = oldest.filter_map(|(_, id)| self.all.get(id));
         oldest.take_while(move |sender| sender.millis.abs_diff(millis) > KEPT_MILLIS)
     }
@@ -312,17 +324,19 @@ mod tests {
             ids.for_each(|sender| senders.note(Sequence { sender, epoch: 0, first: 0 }, 1, sender));
         };
         write(&mut senders, 0..10);
-        senders.set_time(start);
+        senders.set_time(start, None);
         write(&mut senders, 10..20);
-        senders.set_time(start + 5);
+        senders.set_time(start + 5, None);
         write(&mut senders, 20..5000);
         let left = |millis| {
             let mut senders = senders.clone();
-            senders.set_time(millis);
+            senders.set_time(millis, None);
             (senders.all.len(), senders.by_age.first().map(|(_, id)| *id))
         };
         let hour = start + KEPT_MILLIS;
         let expected = [(5000, 0), (4980, 20), (4096, 904), (4096, 904)].map(|(len, id)| (len, Some(id)));
         assert_eq!([hour, hour + 1, hour + 6, 0].map(left), expected);
+        senders.set_time(hour + 6, Some(7));
+        assert_eq!(senders.ids().next(), Some(7), "its transaction may be open");
     }
 }

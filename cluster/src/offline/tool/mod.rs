@@ -2,6 +2,7 @@
 //!
 //! Invariant: scripts depend on the exit codes of `repair`, which are those of `log-repair`.
 
+mod contents;
 mod options;
 mod repairing;
 mod text;
@@ -22,9 +23,10 @@ use crate::offline::backup::{backups, copy_back, save};
 use crate::offline::progress::Progress;
 use crate::support::error::{Error, Result};
 use crate::support::runtime::print;
+pub use contents::Contents;
 pub use options::{RepairOptions, RepairReport, check_local, next_offset, sources};
 pub use repairing::{EXIT_CODES, USAGE, repair, repair_command};
-pub use text::{Plain, Terms};
+pub use text::{Plain, Terms, wrap};
 
 /// The result of a command that prints.
 pub type Done = std::result::Result<(), Box<dyn std::error::Error>>;

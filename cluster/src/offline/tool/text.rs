@@ -74,7 +74,7 @@ pub struct Plain;
 impl Terms for Plain {}
 
 /// Breaks `text` into lines that begin with `indent`.
-pub(super) fn wrap(indent: &str, text: &str) -> String {
+pub fn wrap(indent: &str, text: &str) -> String {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ') {
         let escape = |it: char| if it.is_control() { it.escape_debug().collect() } else { it.to_string() };

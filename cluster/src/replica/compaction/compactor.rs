@@ -144,7 +144,12 @@ impl Compactor {
         }
         let disk = self.config.disk.clone();
         match due {
-            Due::Pass(goal) => Ok(self.store.io.run(move || Ok(Pass::new(kept, now, goal, &*disk))).await?),
+            Due::Pass(goal) => {
+                let transactions = self.applied.state().transactions.clone();
+                let begin =
+                    move || Ok(Pass::new(kept, now, goal, transactions.outcomes(0..now.stable), &*disk));
+                Ok(self.store.io.run(begin).await?)
+            }
             Due::Count { .. } => Err(Activity::Waits(IN_ACTIVE_SEGMENT)),
             Due::Nothing(why) => Err(Activity::Waits(why)),
         }

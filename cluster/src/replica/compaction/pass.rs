@@ -16,6 +16,7 @@ use crate::format::entry::Entry;
 use crate::format::messages::wire::Proposed;
 use crate::format::operation::Operation;
 use crate::format::parts::kept::{Keep, Kept, THIS_PASS, bytes_of, end_of, from_offset, share};
+use crate::format::parts::transactions::Outcomes;
 use crate::replica::compaction::keys::Keys;
 use crate::replica::compaction::view::entry_of;
 use crate::replica::storage::machine::Progress;
@@ -37,6 +38,7 @@ pub(super) struct Pass {
     /// The offset of the last record of the log. A gap at the end would make some readers hang.
     last: Option<u64>,
     keys: Keys,
+    outcomes: Outcomes,
     /// The offset of the next record to map, and to copy.
     mapped: u64,
     copied: u64,
@@ -51,7 +53,7 @@ pub(super) struct Pass {
 
 impl Pass {
     /// Begins a pass up to the offset `goal`, or resumes the pending one.
-    pub(super) fn new(kept: Kept, now: Progress, goal: u64, disk: &dyn Disk) -> Pass {
+    pub(super) fn new(kept: Kept, now: Progress, goal: u64, outcomes: Outcomes, disk: &dyn Disk) -> Pass {
         let (from, millis) = (end_of(&kept.pending), disk.now_millis());
         let goal = if kept.pending.is_empty() || broken(Rule::GoalOnlyFalls) {
             goal.max(kept.goal)
@@ -64,6 +66,7 @@ impl Pass {
             kept,
             last: now.next_offset.checked_sub(1).filter(|_| !broken(Rule::LastRecordStays)),
             keys: Keys::new([disk.random(), disk.random()], goal.saturating_sub(begun.0)),
+            outcomes,
             mapped: begun.0,
             copied: begun.1,
             begun,
@@ -115,6 +118,9 @@ impl Pass {
                 (self.keep.goal, self.keep.has_more) = (run.offsets.start, true);
                 break;
             }
+            if self.is_spent(&run)? {
+                continue;
+            }
             self.dirty_bytes += run.bytes() as u64;
             let (wanted, keys) = (from..self.keep.goal, &mut self.keys);
             run.each(&run.open()?, |item| {
@@ -124,6 +130,18 @@ impl Pass {
         }
         self.mapped = from.max(entry.offsets().end);
         Ok(())
+    }
+
+    /// Whether the run is aborted, or is a marker that need not stay. Either replaces no record.
+    fn is_spent(&self, run: &Run) -> Result<bool, Malformed> {
+        let (Some(head), last) = (run.head()?, run.offsets.end - 1) else { return Ok(false) };
+        Ok(match head.transaction() {
+            _ if head.is_marker() => Some(last) != self.last,
+            Some(producer) => {
+                self.outcomes.of(producer, last) == Some(false) && !broken(Rule::AbortedNeverWins)
+            }
+            None => false,
+        })
     }
 
     /// Copies some more survivors. Returns the next piece if it has about `bytes`, or is the last.
@@ -178,6 +196,9 @@ impl Pass {
         let (from, millis) = (self.copied, self.keep.millis);
         let life = self.kept.policy.map_or(u64::MAX, |policy| policy.tombstone_millis);
         for mut run in runs.into_iter().flatten().filter(|run| run.offsets.end > from) {
+            if self.is_spent(&run).map_err(|error| self.spoil(error))? {
+                continue;
+            }
             if run.first_kept == THIS_PASS {
                 run.first_kept = self.kept.millis.max(1);
             }

@@ -1,6 +1,7 @@
 //! Decides whether a pass is due, and up to which offset it goes. Ages count by the leader's clock.
 //!
-//! Invariant: a pass reaches into the active segment only on a disk that runs short.
+//! Invariant: a pass reaches into the active segment only on a disk that runs short. It never reaches an
+//! open transaction.
 
 use std::io;
 use std::ops::Range;
@@ -58,7 +59,10 @@ impl Schedule<'_> {
         if !is_due(end) {
             return Ok(Due::Nothing("the new records are below the dirty ratio"));
         }
-        let goal = self.offset(self.first_young()?)?;
+        if !is_due(self.now.stable) {
+            return Ok(Due::Nothing("a transaction is open"));
+        }
+        let goal = self.offset(self.first_young()?)?.min(self.now.stable);
         if !is_due(goal) {
             return Ok(Due::Nothing("the new records are too young"));
         }

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use crate::format::codec::Malformed;
 use crate::format::entry::Batch;
+use crate::format::kafka::check::Checked;
 use crate::format::kafka::codecs::Codec;
 use crate::format::kafka::{self, Head};
 use crate::format::messages::wire::{Answer, Proposed};
@@ -16,8 +17,11 @@ use crate::format::names;
 use crate::format::operation::Operation;
 use crate::format::parts::placement::Spread;
 use crate::format::parts::senders::{Misfit, Sender, Sequence, misfit};
+use crate::format::parts::transactions::{End, TRANSACTIONS_LEVEL};
 use crate::format::payloads::{Attributes, Payloads};
 use crate::format::state::{Catalogue, Known, Outcome, State};
+use crate::replica::consensus::markers::Changed;
+use crate::support::rules::{Rule, broken};
 
 /// A queued operation, together with the channel for its answer.
 #[derive(Debug)]
@@ -88,6 +92,7 @@ pub(crate) struct Gathered {
     senders: BTreeMap<u64, Sender>,
     /// How many of them the state does not know.
     new_senders: usize,
+    transactions: Changed,
     /// The catalogue with the logs that the entry creates or places.
     catalogue: Option<Box<Catalogue>>,
     latest: Option<i64>,
@@ -99,6 +104,10 @@ enum Check {
     Same(usize),
     Answer(Answer),
     Hold(Answer),
+}
+
+fn refused(why: &str) -> Check {
+    Check::Answer(Answer::Outcome(Outcome::Refused(why.to_string())))
 }
 
 /// Builds one entry from the proposals that the leader accepts. Answers all other proposals
@@ -142,6 +151,11 @@ impl Gathered {
     }
 
     fn append(&mut self, state: &State, mut proposed: Proposed, limits: Limits) -> usize {
+        if let Operation::End(end) = &proposed.operation {
+            self.transactions.end(**end, self.next_offset(state));
+            self.batch.push(&proposed.operation, Payloads::default());
+            proposed = Checked::marker(end, limits.millis.cast_signed()).propose();
+        }
         if let Operation::Send { sequence, records, latest }
         | Operation::Kafka { sequence, records, latest, .. } = &mut proposed.operation
         {
@@ -159,6 +173,13 @@ impl Gathered {
                 self.senders.entry(sequence.sender).or_insert_with(known).note(sequence, *records, offset);
             }
         }
+        if let (Operation::Kafka { sequence: Some(sequence), .. }, Some(_)) =
+            (&proposed.operation, proposed.enlisted)
+            && let Ok(Some(begin)) = self.transactions.admit(&state.transactions, *sequence, &proposed)
+        {
+            self.transactions.begin(&state.transactions, begin, self.next_offset(state));
+            self.batch.push(&Operation::Begin(Box::new(begin)), Payloads::default());
+        }
         if let Operation::Keep(keep) = &mut proposed.operation {
             keep.latest = self.latest;
         }
@@ -171,17 +192,20 @@ impl Gathered {
     }
 
     fn check(&mut self, state: &State, proposed: &mut Proposed, limits: Limits) -> Check {
-        let refused = |why: &str| Check::Answer(Answer::Outcome(Outcome::Refused(why.to_string())));
         let full = limits.full && !proposed.operation.may_use_reserve(limits.low);
         match proposed.operation {
             _ if proposed.term.is_some_and(|term| term != limits.term) => {
                 Check::Answer(Answer::NotLeader(None))
             }
+            // The coordinator has seen the level. This leader has just started, or a removed member still votes.
+            _ if proposed.enlisted.is_some() && limits.level < TRANSACTIONS_LEVEL => {
+                Check::Answer(Answer::Busy)
+            }
             _ if proposed.operation.level() > limits.level => refused(
                 "a member runs an older version of Stonelog, which cannot read this data. Upgrade all members",
             ),
             Operation::Lost { .. } | Operation::Restate { .. } => refused("only a repair may write this"),
-            Operation::Clock { .. } => refused("only the leader may write this"),
+            Operation::Clock { .. } | Operation::Begin(_) => refused("only the leader may write this"),
             Operation::Keep(_) if proposed.term.is_none() => refused("only the leader may write this"),
             _ if proposed.operation.payloads() != proposed.records.count() => {
                 refused("the records do not fit the operation")
@@ -191,9 +215,16 @@ impl Gathered {
             }
             Operation::Send { sequence: Some(sequence), records, .. }
             | Operation::Kafka { sequence: Some(sequence), records, .. } => {
-                self.check_send(state, (sequence, records), proposed.resumes, limits)
+                self.check_send(state, (sequence, records), proposed, limits)
             }
+            Operation::End(ref end) => self.check_end(state, end),
             _ if full => Check::Answer(Answer::NoSpace),
+            _ => self.check_catalogue(state, proposed, limits),
+        }
+    }
+
+    fn check_catalogue(&mut self, state: &State, proposed: &mut Proposed, limits: Limits) -> Check {
+        match proposed.operation {
             Operation::Delete { ref mut log } if log.starts_with(names::EPOCH) => {
                 // Only the deletion of an existing log counts. No node sees a log that lasts for less
                 // than one entry, and every release can apply these two operations.
@@ -228,6 +259,16 @@ impl Gathered {
         }
     }
 
+    fn check_end(&self, state: &State, end: &End) -> Check {
+        let known = self.transactions.get(&state.transactions, end.producer);
+        let written = Answer::Outcome(Outcome::Written(known.marked.saturating_sub(1)));
+        match known.has_ended(end.decisions.serial) {
+            true if known.marked <= state.next_offset => Check::Answer(written),
+            true => Check::Hold(written),
+            false => Check::Append,
+        }
+    }
+
     fn check_write(&self, state: &State, write: (u64, u64), expected: Option<u64>, full: bool) -> Check {
         if let Some(operation) = self.numbers.get(&write) {
             return Check::Same(*operation);
@@ -249,17 +290,23 @@ impl Gathered {
         &self,
         state: &State,
         (sequence, records): (Sequence, u32),
-        resumes: bool,
+        proposed: &Proposed,
         limits: Limits,
     ) -> Check {
         let known = self.senders.get(&sequence.sender).or_else(|| state.senders.get(sequence.sender));
         let misfit = match misfit(known, sequence, records) {
-            Some(Misfit::Stranger) if resumes => None,
+            Some(Misfit::Stranger) if proposed.resumes => None,
+            Some(Misfit::Repeated(_))
+                if broken(Rule::TransactionsDeduplicate) && proposed.enlisted.is_some() =>
+            {
+                None
+            }
             Some(Misfit::OutOfOrder) => {
                 Some(state.senders.find(sequence, records).map_or(Misfit::OutOfOrder, Misfit::Repeated))
             }
             misfit => misfit,
         };
+        let open = state.transactions.first_open();
         match misfit {
             Some(Misfit::Repeated(first)) if first < state.next_offset => {
                 Check::Answer(Answer::Outcome(Outcome::Written(first)))
@@ -268,10 +315,13 @@ impl Gathered {
             _ if limits.full => Check::Answer(Answer::NoSpace),
             // A deposed leader lacks the newest batches of the sender.
             Some(misfit) => Check::Hold(Answer::Misfit(misfit)),
-            None if known.is_none() && !state.senders.has_room(self.new_senders, limits.millis) => {
+            None if known.is_none() && !state.senders.has_room(self.new_senders, limits.millis, open) => {
                 Check::Answer(Answer::Misfit(Misfit::Crowded))
             }
-            None => Check::Append,
+            None => self
+                .transactions
+                .admit(&state.transactions, sequence, proposed)
+                .map_or_else(Check::Hold, |_| Check::Append),
         }
     }
 }

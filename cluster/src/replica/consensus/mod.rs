@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod elections;
 pub(crate) mod founding;
 pub(crate) mod levels;
+mod markers;
 pub(crate) mod network;
 pub(crate) mod rest;
 pub(crate) mod throttle;

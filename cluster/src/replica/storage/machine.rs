@@ -49,6 +49,8 @@ pub(crate) struct Progress {
     pub(crate) first_offset: u64,
     /// The offset of the next record.
     pub(crate) next_offset: u64,
+    /// See `State::stable_offset`.
+    pub(crate) stable: u64,
     /// The records below this offset are in the pieces of compaction, not in ordinary entries.
     pub(crate) compacted: u64,
     /// See `Kept::pass`.
@@ -68,6 +70,7 @@ impl Progress {
         Progress {
             first_offset: state.first_offset,
             next_offset: state.next_offset,
+            stable: state.stable_offset(),
             compacted: state.kept.end(),
             pass: state.kept.pass,
             is_partial: state.kept.floor.is_some() && !broken(Rule::PartialWaits),

@@ -8,4 +8,5 @@ mod promises;
 mod reading;
 mod refusals;
 mod space;
+mod transactions;
 mod watching;

@@ -106,7 +106,10 @@ async fn a_read_of_stored_records_reads_nothing_that_does_not_fit() {
         it.send(&[1], SIZE).await;
     }
     let read = async |offset, bytes, first_bytes| {
-        let parts = it.log.read_stored(Wanted { offset, bytes, first_bytes, knows_zstd: true }).await?;
+        let parts = it
+            .log
+            .read_stored(Wanted { offset, end: u64::MAX, bytes, first_bytes, knows_zstd: true })
+            .await?;
         let [Stored::Records { records, .. }] = &parts[..] else { panic!("{parts:?}") };
         Ok::<_, Error>(records.iter().map(|record| record.offset).collect::<Vec<_>>())
     };

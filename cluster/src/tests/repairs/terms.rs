@@ -31,7 +31,7 @@ async fn each_term_ends_after_its_last_record_whatever_happens_to_the_records() 
     for (offset, term) in [(0, one), (200, two), (219, two), (220, four), (230, now)] {
         assert_eq!(log.term_at(offset).await.unwrap(), term);
     }
-    let wanted = Wanted { offset: 195, bytes: 1 << 20, first_bytes: 0, knows_zstd: true };
+    let wanted = Wanted { offset: 195, end: u64::MAX, bytes: 1 << 20, first_bytes: 0, knows_zstd: true };
     let runs = log.read_stored(wanted).await.unwrap().into_iter().map(|part| match part {
         Stored::Records { term, records } => (term, records.len()),
         batch => panic!("{batch:?}"),

@@ -147,8 +147,9 @@ impl Model {
         if !is_stored {
             return log.read_many(offset, bytes).await;
         }
-        let parts =
-            log.read_stored(Wanted { offset, bytes, first_bytes: 1 << 20, knows_zstd: chance(2) }).await?;
+        let parts = log
+            .read_stored(Wanted { offset, end: u64::MAX, bytes, first_bytes: 1 << 20, knows_zstd: chance(2) })
+            .await?;
         let group = log.group().await?;
         self.observe(&group, 0);
         let records = parts.into_iter().flat_map(|part| match part {

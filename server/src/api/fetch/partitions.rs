@@ -4,7 +4,6 @@
 //! partition is *due*, or is in the running fetch, or is at its end and watched.
 
 use std::collections::HashMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
-use super::reads::Source;
+use super::reads::{Offsets, Source};
 use crate::protocol::codes::Answer;
 use crate::protocol::messages::{FetchPartition, FetchTopic, ForgottenTopic};
 use crate::protocol::wire::Uuid;
@@ -43,7 +42,7 @@ struct Partition {
     /// The partition with the lowest rank is read first.
     rank: u64,
     /// The offsets in its last answer, unless that was an error.
-    told: Option<Range<u64>>,
+    told: Option<Offsets>,
     is_due: bool,
     watch: Option<AbortHandle>,
 }
@@ -62,6 +61,8 @@ pub struct Partitions {
     watches: FuturesUnordered<Abortable<BoxFuture<'static, Key>>>,
     next_rank: u64,
     checked: Option<Instant>,
+    /// That of the last fetch. With another one, an idle partition can have records.
+    isolation: i8,
     bytes: usize,
 }
 
@@ -137,7 +138,10 @@ impl Partitions {
     }
 
     /// The partitions that a new fetch must look at, in their order.
-    pub fn take_due(&mut self) -> Vec<Key> {
+    pub fn take_due(&mut self, isolation: i8) -> Vec<Key> {
+        if std::mem::replace(&mut self.isolation, isolation) != isolation {
+            self.checked = None;
+        }
         let mut due = std::mem::take(&mut self.due);
         while let Some(key) = self.changed().now_or_never() {
             due.push(key);
@@ -165,8 +169,8 @@ impl Partitions {
     }
 
     /// The offsets of a partition that has no news.
-    pub fn told(&self, key: &Key) -> Option<Range<u64>> {
-        self.all.get(key)?.told.clone()
+    pub fn told(&self, key: &Key) -> Option<Offsets> {
+        self.all.get(key)?.told
     }
 
     /// Lets [`Partitions::changed`] return the partition when it differs from `source`.
@@ -204,7 +208,7 @@ impl Partitions {
         if has_records && takes_turns {
             (partition.rank, self.next_rank) = (rank, rank + 1);
         }
-        let before = std::mem::replace(&mut partition.told, source.map(|source| source.offsets.clone()));
+        let before = std::mem::replace(&mut partition.told, source.map(|source| source.offsets));
         has_records || source.is_none() || before != partition.told
     }
 }

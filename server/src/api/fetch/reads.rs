@@ -4,16 +4,16 @@
 //! that is a moment behind would make consumers reset their position.
 
 use std::io::ErrorKind;
-use std::ops::Range;
 
 use bytes::Bytes;
+use stonelog_cluster::kafka::{Aborted, Stable};
 use stonelog_cluster::{Error, Health, ReplicatedLog, Wanted};
 use tokio::time::{Instant, timeout_at};
 
 use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::protocol::fetched;
-use crate::protocol::messages::{FetchPartition, FetchRequest};
+use crate::protocol::messages::{FetchPartition, FetchRequest, READ_COMMITTED};
 use crate::registry::soon;
 use crate::support::limits::{FETCH_BYTES, MEMORY_PATIENCE, SMALL_ANSWER_BYTES};
 use crate::support::memory::Lease;
@@ -28,12 +28,22 @@ fn bytes(limit: i32) -> usize {
     usize::try_from(limit).unwrap_or(0).min(FETCH_BYTES)
 }
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Offsets {
+    pub start: u64,
+    /// An open transaction holds back the records from here on.
+    pub stable: u64,
+    pub end: u64,
+}
+
 /// A partition that this node leads.
 pub struct Source {
     pub log: ReplicatedLog,
     /// The offsets of the partition at the last look.
-    pub offsets: Range<u64>,
+    pub offsets: Offsets,
     pub chunks: Vec<Bytes>,
+    pub aborted: Vec<Aborted>,
+    is_read_committed: bool,
     /// The offset after `chunks`.
     next: u64,
     /// How many more bytes it may add.
@@ -43,7 +53,20 @@ pub struct Source {
 impl Source {
     pub fn new(log: ReplicatedLog, wanted: &FetchPartition) -> Source {
         let (next, room) = (wanted.fetch_offset.cast_unsigned(), bytes(wanted.partition_max_bytes));
-        Source { log, offsets: 0..0, chunks: Vec::new(), next, room }
+        Source {
+            log,
+            offsets: Offsets::default(),
+            chunks: Vec::new(),
+            aborted: Vec::new(),
+            is_read_committed: false,
+            next,
+            room,
+        }
+    }
+
+    /// The offset after the records that the client may see.
+    fn end(&self) -> u64 {
+        if self.is_read_committed { self.offsets.stable } else { self.offsets.end }
     }
 
     pub fn has_records(&self) -> bool {
@@ -52,19 +75,22 @@ impl Source {
 
     /// Whether the same fetch finds nothing until the partition changes.
     pub fn is_idle(&self) -> bool {
-        !self.has_records() && self.next == self.offsets.end
+        !self.has_records() && self.next >= self.end()
     }
 
     /// Returns when the partition has changed or failed, or at times without a cause.
     pub fn changed(&self) -> impl Future<Output = ()> + use<> {
-        self.log.changed(self.offsets.clone())
+        self.log.changed(self.offsets.start..self.offsets.end)
     }
 
-    async fn look(&mut self) -> Answer<()> {
-        self.offsets = soon(self.log.offsets()).await?;
-        if self.next > self.offsets.end {
-            self.offsets = soon(self.log.latest()).await?;
+    async fn look(&mut self, is_read_committed: bool) -> Answer<()> {
+        let (mut all, mut stable) = soon(self.log.stable_offsets()).await?;
+        if self.next > all.end {
+            soon(self.log.latest()).await?;
+            (all, stable) = soon(self.log.stable_offsets()).await?;
         }
+        self.offsets = Offsets { start: all.start, stable, end: all.end };
+        self.is_read_committed = is_read_committed;
         match (self.offsets.start..=self.offsets.end).contains(&self.next) {
             true => Ok(()),
             false => Err(Refusal::new(codes::OFFSET_OUT_OF_RANGE, "")),
@@ -72,9 +98,15 @@ impl Source {
     }
 }
 
+struct Batches {
+    chunks: Vec<Bytes>,
+    aborted: Vec<Aborted>,
+    /// The offset after them.
+    next: u64,
+}
+
 enum Read {
-    /// Batches, and the offset after them.
-    Batches(Vec<Bytes>, u64),
+    Batches(Batches),
     /// The first batch has this size.
     TooLarge(usize),
 }
@@ -83,6 +115,7 @@ enum Read {
 pub struct Reads<'a> {
     broker: &'a Broker,
     knows_zstd: bool,
+    is_read_committed: bool,
     min_bytes: usize,
     max_bytes: usize,
     taken: usize,
@@ -100,6 +133,7 @@ impl<'a> Reads<'a> {
         Reads {
             broker,
             knows_zstd,
+            is_read_committed: request.isolation_level == READ_COMMITTED,
             min_bytes: bytes(request.min_bytes).min(max_bytes),
             max_bytes,
             taken: 0,
@@ -144,23 +178,30 @@ impl<'a> Reads<'a> {
     }
 
     async fn add(&mut self, source: &mut Source) -> Answer<()> {
-        source.look().await?;
-        if source.next == source.offsets.end {
+        source.look(self.is_read_committed).await?;
+        if source.next >= source.end() {
             return Ok(());
         }
-        if let Some((chunks, next)) = self.within_memory(source).await? {
+        if let Some(Batches { chunks, aborted, next }) = self.within_memory(source).await? {
             let size: usize = chunks.iter().map(Bytes::len).sum();
             (self.taken, source.room) = (self.taken + size, source.room.saturating_sub(size));
+            // A client hides a producer's batches until it meets the marker. A later read may not have that.
+            if aborted.iter().any(|aborted| aborted.last >= next || !aborted.has_marker) {
+                source.room = 0;
+            }
+            // A pass since the last look can have merged later records into the last batch.
             (source.next, source.offsets.end) = (next, source.offsets.end.max(next));
+            source.offsets.stable = source.offsets.stable.max(if self.is_read_committed { next } else { 0 });
+            source.aborted.extend(aborted);
             source.chunks.extend(chunks);
         }
-        self.is_final |= source.next < source.offsets.end;
+        self.is_final |= source.next < source.end();
         Ok(())
     }
 
     /// The first batch of an answer may exceed the limits, and may wait for memory. Otherwise, it
     /// would stop its consumer for ever.
-    async fn within_memory(&mut self, source: &Source) -> Answer<Option<(Vec<Bytes>, u64)>> {
+    async fn within_memory(&mut self, source: &Source) -> Answer<Option<Batches>> {
         let (memory, is_first) = (&self.broker.fetched, self.taken == 0);
         loop {
             let paid = SMALL_ANSWER_BYTES + self.lease.bytes();
@@ -171,13 +212,19 @@ impl<'a> Reads<'a> {
                 return Ok(None);
             }
             let first_bytes = if is_first { paid + memory.free() } else { 0 };
-            let wanted = Wanted { offset: source.next, bytes, first_bytes, knows_zstd: self.knows_zstd };
+            let wanted = Wanted {
+                offset: source.next,
+                end: source.end(),
+                bytes,
+                first_bytes,
+                knows_zstd: self.knows_zstd,
+            };
             let size = match read(self.broker, source, wanted).await? {
                 Read::TooLarge(size) => size,
-                Read::Batches(chunks, next) => {
-                    let size: usize = chunks.iter().map(Bytes::len).sum();
+                Read::Batches(batches) => {
+                    let size: usize = batches.chunks.iter().map(Bytes::len).sum();
                     if self.lease.resize((self.taken + size).saturating_sub(SMALL_ANSWER_BYTES)) {
-                        return Ok(Some((chunks, next)));
+                        return Ok(Some(batches));
                     }
                     size
                 }
@@ -208,19 +255,30 @@ async fn read(broker: &Broker, source: &Source, wanted: Wanted) -> Answer<Read> 
 
 /// Reads on after the records that a repair has given up.
 async fn past_gaps(broker: &Broker, source: &Source, mut wanted: Wanted) -> Answer<Read> {
-    while wanted.offset < source.offsets.end {
-        match source.log.read_stored(wanted).await {
-            Err(Error::Lost { offsets }) => wanted.offset = offsets.end,
+    while wanted.offset < wanted.end {
+        let read = match source.is_read_committed {
+            true => Box::pin(source.log.read_stable(wanted)).await,
+            false => source.log.read_stored(wanted).await.map(|parts| Stable {
+                parts,
+                aborted: Vec::new(),
+                next: wanted.end,
+            }),
+        };
+        match read {
+            Ok(Stable { parts, next, .. }) if parts.is_empty() => wanted.offset = next,
+            Err(Error::Lost { offsets }) => wanted.offset = offsets.end.min(wanted.end),
             Err(Error::TooLarge { bytes, .. }) => return Ok(Read::TooLarge(bytes)),
             Err(Error::Io { source, .. }) if source.kind() == ErrorKind::InvalidData => return Err(corrupt()),
-            parts => {
-                let (chunks, next) = fetched::encode(parts?, |term| broker.epoch(term));
-                return Ok(Read::Batches(chunks, next));
+            read => {
+                let Stable { parts, aborted, .. } = read?;
+                let (chunks, next) = fetched::encode(parts, |term| broker.epoch(term));
+                return Ok(Read::Batches(Batches { chunks, aborted, next }));
             }
         }
     }
     let epoch = broker.epoch(source.log.term_at(wanted.offset - 1).await?);
-    Ok(Read::Batches(vec![fetched::gap(source.next..wanted.offset, epoch)], wanted.offset))
+    let chunks = vec![fetched::gap(source.next..wanted.offset, epoch)];
+    Ok(Read::Batches(Batches { chunks, aborted: Vec::new(), next: wanted.offset }))
 }
 
 /// Clients pass this code on to the program. After `STORAGE_ERROR`, they try again in silence.

@@ -6,7 +6,9 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use stonelog_cluster::kafka::{self, Appended, Batch, Claims, Codec, Invalid, MOST_UNPACKED, Rules};
+use stonelog_cluster::kafka::{
+    self, Appended, Batch, Claims, Codec, Enlisted, Invalid, MOST_UNPACKED, Rules,
+};
 use stonelog_cluster::{Error, ReplicatedLog};
 
 use crate::broker::{Broker, Share};
@@ -142,8 +144,17 @@ fn needs_more(outcome: &Result<Batch, Invalid>) -> bool {
 
 impl Checked {
     /// Queues the batch at once.
-    pub fn send(self, log: &ReplicatedLog, resumes: bool) -> BoxFuture<'static, Answer<Appended>> {
-        let sent = self.0.send(log, resumes).map(|outcome| outcome.map_err(Refusal::from));
+    pub fn send(
+        self,
+        log: &ReplicatedLog,
+        resumes: bool,
+        enlisted: Option<Enlisted>,
+    ) -> BoxFuture<'static, Answer<Appended>> {
+        let sent = enlisted
+            .into_iter()
+            .fold(self.0, Batch::within)
+            .send(log, resumes)
+            .map(|outcome| outcome.map_err(Refusal::from));
         let Some(share) = self.1 else { return sent.boxed() };
         // The next batch of the request may need this share, so it must not wait for the answer.
         let task = spawn(sent.inspect(move |_| drop(share)));
@@ -183,7 +194,6 @@ pub fn refusal_of(invalid: &Invalid) -> Refusal {
             (codes::UNSUPPORTED_COMPRESSION_TYPE, "use gzip, snappy, lz4 or zstd".into())
         }
         Invalid::Keys(_) => (codes::INVALID_RECORD, NO_KEY.into()),
-        Invalid::Transactional => return Refusal::no_transactions(),
         Invalid::Timestamps(_) => (
             codes::INVALID_TIMESTAMP,
             "a record has a timestamp that the topic does not allow. See message.timestamp.*".into(),

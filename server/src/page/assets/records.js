@@ -65,10 +65,14 @@ function itemOf(item) {
     const [[tone, why], first, last] = [GAPS[item.why], BigInt(item.gap[0]), BigInt(item.gap[1]) - 1n];
     return el(`li.card.gap.${tone}`, first === last ? `Offset ${first}` : `Offsets ${first} to ${last}`, `: ${why}.`);
   }
+  if (item.transaction?.endsWith("marker")) {
+    return el("li.card.gap", `Offset ${item.offset}: a transaction ${item.transaction === "commit-marker" ? "commits" : "aborts"}.`);
+  }
+  const fate = { aborted: "aborted", unstable: "waits for an open transaction" }[item.transaction];
   const time = item.time && (localTime(Number(item.time))?.replace("T", " ") ?? `${item.time} ms`);
   const headers = item.headers.map(([name, value]) => el("div", fieldOf(name), el("code", ": "), fieldOf(value)));
   return el("li.card.record",
-    el("p.top", el("b.mono", item.offset), el("span.faint", time)),
+    el("p.top", el("b.mono", item.offset), fate && el("b.fate", fate), el("span.faint", time)),
     el("dl",
       el("dt", "key"), el("dd.key", fieldOf(item.key)),
       headers.length > 0 && [el("dt", "headers"),

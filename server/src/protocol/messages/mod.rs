@@ -16,6 +16,7 @@ mod offsets;
 mod records;
 mod session;
 mod topics;
+mod transactions;
 
 pub use acls::*;
 pub use cluster::*;
@@ -25,3 +26,4 @@ pub use offsets::*;
 pub use records::*;
 pub use session::*;
 pub use topics::*;
+pub use transactions::*;

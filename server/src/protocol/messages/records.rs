@@ -65,6 +65,9 @@ answer! {
     }
 }
 
+/// The isolation level that hides open and aborted transactions.
+pub const READ_COMMITTED: i8 = 1;
+
 request! {
     struct FetchRequest {
         replica_id: i32 [..=14] = -1,

@@ -1,6 +1,6 @@
 //! The requests that begin a connection, and their answers.
 
-use crate::protocol::wire::{answer, request};
+use crate::protocol::wire::{Encode, Output, answer, request};
 
 request! {
     struct ApiVersionsRequest {
@@ -11,11 +11,33 @@ request! {
     }
 }
 
+pub struct ApiVersionsResponse {
+    pub error_code: i16,
+    pub api_keys: Vec<ApiVersion>,
+    /// The supported features, an epoch, and the finalized features. Clients believe the highest epoch.
+    pub features: Option<(Vec<Feature>, i64, Vec<Feature>)>,
+}
+
+impl Encode for ApiVersionsResponse {
+    fn encode(&self, out: &mut Output) {
+        self.error_code.encode(out);
+        self.api_keys.encode(out);
+        if out.version >= 1 {
+            let throttle_time_ms = 0_i32;
+            throttle_time_ms.encode(out);
+        }
+        match &self.features {
+            Some((supported, epoch, finalized)) => out.tags(&[supported, epoch, finalized]),
+            None => out.no_tags(),
+        }
+    }
+}
+
 answer! {
-    struct ApiVersionsResponse {
-        error_code: i16,
-        api_keys: Vec<ApiVersion>,
-        throttle_time_ms: i32 [1..],
+    struct Feature {
+        name: String,
+        min_version: i16,
+        max_version: i16,
     }
     struct ApiVersion {
         api_key: i16,

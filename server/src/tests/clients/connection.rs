@@ -89,6 +89,8 @@ pub struct Metadata {
 #[derive(Default)]
 pub struct Content {
     pub start: i64,
+    /// The offset from which an open transaction hides all records.
+    pub held: Option<i64>,
     pub records: Vec<(i64, Record)>,
 }
 
@@ -98,6 +100,8 @@ pub struct Client {
     pub patience: Duration,
     /// Whether answers sometimes get lost.
     pub is_lossy: bool,
+    /// Whether it avoids the versions of KIP-890.
+    pub is_classic: bool,
     /// The node that has last answered with metadata.
     pub known: String,
     open: BTreeMap<String, TcpStream>,
@@ -106,14 +110,18 @@ pub struct Client {
 impl Client {
     pub fn new(bootstrap: Vec<String>) -> Client {
         let (patience, known, open) = (Duration::from_secs(4), String::new(), BTreeMap::new());
-        Client { bootstrap, user: ADMIN, patience, is_lossy: false, known, open }
+        Client { bootstrap, user: ADMIN, patience, is_lossy: false, is_classic: false, known, open }
     }
 
     /// Uses the highest version of the API.
     pub async fn call<A: Decode>(&mut self, to: &str, api: &str, request: &dyn Encode) -> Answered<A> {
         let api = APIS.iter().find(|known| known.name == api).unwrap();
-        let (version, mut head) = (*api.versions.end(), Writer::default());
-        let mut body = Output::new(version, true);
+        let version = match api.name {
+            "Produce" if self.is_classic => 11,
+            "EndTxn" | "TxnOffsetCommit" if self.is_classic => 4,
+            _ => *api.versions.end(),
+        };
+        let (mut head, mut body) = (Writer::default(), Output::new(version, true));
         request.encode(&mut body);
         head.i16(api.key).i16(version).i32(0).string("sim").i8(0).raw(&body.finish()[1..].concat());
         let frame = self.exchange(to, &head.0).await.ok_or(SILENCE)?;
@@ -147,6 +155,33 @@ impl Client {
         Err(SILENCE)
     }
 
+    /// The type 0 is for groups, and 1 for transactions.
+    pub async fn coordinator(&mut self, key_type: i8) -> Answered<String> {
+        let request = with!(FindCoordinatorRequest { key_type, coordinator_keys: vec!["any".into()] });
+        let answer: FindCoordinatorResponse =
+            self.call(&self.known.clone(), "FindCoordinator", &request).await?;
+        let found = &answer.coordinators[0];
+        checked(found.error_code).map(|()| format!("{}:{}", found.host, found.port))
+    }
+
+    /// The stable offset of a group.
+    pub async fn committed(
+        &mut self,
+        to: &str,
+        group: &str,
+        of: &Partition,
+    ) -> Answered<OffsetFetchResponsePartition> {
+        let topic =
+            with!(OffsetFetchRequestTopic { topic_id: Some(of.id), partition_indexes: vec![of.index] });
+        let groups =
+            vec![with!(OffsetFetchRequestGroup { group_id: group.into(), topics: Some(vec![topic]) })];
+        let request = with!(OffsetFetchRequest { groups, require_stable: true });
+        let answer: OffsetFetchResponse = self.call(to, "OffsetFetch", &request).await?;
+        checked(answer.groups[0].error_code)?;
+        let found = &answer.groups[0].topics[0].partitions[0];
+        checked(found.error_code).map(|()| found.clone())
+    }
+
     /// The first offset for the time -2, and the next one for -1.
     pub async fn offset(&mut self, of: &Partition, timestamp: i64) -> Answered<i64> {
         let partitions = vec![with!(ListOffsetsPartition { partition_index: of.index, timestamp })];
@@ -157,31 +192,37 @@ impl Client {
         checked(found.error_code).map(|()| found.offset)
     }
 
-    /// Also returns the partition's next offset.
+    /// Reads only committed records. Also returns the partition's stable offset.
     pub async fn fetch(&mut self, of: &Partition, fetch_offset: i64) -> Answered<(Vec<Batch>, i64)> {
         let (partition, current_leader_epoch, partition_max_bytes) = (of.index, of.epoch, 1 << 20);
         let wanted =
             with!(FetchPartition { partition, current_leader_epoch, fetch_offset, partition_max_bytes });
         let topics = vec![with!(FetchTopic { topic_id: Some(of.id), partitions: vec![wanted] })];
-        let answer: FetchResponse = self.call(&of.leader, "Fetch", &with!(FetchRequest { topics })).await?;
+        let answer: FetchResponse = self
+            .call(&of.leader, "Fetch", &with!(FetchRequest { topics, isolation_level: READ_COMMITTED }))
+            .await?;
         checked(answer.error_code)?;
         let found = &answer.responses[0].partitions[0];
         checked(found.error_code)?;
-        let mut batches = batch::decode(&found.records.0[0]).unwrap();
+        let mut batches =
+            batch::decode(&found.records.0[0], found.aborted_transactions.clone().unwrap()).unwrap();
         batches.iter_mut().for_each(|batch| batch.records.retain(|(offset, _)| *offset >= fetch_offset));
-        Ok((batches, found.high_watermark))
+        Ok((batches, found.last_stable_offset))
     }
 
     pub async fn content(&mut self, of: &Partition) -> Answered<Content> {
         let (end, start) = (self.offset(of, -1).await?, self.offset(of, -2).await?);
         let (mut next, mut records) = (start, Vec::new());
         while next < end {
-            let (batches, _) = self.fetch(of, next).await?;
+            let (batches, stable) = self.fetch(of, next).await?;
+            if next >= stable {
+                return Ok(Content { start, held: Some(next), records });
+            }
             next =
                 batches.last().map(|last| last.next_offset).filter(|after| *after > next).ok_or(SILENCE)?;
             records.extend(batches.into_iter().flat_map(|batch| batch.records));
         }
-        Ok(Content { start, records })
+        Ok(Content { start, held: None, records })
     }
 }
 

@@ -130,11 +130,8 @@ impl Consumer {
     }
 
     async fn stay_member(&mut self) -> Answered<(u8, u8)> {
-        let request = with!(FindCoordinatorRequest { coordinator_keys: vec![GROUP.into()] });
-        let answer: FindCoordinatorResponse =
-            self.client.call(&self.client.known.clone(), "FindCoordinator", &request).await?;
-        let (found, member) = (&answer.coordinators[0], &mut self.member);
-        member.coordinator = checked(found.error_code).map(|()| format!("{}:{}", found.host, found.port))?;
+        let member = &mut self.member;
+        member.coordinator = self.client.coordinator(0).await?;
         if let Some(share) = member.share {
             let (generation_id, member_id) = (member.generation, member.id.clone());
             let request = with!(HeartbeatRequest { group_id: GROUP.into(), generation_id, member_id });
@@ -187,16 +184,7 @@ impl Consumer {
     }
 
     async fn committed(&mut self, of: &Partition) -> Answered<Position> {
-        let topic =
-            with!(OffsetFetchRequestTopic { topic_id: Some(of.id), partition_indexes: vec![of.index] });
-        let groups =
-            vec![with!(OffsetFetchRequestGroup { group_id: GROUP.into(), topics: Some(vec![topic]) })];
-        let request = with!(OffsetFetchRequest { groups });
-        let answer: OffsetFetchResponse =
-            self.client.call(&self.member.coordinator, "OffsetFetch", &request).await?;
-        checked(answer.groups[0].error_code)?;
-        let found = &answer.groups[0].topics[0].partitions[0];
-        checked(found.error_code)?;
+        let found = self.client.committed(&self.member.coordinator, GROUP, of).await?;
         Ok(Position { offset: found.committed_offset, epoch: found.committed_leader_epoch, ..NOWHERE })
     }
 

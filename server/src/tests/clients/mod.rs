@@ -5,3 +5,4 @@ pub mod batch;
 pub mod connection;
 pub mod consumer;
 pub mod producer;
+pub mod transactor;

@@ -72,7 +72,7 @@ impl Producer {
         } else {
             stream.unanswered.iter().for_each(|record| self.model.borrow_mut().repeat(record.number));
         }
-        let records = encode(&stream.unanswered, stream.id.unwrap(), stream.sequence);
+        let records = encode(&stream.unanswered, stream.id.unwrap(), None, stream.sequence);
         let partition_data = vec![PartitionProduceData { index: to.index, records }];
         let topic_data = vec![with!(TopicProduceData { topic_id: Some(to.id), partition_data })];
         let request = with!(ProduceRequest { acks: -1, timeout_ms: 3000, topic_data });

@@ -2,17 +2,19 @@
 //!
 //! Invariant: a wrong record fails the run at once. What is only late gets more time, up to a limit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::model::Reader;
+use super::model::transactions::Place;
 use super::{Verdict, Violation, violation};
 use crate::protocol::codes::Code;
 use crate::tests::clients::admin::{Cleanup, GUEST, RETENTION_BYTES};
 use crate::tests::clients::connection::{Client, Content, Partition};
 use crate::tests::clients::producer::Producer;
+use crate::tests::clients::transactor::NAMES;
 use crate::tests::dice::{chance, pick};
 use crate::tests::world::{Ended, SEGMENT_BYTES, SPARE, World, address, seconds};
 use crate::tests::{disks, faults, operator};
@@ -69,10 +71,12 @@ pub async fn after_healing(world: &mut World) -> Verdict {
         let probed = probe_all(world, &mut client).await?;
         require_all(&probed)?;
         sleep(seconds(cleaning(world))).await;
+        let published = published(world, &mut client).await?;
         for reader in [Reader::Alone, Reader::Group] {
             catch_up(world, reader).await?;
         }
         read_all(world, &mut client, &probed).await?;
+        world.model.borrow().judge_transactions(&published)?;
         [Reader::Alone, Reader::Group]
             .into_iter()
             .try_for_each(|reader| world.model.borrow().judge_reader(reader))?;
@@ -138,7 +142,9 @@ pub async fn of_trial(world: &mut World) -> Verdict {
             let probed = probe_all(world, &mut client).await?;
             require_all(&probed)?;
             sleep(seconds(cleaning(world))).await;
+            let published = published(world, &mut client).await?;
             read_all(world, &mut client, &probed).await?;
+            world.model.borrow().judge_transactions(&published)?;
             check_rules(world, &mut client).await
         };
         unless_damaged(world, checked.await)
@@ -200,6 +206,29 @@ async fn probe_all(world: &World, client: &mut Client) -> Attempt<Vec<Probed>> {
     Ok(join_all(probes).await)
 }
 
+/// Checks that all transactions have ended. Returns the one that has set each offset.
+async fn published(world: &World, client: &mut Client) -> Attempt<BTreeMap<Place, Option<usize>>> {
+    let mut published = BTreeMap::new();
+    if world.model.borrow().transactions.is_empty() {
+        return Ok(published);
+    }
+    let coordinator = client.coordinator(0).await.map_err(refused("FindCoordinator"))?;
+    for partition in partitions(client).await? {
+        let end = client.offset(&partition, -1).await.map_err(refused("ListOffsets"))?;
+        let (_, stable) = client.fetch(&partition, end).await.map_err(refused("Fetch"))?;
+        if stable < end {
+            return Err(late(9, format!("a transaction hangs at offset {stable} of {}", partition.name())));
+        }
+        for group in NAMES.into_iter().filter(|_| partition.index == 0) {
+            let found = client.committed(&coordinator, &group.to_string(), &partition).await;
+            let number = found.map_err(refused("OffsetFetch"))?.metadata.and_then(|text| text.parse().ok());
+            number.map_or(Ok(()), |number| world.model.borrow_mut().commit(number, "its offset counts"))?;
+            published.insert((group, partition.id, partition.index), number);
+        }
+    }
+    Ok(published)
+}
+
 async fn read_all(world: &World, client: &mut Client, probed: &[Probed]) -> Attempt {
     for now in partitions(client).await? {
         let name = now.name();
@@ -209,7 +238,7 @@ async fn read_all(world: &World, client: &mut Client, probed: &[Probed]) -> Atte
         };
         let content = client.content(&now).await.map_err(refused(&format!("a read of {name}")))?;
         world.model.borrow_mut().judge(&name, Some(now.id), &content)?;
-        if let Some(what) = left_undone(probed.shown, &content) {
+        if let Some(what) = left_undone(probed.shown, &content).filter(|_| content.held.is_none()) {
             return Err(late(4, format!("{name} has {what}, but its topic shows {:?}", probed.shown)));
         }
     }

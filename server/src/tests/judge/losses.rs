@@ -17,6 +17,8 @@ pub struct Named {
     pub offsets: Vec<Range<i64>>,
     /// Any record from here on may be missing.
     pub from: Option<i64>,
+    /// Transactions that began from here on may be aborted.
+    pub aborted: Option<i64>,
     /// Whether the partition was given up with `--lost`.
     pub is_given_up: bool,
 }
@@ -30,6 +32,8 @@ pub struct Recovery {
     /// Whether it has said that topics may be older or missing.
     pub names_topics: bool,
     pub names_rules: bool,
+    /// Whether it has said that transactions may be partial.
+    pub names_transactions: bool,
     /// The records that were sent before it, and whose fate has not been judged since.
     pub concerns: Numbers,
     /// The records that were intact in the directory which it has changed.
@@ -68,6 +72,8 @@ impl Recovery {
             }
             let from = number_after(rest, "from offset ").or(number_after(rest, "records with offset "));
             named.from = named.from.into_iter().chain(from.map(|offset| offset as i64)).min();
+            named.aborted =
+                named.aborted.or(number_after(rest, "The first began at offset ").map(|it| it as i64));
             named.is_given_up |= rest.contains(": lost.");
         }
         let text = unwrapped(output);
@@ -81,6 +87,7 @@ impl Recovery {
             others,
             names_topics,
             names_rules: text.contains("ACLs"),
+            names_transactions: text.contains("So the last transactions may be partial"),
             ..Recovery::default()
         }
     }

@@ -3,6 +3,8 @@
 //! Invariant: a request allows its effect from the moment at which it is sent. It demands its effect
 //! only once it is answered.
 
+pub mod transactions;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -15,6 +17,7 @@ use crate::protocol::wire::Uuid;
 use crate::tests::clients::admin::Cleanup;
 use crate::tests::clients::batch::Record;
 use crate::tests::clients::connection::{Content, Partition};
+use transactions::{Outcome, Transaction};
 
 pub type Shared = Rc<RefCell<Model>>;
 
@@ -41,6 +44,7 @@ struct Sent {
     partition: String,
     offset: Option<i64>,
     fate: Fate,
+    transaction: Option<usize>,
     /// All that any config has allowed since it was sent.
     cleanup: Cleanup,
     /// Whether it may have been absent for a time, so that consumers may have passed it.
@@ -56,6 +60,7 @@ struct Sent {
 #[derive(Clone, Default)]
 pub struct Model {
     sent: Vec<Sent>,
+    pub transactions: Vec<Transaction>,
     /// All that was ever asked of each topic. A recovery can bring any of it back.
     asked: BTreeMap<String, Cleanup>,
     /// For the partitions that have had time to follow their topic: what they may do since.
@@ -97,6 +102,7 @@ impl Model {
             partition: to.name(),
             offset: None,
             fate: Fate::Unknown,
+            transaction: None,
             cleanup: *cleanup,
             may_be_passed: false,
             is_before_start: false,
@@ -143,6 +149,9 @@ impl Model {
     }
 
     fn see(&mut self, offset: i64, record: &Record) -> Verdict {
+        if let Sent { transaction: Some(transaction), partition, .. } = &self.sent[record.number] {
+            self.commit(*transaction, &format!("{partition} shows it at offset {offset}"))?;
+        }
         let sent = &self.sent[record.number];
         match sent.fate {
             _ if sent.record != *record => return violation(1, format!("{sent} has changed to {record:?}")),
@@ -233,6 +242,10 @@ impl Model {
         for exists in self.rules.values_mut() {
             exists.take_if(|exists| recovery.names_rules || (*exists && recovery.names_topics));
         }
+        for transaction in &mut self.transactions {
+            (transaction.has_met_recovery, transaction.has_loss) = (true, false);
+            transaction.is_doubtful |= recovery.names_transactions;
+        }
         self.shown.clear();
         self.recoveries.push(Recovery { concerns: (0..self.count()).collect(), ..recovery });
     }
@@ -276,6 +289,7 @@ impl Model {
             sent.partition == partition
                 && matches!(sent.fate, Fate::Stored(_))
                 && !present.contains(&sent.record.number)
+                && content.held.is_none_or(|held| sent.offset < Some(held))
         };
         let missing: Vec<usize> =
             self.sent.iter().filter(is_missing).map(|sent| sent.record.number).collect();
@@ -288,6 +302,7 @@ impl Model {
                 self.deletions.contains_key(&sent.id) && (id != Some(sent.id) || !self.recoveries.is_empty());
             if !(has_expired || is_deleted || sent.cleanup.compacts && self.is_replaced(sent, content)) {
                 self.loss(sent, id == Some(sent.id)).map_err(|lost| self.explain(sent, content, lost))?;
+                sent.transaction.into_iter().for_each(|number| self.transactions[number].has_loss = true);
             }
             self.sent[number].fate = Fate::Gone;
         }
@@ -302,7 +317,11 @@ impl Model {
             .records
             .iter()
             .any(|(offset, other)| other.key == old.record.key && Some(*offset) < old.offset);
-        self.sent.iter().filter(has_key).any(is_later) || (old.record.value.is_none() && !hides_older)
+        let may_count = |other: &&Sent| {
+            other.transaction.is_none_or(|it| self.transactions[it].outcome != Outcome::Hidden)
+        };
+        self.sent.iter().filter(has_key).filter(may_count).any(is_later)
+            || (old.record.value.is_none() && !hides_older)
     }
 
     /// A record that is gone as an earlier config would have it breaks another invariant than a loss.
@@ -328,7 +347,11 @@ impl Model {
             let is_listed = named.offsets.iter().any(|offsets| offsets.contains(&sent.offset.unwrap()));
             let is_beyond = named.from.is_some() && sent.offset >= named.from;
             let (is_damaged, copy) = (self.damaged.contains(&number), (number, sent.offset.unwrap()));
+            let is_aborted = sent.transaction.and(named.aborted).is_some() && sent.offset >= named.aborted;
             let why = match () {
+                () if is_aborted && (recovery.names_transactions || !recovery.promised.contains(&number)) => {
+                    return Ok(());
+                }
                 () if is_listed && (is_damaged || !recovery.intact_here.contains(&copy)) => return Ok(()),
                 () if !(is_listed
                     || is_beyond

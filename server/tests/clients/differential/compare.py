@@ -9,7 +9,7 @@ import collections
 import dataclasses
 import uuid
 
-from .records import unpack
+from .records import CONTROL, unpack
 from .session import UNKNOWN_ID, Step
 
 MISSING = "<missing>"
@@ -26,16 +26,21 @@ KEYS = (
     "GroupId",
     "Key",
     "MemberId",
+    "TransactionalId",
+    "FirstOffset",
+    "ProducerId",
 )
 ORDERED = {"Synonyms"}
 # The lists whose items have no single key.
 SETS = {("DescribeAcls", "Resources"), ("DescribeAcls", "Acls"), ("DeleteAcls", "MatchingAcls")}
+SETS |= {("DescribeTransactions", "Partitions")}
 # The lists in which a server may name what belongs to other sequences.
 LISTINGS = {
     ("Metadata", "Topics"): "Name",
     ("DescribeTopicPartitions", "Topics"): "Name",
     ("ElectLeaders", "ReplicaElectionResults"): "Topic",
     ("ListGroups", "Groups"): "GroupId",
+    ("ListTransactions", "TransactionStates"): "TransactionalId",
     ("DescribeLogDirs", "Topics"): "Name",
 }
 
@@ -85,7 +90,7 @@ class Names:
 
     def walk(self, step, key, value, topic, partition):
         if key == "Records" and value is not None:
-            value = unpack(value)
+            value = [{**it, "Timestamp": "<time>"} if it["Flags"] & CONTROL else it for it in unpack(value)]
         if (step.api, key) == ("Fetch", "Responses"):
             value = merged(value)
         if isinstance(value, list):
@@ -113,6 +118,8 @@ class Names:
             return "<directory>"
         if key in ("TotalBytes", "UsableBytes", "PartitionSize") and value > 0:
             return "<some bytes>"
+        if key in ("TransactionStartTimeMs", "LastTimestamp") and self.session.now <= value <= self.session.ended:
+            return "<time>"
         if key == "Value" and isinstance(value, str):
             return value.replace(self.session.address, "<address>")
         kind = {"Leader": "MemberId", "LogAppendTimeMs": "Timestamp"}.get(key, key)

@@ -8,9 +8,10 @@ from .admin import BROKER, GROUP, OUR_DEFAULTS
 from .compare import MISSING
 from .logs import SPOIL_THE_REQUEST
 from .session import codes
-from .wire import CLOSED
+from .wire import CLOSED, api_names
 
 TOPIC_SOURCE = 1
+LAST_VERSIONS = {"AddPartitionsToTxn": 3, "ListTransactions": 1}
 
 
 def answers(d, kafka, ours):
@@ -29,12 +30,29 @@ def is_repeated(d):
 
 def missing_apis(d):
     lists = "ApiVersions.ApiKeys", "ApiVersions.SupportedFeatures", "ApiVersions.FinalizedFeatures"
-    return (d.field in lists and d.ours == MISSING) or (d.path, d.ours) == (("FinalizedFeaturesEpoch",), -1)
+    return (d.field in lists and d.ours == MISSING) or d.path == ("FinalizedFeaturesEpoch",)
 
 
-def transactions(d):
-    is_transactional = d.step.request.get("KeyType") == 1 or d.step.request.get("TransactionalId")
-    return is_transactional and answers(d, {0, 15, 16}, {53})
+def missing_versions(d):
+    is_last = d.field == "ApiVersions.ApiKeys.MaxVersion"
+    return is_last and d.ours == LAST_VERSIONS.get(api_names()[d.near("ApiKey")])
+
+
+def enlisted_groups(d):
+    return d.step.api == "DescribeTransactions" and d.path[-1] == "[__consumer_offsets]"
+
+
+def times_of_producers(d):
+    return d.path[-1] == "LastTimestamp" and d.ours in ("<time>", -1)
+
+
+def late_commits(d):
+    return (d.step.api, d.step.note) == ("EndTxn", "CompleteAbort, 1 epochs late") and answers(d, {48}, {90})
+
+
+def repeated_commits(d):
+    is_repeat = d.step.note == "CompleteCommit, 1 epochs late" and d.step.request.get("Committed")
+    return is_repeat and d.step.version < 5 and answers(d, {47, 90}, {0})
 
 
 def describe_configs_0(d):
@@ -222,10 +240,10 @@ INTENDED = {
     "An unclean election never takes place. On a topic that is on every node, any leader is preferred.": [],
     "A node leaves the brokers and the in-sync replicas after about 6 seconds of silence. A replica also "
     "leaves the in-sync replicas when it is 10 seconds behind.": [],
-    "APIs and feature flags that the server lacks are not offered, so clients report them as unsupported. A "
-    "transactional id gets `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`. DescribeConfigs 0 still works.": [
+    "APIs and feature flags that the server lacks are not offered, so clients report them as unsupported. "
+    "ListTransactions takes no pattern. DescribeConfigs 0 still works.": [
         missing_apis,
-        transactions,
+        missing_versions,
         describe_configs_0,
     ],
     "Some topic configs are [refused](#topics), and groups have none. A broker has only some configs. "
@@ -240,6 +258,7 @@ INTENDED = {
     ],
     "There is no topic `__consumer_offsets`. The Metadata request that creates a topic already lists it.": [
         internal_topics,
+        enlisted_groups,
         first_use,
     ],
     "An unknown producer that does not begin at sequence 0 gets `NOT_ENOUGH_REPLICAS` once, so that it "
@@ -247,6 +266,13 @@ INTENDED = {
     "leader. A repeated batch gets an append time only if the topic keeps one.": [
         unknown_producers,
         time_of_a_repeat,
+    ],
+    "A classic EndTxn may repeat a commit of version 2, as Flink does. A commit after a timeout gets "
+    "`PRODUCER_FENCED`. So does an InitProducerId whose successor has begun a transaction. "
+    "DescribeProducers gives the time at which the leader wrote the last batch.": [
+        late_commits,
+        repeated_commits,
+        times_of_producers,
     ],
     "Each batch of a request is judged alone, also two for one partition. Stray bytes after a batch, "
     "a record with a wrong length and a producer without an epoch are refused. Wrong offset deltas are corrected.": [

@@ -146,7 +146,7 @@ def no_rights(s):
 
 def half_the_rights(s):
     world = World(s)
-    world.grant([rule("bob", ALL, kind, s.name("a"), PREFIXED) for kind in (TOPIC, GROUP)])
+    world.grant([rule("bob", ALL, kind, s.name("a"), PREFIXED) for kind in (TOPIC, GROUP, acls.TRANSACTION)])
     world.every_version("bob", world.names)
 
 
@@ -163,13 +163,14 @@ def single_rights(s):
         [allow(one, GROUP), allow(other, TOPIC)] for one in (READ, DELETE) for other in (READ, DESCRIBE)
     ]
     cases += [[allow(operation, CLUSTER), allow(DESCRIBE, TOPIC)] for operation in (acls.CREATE, acls.ALTER)]
+    cases += [[allow(operation, acls.TRANSACTION)] for operation in (acls.WRITE, DESCRIBE)]
     for rules in cases:
         world.grant(rules)
         world.round("bob", lambda: world.names, lambda: world.names)
 
 
 def some_rule(s, names):
-    kind = s.choice([TOPIC] * 4 + [GROUP] * 3 + [CLUSTER] * 2)
+    kind = s.choice([TOPIC] * 4 + [GROUP] * 3 + [CLUSTER, acls.TRANSACTION] * 2)
     patterns = [("*", LITERAL), (s.choice(names), LITERAL), (s.choice(names), PREFIXED), ("*", PREFIXED)]
     patterns += [("*", LITERAL), (s.name("a"), LITERAL), (s.name("a"), PREFIXED), (s.name(""), PREFIXED)]
     return rule(

@@ -8,6 +8,7 @@ from .admin import BROKER, GROUP, WAIT, new_topic, resource
 from .groups import TIMEOUTS
 from .logs import LARGE, by_topic, produce_request, some_records
 from .records import batch
+from .transactions import add_partitions
 
 OPERATIONS = {"IncludeClusterAuthorizedOperations": True, "IncludeTopicAuthorizedOperations": True}
 # These change what the others would find, so they come last.
@@ -72,6 +73,21 @@ def about_groups(s, topics, groups):
     }
 
 
+def about_transactions(s, topics, groups):
+    """The transactional ids have the names of the groups. The producer is unknown, so nothing begins."""
+    producer = {"TransactionalId": groups[0], "ProducerId": 4242, "ProducerEpoch": 0}
+    group = {**producer, "GroupId": groups[0]}
+    return {
+        "AddPartitionsToTxn": add_partitions(*producer.values(), partitions(s, topics, 0)),
+        "AddOffsetsToTxn": group,
+        "TxnOffsetCommit": {**group, "Topics": partitions(s, topics, {}, has_ids=True)},
+        "EndTxn": producer,
+        "DescribeProducers": {"Topics": partitions(s, topics, 0, "PartitionIndexes")},
+        "DescribeTransactions": {"TransactionalIds": groups},
+        "ListTransactions": {},
+    }
+
+
 def about_the_cluster():
     rule = acls.rule("nobody", acls.READ, acls.TOPIC, "nothing")
     return {
@@ -87,7 +103,7 @@ def about_the_cluster():
 
 def request(s, api, topics, groups):
     table = about_records(s, topics) | about_topics(s, topics) | about_groups(s, topics, groups)
-    table |= about_the_cluster()
+    table |= about_transactions(s, topics, groups) | about_the_cluster()
     assert api in table, f"add a request for {api} to {__file__}"
     return table[api]
 

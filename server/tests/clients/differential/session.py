@@ -20,7 +20,8 @@ CHANGES = {"CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "
 CHANGES |= {"CreateAcls", "DeleteAcls"}
 UNKNOWN_ID = uuid.UUID(int=0xDEAD << 64)
 MARKER = "marker"
-LOADING = 14
+# Kafka answers so while it loads, or writes markers.
+WAITING = 14, 51
 _marks = itertools.count(10**9)
 
 
@@ -47,7 +48,8 @@ def codes(value):
     if isinstance(value, list):
         return {code for item in value for code in codes(item)}
     if isinstance(value, dict):
-        return ({value["ErrorCode"]} if "ErrorCode" in value else set()) | codes(list(value.values()))
+        own = {value[key] for key in ("ErrorCode", "PartitionErrorCode") if key in value}
+        return own | codes(list(value.values()))
     return set()
 
 
@@ -78,10 +80,11 @@ def warm_up(address, login=None):
     until("a topic can be created", lambda: codes(connection.ask("CreateTopics", 4, Topics=topics)) & {0, 36})
     until("groups have a coordinator", lambda: codes(connection.ask("FindCoordinator", 2, Key=MARKER)) == {0})
     until("a commit works", lambda: commit_marker(connection))
-    until(
-        "there are producer ids",
-        lambda: codes(connection.ask("InitProducerId", 1, TransactionalId=None)) == {0},
-    )
+    for api, request in [
+        ("FindCoordinator", {"Key": MARKER, "KeyType": 1}),
+        ("InitProducerId", {"TransactionalId": MARKER, "TransactionTimeoutMs": 1000}),
+    ]:
+        until("transactions have a coordinator", lambda: codes(connection.ask(api, 1, **request)) == {0})
     connection.close()
 
 
@@ -180,7 +183,7 @@ class Session(random.Random):
         def receive():
             self.steps.append(step)
             step.answer = self.connection(client).receive()
-            while api == "InitProducerId" and step.answer.get("ErrorCode") == LOADING:
+            while api == "InitProducerId" and step.answer.get("ErrorCode") in WAITING:
                 step.answer = self.connection(client).ask(api, step.version, **request)
             if api == "JoinGroup" and self.is_kafka:
                 # Kafka can answer the first join before it lists the group.

@@ -17,6 +17,7 @@ type library interface {
 	describe()
 	change()
 	remove()
+	transact()
 }
 
 func check(err error) {
@@ -45,5 +46,6 @@ func main() {
 		"describe": client.describe,
 		"change":   client.change,
 		"remove":   client.remove,
+		"transact": client.transact,
 	}[os.Args[2]]()
 }

@@ -1,0 +1,99 @@
+//! Transactions within one log. The simulation of `stonelogd` has their coordinator.
+
+use std::ops::Range;
+
+use futures_util::StreamExt;
+
+use crate::format::kafka::Head;
+use crate::format::parts::transactions::{Begin, MOST_ABORTED};
+use crate::format::state::State;
+use crate::kafka::{Batch, Codec, Decisions, End, Enlisted, Rules};
+use crate::tests::cluster::{Cluster, stop_all, until};
+use crate::{Copies, Error, Node, ReplicatedLog, Result, Stored, Wanted};
+
+async fn led(node: &Node) -> ReplicatedLog {
+    let log = node.log_with("orders", Copies::On(vec![1])).await.unwrap();
+    log.latest().await.unwrap();
+    until(async || log.leader().is_some() && node.level() == crate::kafka::HIGHEST_LEVEL).await;
+    log
+}
+
+/// Writes one record in the first transaction of a producer.
+async fn write(log: &ReplicatedLog, producer: i64, since: u64) -> Result<Range<u64>> {
+    let plain = crate::format::kafka::tests::batch(Codec::Zstd, Some((producer, 0)), &[(0, "paid")]);
+    let (head, body) = Head::split(&plain).unwrap();
+    let batch =
+        Batch::check(&Head { attributes: head.attributes | 16, ..head }.join(body), &Rules::default());
+    Ok(batch.unwrap().within(Enlisted { serial: 1, since }).send(log, false).await?.offsets)
+}
+
+fn end(producer: u64, is_commit: bool) -> End {
+    End { producer, decisions: Decisions::default().then(is_commit), ..End::default() }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_can_read_only_committed_records_on_any_node() {
+    let cluster = Cluster::new(2);
+    let nodes = cluster.start_all().await;
+    let logs = [led(&nodes[0]).await, nodes[1].log("orders").await.unwrap()];
+    let offsets = |log: &ReplicatedLog| log.follow(0).read_committed().map(|record| record.unwrap().offset);
+    let readers = logs.each_ref().map(|log| tokio::spawn(offsets(log).take(3).collect::<Vec<_>>()));
+    write(&logs[0], 7, 0).await.unwrap();
+    write(&logs[0], 8, 0).await.unwrap();
+    logs[1].append("plain").await.unwrap();
+    logs[1].end_transaction(end(8, true)).await.unwrap();
+    assert_eq!(logs[0].stable_offsets().await.unwrap(), (0..4, 0));
+    logs[1].end_transaction(end(7, false)).await.unwrap();
+    logs[1].append("last").await.unwrap();
+    for reader in readers {
+        assert_eq!(reader.await.unwrap(), [1, 2, 5]);
+    }
+    let all = logs[1].read_many(0, 1 << 20).await.unwrap();
+    let markers = all.iter().filter(|record| record.is_marker());
+    assert!(markers.map(|it| (it.offset, it.key(), it.bytes.len())).eq([(3, None, 0), (4, None, 0)]));
+
+    // A client without zstd gets records without their producer, and cannot filter them.
+    let wanted = Wanted { offset: 0, end: 2, bytes: 1 << 20, first_bytes: 0, knows_zstd: false };
+    let parts = logs[0].read_stable(wanted).await.unwrap().parts;
+    assert!(matches!(&parts[..], [Stored::Records { records, .. }] if records[..] == all[1..2]), "{parts:?}");
+    stop_all(nodes).await;
+}
+
+#[tokio::test]
+async fn no_transaction_begins_after_its_marker_even_a_forgotten_one() {
+    let cluster = Cluster::new(1);
+    let node = cluster.start(1).await;
+    let log = led(&node).await;
+    for producer in [0, 0].into_iter().chain(1..20) {
+        assert_eq!(log.end_transaction(end(producer, false)).await.unwrap(), producer);
+        assert!(matches!(write(&log, 0, 0).await, Err(Error::Busy { .. })));
+    }
+    assert!(!log.transactions().await.unwrap().producers().contains_key(&0));
+    assert_eq!(write(&log, 99, 20).await.unwrap(), 20..21);
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_million_aborts_fit_into_a_snapshot_and_then_wait_for_a_truncation() {
+    let cluster = Cluster::new(1);
+    let node = cluster.start(1).await;
+    let log = led(&node).await;
+    log.append("plain").await.unwrap();
+    let group = log.group().await.unwrap();
+    let mut state = group.applied.state().clone();
+    for _ in 1..MOST_ABORTED {
+        state
+            .transactions
+            .begin(Begin { producer: 1, epoch: 0, serial: 1, earlier: Decisions::default() }, 0);
+        state.transactions.end(end(1, false), 0);
+    }
+    let saved = state.encode();
+    assert!(saved.len() < 26 << 20 && State::decode(saved.into()).unwrap() == state);
+    group.applied.state().transactions = state.transactions;
+    write(&log, 7, 0).await.unwrap();
+    assert!(matches!(write(&log, 8, 0).await, Err(Error::Refused(why)) if why.contains("retention")));
+    log.end_transaction(end(7, false)).await.unwrap();
+    log.truncate_front(1).await.unwrap();
+    assert_eq!(write(&log, 8, 0).await.unwrap(), 3..4);
+    node.shutdown().await.unwrap();
+}
