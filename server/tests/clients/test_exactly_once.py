@@ -89,7 +89,11 @@ class Flink(Killing, Processing):
         folder = Path(self.cluster.home, "checkpoints")
         saved = sorted(folder.glob("*/chk-*/_metadata"), key=lambda file: int(file.parent.name[4:]))
         self.assertEqual(bool(saved), bool(self.process), "each restart needs a checkpoint")
-        flags = [*jvm.FLAGS, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", f"-Djava.io.tmpdir={self.cluster.home}"]
+        flags = [
+            *jvm.FLAGS,
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+            f"-Djava.io.tmpdir={self.cluster.home}",
+        ]
         path = f"{self.cluster.home}:{self.jars}/*"
         self.spawn("java", *flags, "-cp", path, "Copy", self.cluster.servers, folder, *saved[-1:])
 

@@ -18,7 +18,9 @@ from processing import only_full
 
 class Transacting(Case):
     def producer(self, name, timeout=600_000):
-        producer = Producer(self.cluster.config({"transactional.id": name, "transaction.timeout.ms": timeout}))
+        producer = Producer(
+            self.cluster.config({"transactional.id": name, "transaction.timeout.ms": timeout})
+        )
         producer.init_transactions(PATIENCE)
         return producer
 
@@ -58,7 +60,9 @@ class Libraries(Transacting):
             for number in range(1, 5):
                 await producer.begin_transaction()
                 await producer.send_and_wait(name, b"v%d" % number)
-                await producer.send_offsets_to_transaction({aiokafka.TopicPartition("input", 0): number}, name)
+                await producer.send_offsets_to_transaction(
+                    {aiokafka.TopicPartition("input", 0): number}, name
+                )
                 await (producer.commit_transaction if number % 2 else producer.abort_transaction)()
         options = {"isolation_level": "read_committed", "auto_offset_reset": "earliest"}
         async with aiokafka.AIOKafkaConsumer(name, bootstrap_servers=servers, **options) as consumer:
@@ -80,7 +84,10 @@ class Libraries(Transacting):
                 self.assertEqual(program(self.cluster.servers, name), ["v1", "v3"])
                 self.assertEqual(self.committed(name), 3)
         # Only version 2 of the protocol raises the epoch with each transaction.
-        epochs = [tool(self.cluster, "describe --transactional-id", it)[0]["ProducerEpoch"] for it in ("java", "franz-go", "kafkajs")]
+        epochs = [
+            tool(self.cluster, "describe --transactional-id", it)[0]["ProducerEpoch"]
+            for it in ("java", "franz-go", "kafkajs")
+        ]
         self.assertEqual(epochs, ["4", "4", "0"])
 
 
@@ -129,13 +136,17 @@ class OneNode(Transacting):
         self.assertEqual((listed["TransactionalId"], listed["TransactionState"]), ("x", "Ongoing"))
         self.assertEqual(tool(self.cluster, "describe --transactional-id x")[0]["TopicPartitions"], "a-0")
         (writer,) = tool(self.cluster, "describe-producers --topic a --partition 0")
-        self.assertEqual((writer["ProducerId"], writer["CurrentTransactionStartOffset"]), (listed["ProducerId"], "2"))
+        self.assertEqual(
+            (writer["ProducerId"], writer["CurrentTransactionStartOffset"]), (listed["ProducerId"], "2")
+        )
         self.assertEqual(tool(self.cluster, "find-hanging --broker-id 1 --max-transaction-timeout 0"), [])
         self.assertIn("\nstonelogd_open_transactions 1\n", self.node.get("/metrics"))
         fates = ["aborted", "abort-marker", "unstable"]
         items = json.loads(self.node.get("/page/records?topic=a&partition=0"))["items"]
         self.assertEqual([item["transaction"] for item in items], fates)
-        dumped = programs.lines(run(Path(STONELOGD).with_name("stonelog-cluster"), "dump", self.node.data, "a-0"))
+        dumped = programs.lines(
+            run(Path(STONELOGD).with_name("stonelog-cluster"), "dump", self.node.data, "a-0")
+        )
         self.assertEqual([line.split("transaction=")[1] for line in dumped], fates)
         tool(self.cluster, "forceTerminateTransaction --transactionalId=x")
         self.assertIn("\nstonelogd_open_transactions 0\n", self.node.get("/metrics"))
@@ -144,7 +155,9 @@ class OneNode(Transacting):
     def test_status_names_an_old_transaction(self):
         _producer = self.begin(self.producer("x"), "ab", "open", 1)
         text = until("it is old", lambda: self.node.get("/problems"))
-        self.assertRegex(text, r'NOTE: Transaction "x" began \d+ s ago, and holds back consumers: a-0, b-0\n.*"g"')
+        self.assertRegex(
+            text, r'NOTE: Transaction "x" began \d+ s ago, and holds back consumers: a-0, b-0\n.*"g"'
+        )
         tool(self.cluster, text.split(self.node.address)[1])
         until("it has ended", lambda: not self.node.get("/problems"))
 
@@ -177,7 +190,9 @@ class OneNode(Transacting):
         self.node.stop()
         shutil.rmtree(self.node.data)
         output = self.command("restore", backup)
-        self.assertIn("topic b, partition 0: open transactions will be aborted. The first began at offset 2", output)
+        self.assertIn(
+            "topic b, partition 0: open transactions will be aborted. The first began at offset 2", output
+        )
         self.assertNotIn("partial", output)
         self.restart()
         self.assertEqual(self.committed(), 1)
@@ -233,9 +248,15 @@ class FullDisks(Transacting):
         self.cluster.start(3)
         for topic in "a", "input", "big":
             self.cluster.create(topic)
-        loser, winner = self.begin(self.producer("x"), "a", "no"), self.begin(self.producer("y"), "a", "yes", 1)
+        loser, winner = (
+            self.begin(self.producer("x"), "a", "no"),
+            self.begin(self.producer("y"), "a", "yes", 1),
+        )
         value, once = os.urandom(900_000), {"enable.idempotence": False, "retries": 0}
-        until("the disks are full", lambda: self.cluster.produce("big", [value], once) == ["KAFKA_STORAGE_ERROR"])
+        until(
+            "the disks are full",
+            lambda: self.cluster.produce("big", [value], once) == ["KAFKA_STORAGE_ERROR"],
+        )
         winner.commit_transaction(PATIENCE)
         loser.abort_transaction(PATIENCE)
         self.expect("a", "yes")

@@ -24,10 +24,16 @@ class Producer:
         self.id, self.epoch, self.sequences = -1, -1, {}
 
     def version(self, api):
-        return self.s.version(api, 0, CLASSIC[api]) if self.is_classic else self.s.version(api, CLASSIC[api] + 1)
+        return (
+            self.s.version(api, 0, CLASSIC[api]) if self.is_classic else self.s.version(api, CLASSIC[api] + 1)
+        )
 
     def fields(self, age):
-        return {"TransactionalId": self.name, "ProducerId": self.id, "ProducerEpoch": max(self.epoch - age, 0)}
+        return {
+            "TransactionalId": self.name,
+            "ProducerId": self.id,
+            "ProducerEpoch": max(self.epoch - age, 0),
+        }
 
     def ask(self, api, version, age, request):
         before = self.state()
@@ -41,8 +47,12 @@ class Producer:
         """Waits for the markers, which Kafka writes after its answer."""
 
         def settled():
-            (found,) = self.s.peek("DescribeTransactions", 0, TransactionalIds=[self.name])["TransactionStates"]
-            return not found["TransactionState"].startswith("Prepare") and (found["TransactionState"] or "None")
+            (found,) = self.s.peek("DescribeTransactions", 0, TransactionalIds=[self.name])[
+                "TransactionStates"
+            ]
+            return not found["TransactionState"].startswith("Prepare") and (
+                found["TransactionState"] or "None"
+            )
 
         return until("the markers are written", lambda: settled() or settled() or settled())
 
@@ -121,7 +131,9 @@ def transactions_in_order(s):
 
 def transactions_out_of_order(s):
     both = two_producers(s)
-    steps = "start resume enlist enlist enlist_group produce produce produce add_offset end end end look".split()
+    steps = (
+        "start resume enlist enlist enlist_group produce produce produce add_offset end end end look".split()
+    )
     for _ in range(200):
         producer = s.choice(both)
         getattr(producer, s.choice(steps))(s.choice([0, 0, 0, 0, 1, 1, 2]))
@@ -136,10 +148,20 @@ def wrong_transactions(s):
     for timeout in 0, -1, 2_000_000_000:
         s.ask("InitProducerId", TransactionalId=s.name("x"), TransactionTimeoutMs=timeout)
     s.ask("DescribeTransactions", TransactionalIds=[s.name("x"), ""])
-    s.ask("DescribeProducers", Topics=[{"Name": name, "PartitionIndexes": [9]} for name in (new.topic, "none", "")])
+    s.ask(
+        "DescribeProducers",
+        Topics=[{"Name": name, "PartitionIndexes": [9]} for name in (new.topic, "none", "")],
+    )
     for producer in classic, new:
-        for producer.name, producer.id in (producer.name, 4242), (s.name("x"), producer.id):
-            for step in producer.enlist, producer.enlist_group, producer.produce, producer.add_offset, producer.end:
+        for wrong in (producer.name, 4242), (s.name("x"), producer.id):
+            producer.name, producer.id = wrong
+            for step in (
+                producer.enlist,
+                producer.enlist_group,
+                producer.produce,
+                producer.add_offset,
+                producer.end,
+            ):
                 step()
 
 
