@@ -12,11 +12,13 @@ import harness
 import test_chaos
 from differential import acls
 from differential.permissions import ADMIN, login
+from differential.wire import Connection
 from guarded import Guarded, call, topics_of
 from harness import run, until
 from placing import Mover, Placing, on_disk
 from test_admin import BROKER, SET, AdminCase, new
 from test_chaos import PARTITIONS, TOPIC, History, thread
+from test_transactions import Transacting
 
 OLD, NEW = os.environ["OLD_STONELOGD"], os.environ["STONELOGD"]
 
@@ -242,7 +244,33 @@ class Features(Guarded):
         until("the old topic keeps new records", lambda: self.write("lazy", "x") or waits())
 
 
+class Transactions(Transacting):
+    def test_they_wait_for_the_last_upgrade_and_then_use_old_topics(self):
+        harness.STONELOGD = OLD
+        self.cluster.start(3), self.cluster.create("a")
+        self.cluster.produce("input", [b"x"]), self.cluster.produce("a", [b"old"])
+        harness.STONELOGD, (first, second, third) = NEW, self.cluster.nodes
+        for node in first, second:
+            node.stop(signal.SIGTERM), node.start(), node.wait()
+        connection = Connection(first.address)
+        self.addCleanup(connection.close)
+        refused = connection.ask("FindCoordinator", 3, Key="x", KeyType=1)
+        self.assertEqual(refused["ErrorCode"], 53)
+        for text in refused["ErrorMessage"], first.messages():
+            self.assertRegex(text, "(?i)transactions.*upgrade")
+        third.stop(signal.SIGTERM), third.start(), third.wait()
+        for node in self.cluster.nodes:
+            self.addCleanup((each := Connection(node.address)).close)
+            until("it is found", lambda: each.ask("FindCoordinator", 3, Key="x", KeyType=1)["ErrorCode"] == 0)
+        producer = self.producer("x")
+        self.begin(producer, "a", "no").abort_transaction(harness.PATIENCE)
+        self.begin(producer, "a", "yes", 1).commit_transaction(harness.PATIENCE)
+        self.expect("a", "old", "yes")
+        self.assertEqual(self.committed(), 1)
+
+
 if __name__ == "__main__":
     # Release f9fe43e2 has no compaction, no placement and no ACLs.
     more = ["Features"] if "--admins" in run(OLD, "--help").stdout else ["Compaction", "Placement"]
-    unittest.main(defaultTest=["Roll.test_roll", *more])
+    more = [] if "level 8" in run(OLD, "--version").stdout else more
+    unittest.main(defaultTest=["Roll.test_roll", "Transactions", *more])

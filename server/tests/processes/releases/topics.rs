@@ -13,8 +13,14 @@ use super::data::{record, unpack};
 use crate::raw::{Raw, string};
 use crate::server::{Server, stonelogd, until};
 
-/// Each release, and whether it can compact.
-const RELEASES: [(&str, bool); 3] = [("caf1ac28", false), ("9e11d07d", true), ("5e246bc1", true)];
+/// Each release, whether it can compact, and whether it has transactions.
+const RELEASES: [(&str, bool, bool); 5] = [
+    ("caf1ac28", false, false),
+    ("9e11d07d", true, false),
+    ("5e246bc1", true, false),
+    ("baededda", true, false),
+    ("5f705af7", true, true),
+];
 const ONE: &[u8] = &[0, 0, 0, 1];
 
 fn message(offset: i64, key: &str) -> (i64, Record) {
@@ -95,9 +101,27 @@ async fn has_table(server: &Server) {
     panic!("no pass has removed the first record: {:?}", read(&table, 0..21).await);
 }
 
+fn has_transactions(server: &Server) {
+    // A new producer aborts the open transaction, even if the clock is behind that of the data.
+    let start = [&string("x")[..], &1000_i32.to_be_bytes()].concat();
+    until("a producer starts", || {
+        Raw::to(server).call(22, 0, &start).filter(|answer| answer[4..6] == [0, 0])
+    });
+    let head = [&[0xff; 4][..], &[0; 8], &[1; 4], &[1]].concat();
+    let fetch = [&head[..], ONE, &string("ledger"), ONE, &[0; 12], &[1; 4]].concat();
+    let number = |answer: &[u8], at: usize| i64::from_be_bytes(answer[at..at + 8].try_into().unwrap());
+    let answer =
+        until("all is stable", || Raw::to(server).call(1, 4, &fetch).filter(|it| number(it, 34) == 6));
+    // The number of aborted transactions, and the first offset of each.
+    assert_eq!((answer[45], number(&answer, 54), number(&answer, 70)), (2, 0, 4));
+    assert!(answer.windows(8).any(|window| window == b"record 1"));
+    let place = [&string("batches")[..], ONE, &[0; 4]].concat();
+    answers(server, (9, 5), &[&string("t"), ONE, &place], &[&place, &1_i64.to_be_bytes()]);
+}
+
 #[tokio::test]
 async fn batches_and_compacted_topics_go_on_in_place_and_after_a_restore() {
-    for (release, compacts) in RELEASES {
+    for (release, compacts, transacts) in RELEASES {
         let home = unpack(&format!("{release}-topics"), "server");
         for words in [&["repair"][..], &["restore", "backup", "--data", "restored"]] {
             let done = stonelogd().args(words).current_dir(&home).output().unwrap();
@@ -114,6 +138,9 @@ async fn batches_and_compacted_topics_go_on_in_place_and_after_a_restore() {
             has_batches(&server, epoch).await;
             if compacts {
                 has_table(&server).await;
+            }
+            if transacts {
+                has_transactions(&server);
             }
         }
     }
