@@ -166,8 +166,9 @@ impl Proposer {
     /// earlier leaders acknowledged.
     async fn lead(&self) -> Result<LeaderId, Option<u64>> {
         self.rest.wake();
+        let patience = SETTLING + self.peers.pulses.slack() * 2;
         if self.rest.was_parked_within(self.election) {
-            let _ = tokio::time::timeout(SETTLING, self.lease_renewed()).await;
+            let _ = tokio::time::timeout(patience, self.lease_renewed()).await;
         }
         let leader = self.raft.as_leader().map_err(|other| other.leader_id)?.to_committed_leader_id();
         if broken(Rule::SettledLeader) {
@@ -175,7 +176,7 @@ impl Proposer {
         }
         let mut progress = self.applied.progress();
         let settled = progress.wait_for(|progress| progress.leader == Some(leader));
-        match tokio::time::timeout(SETTLING, settled).await {
+        match tokio::time::timeout(patience, settled).await {
             Ok(Ok(_)) => Ok(leader),
             _ => Err(None),
         }

@@ -126,9 +126,19 @@ impl Elections {
         let usual = self.vacancy();
         match start {
             Start::Again => usual,
-            Start::AsCandidate => Vacancy { next: Instant::now(), hurry: Some(self.election / 16), ..usual },
-            Start::AsVoter => Vacancy { next: usual.next + self.timing().silence(), ..usual },
+            // With one candidate, the votes cannot split. So a slow election needs time, and no second one.
+            Start::AsCandidate => {
+                Vacancy { next: Instant::now(), hurry: Some(self.election / 16), failed: 2, ..usual }
+            }
+            Start::AsVoter => Vacancy { next: usual.next + self.timing().silence() * 2, failed: 2, ..usual },
         }
+    }
+
+    /// The metrics show a vote only when it is on disk. Meanwhile, a campaign would spoil that election.
+    async fn still_has(&self, vote: Vote) -> bool {
+        let is_same =
+            self.raft.with_raft_state(move |state| state.vote_ref().leader_id() == vote.leader_id());
+        is_same.await.unwrap_or(false)
     }
 
     /// Asks for votes, if that is due. Returns when to look again.
@@ -143,7 +153,8 @@ impl Elections {
         if Instant::now() >= vacancy.next {
             // The only voter needs nothing but its disk, so a second attempt would only add work.
             let is_waiting = standing.1 == ServerState::Candidate && self.is_only_voter();
-            if self.store.witness.seen().last >= self.floor && !is_waiting {
+            if self.store.witness.seen().last >= self.floor && !is_waiting && self.still_has(standing.0).await
+            {
                 self.end_lease().await;
                 let _ = self.raft.trigger().elect(true).await;
             }

@@ -1,8 +1,8 @@
 //! Begins a new log, and chooses its first candidate.
 //!
 //! `Raft::initialize` would let every member campaign, and a late one would depose the winner.
-//! Invariant: this writes what it writes, and only into a store that has nothing. If the log's name
-//! was deleted before, the node seems to have lost many elections, so terms never go back.
+//! Invariant: all members write the same entry, and only into a store that has nothing. If the log's
+//! name was deleted before, the node seems to have lost many elections, so terms never go back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,9 +31,10 @@ impl Founding {
         if store.end().0.is_some() || store.vote()?.is_some() {
             return Ok(false);
         }
+        // With its own id here, a member would seem to be behind all with higher ids, and get no vote from them.
+        let first = LogId::new(LeaderId { term: 0, node_id: members.first().copied().unwrap_or(own) }, 0);
         let nodes: BTreeMap<_, _> = members.iter().map(|id| (*id, EmptyNode {})).collect();
         let membership = Membership::new(vec![members], nodes).map_err(io::Error::other)?;
-        let first = LogId::new(LeaderId { term: 0, node_id: own }, 0);
         let term = if split(&key).1 > 0 { unused_term(&key, 0, now_millis) } else { 0 };
         let vote = Vote::new(term, own);
         store.add(vec![Entry::new(first, EntryPayload::Membership(membership))], &vote)?;

@@ -139,6 +139,21 @@ fn a_new_log_needs_one_election_even_if_a_node_starts_it_late() {
 }
 
 #[test]
+fn each_node_wins_its_share_of_the_first_elections() {
+    seeded(1, async {
+        let mut scene = Scene::new(0).await;
+        let (first, mut won) = (node(&scene.world, 1), std::collections::BTreeMap::new());
+        for name in (0..6).map(|number| format!("new-{number}")) {
+            first.log(&name).await.unwrap().append(b"first").await.unwrap();
+            let leader = *first.host.logs.running(&name).unwrap().metrics().vote.leader_id();
+            *won.entry((leader.term, leader.node_id)).or_insert(0) += 1;
+        }
+        assert!(won.iter().all(|((term, _), count)| (*term, *count) == (1, 2)), "{won:?}");
+        (1..=3).for_each(|id| scene.world.crash(id, false));
+    });
+}
+
+#[test]
 fn a_node_below_its_floor_never_campaigns() {
     needs(Rule::Floor, 1, async || {
         let mut scene = Scene::new(5).await;
