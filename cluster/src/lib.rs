@@ -90,7 +90,7 @@ pub use api::placement::{Copies, MemberStatus};
 pub use api::reads::follower::Follower;
 pub use api::reads::record::Record;
 #[doc(hidden)]
-pub use api::reads::stored::{Stored, Wanted};
+pub use api::reads::{stored::Stored, wanted::Wanted};
 pub use api::reports::status::{FollowerStatus, Health, LogStatus, Role, Status};
 pub use api::reports::whereabouts::Placement;
 pub use api::values::Change;

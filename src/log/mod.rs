@@ -191,6 +191,14 @@ impl Log {
         Ok(Record::new(offset, payload))
     }
 
+    /// For `stonelog-cluster`, and not promised: copies the first records of `offsets` into `buffer`, verifies
+    /// them, and returns their places. Only the first may end beyond `limit`. It stops at the end of a
+    /// segment, and before any trouble, which only [`Log::read`] reports.
+    #[doc(hidden)]
+    pub fn read_bulk(&self, offsets: Range<u64>, buffer: &mut [u8], limit: usize) -> Vec<Range<usize>> {
+        self.core().map(|core| core.reads.read_bulk(offsets, buffer, limit)).unwrap_or_default()
+    }
+
     /// Iterates over the records in a range of offsets. If the range has no start, the iteration
     /// begins at the first record. If the start is before the first record, the iterator returns
     /// [`Error::OutOfRange`]. For a range of times, see [`Log::records_between`].

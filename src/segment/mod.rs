@@ -6,6 +6,7 @@
 
 #[cfg(feature = "_bench")]
 pub mod bench;
+mod bulk_reader;
 pub(crate) mod bulk_writer;
 pub(crate) mod index;
 mod index_check;

@@ -1,5 +1,6 @@
 //! Tests the calls of the API against a model, and the real and simulated disks below it.
 
+mod bulk;
 mod following;
 #[path = "../layering/main.rs"]
 mod layering;

@@ -90,6 +90,7 @@ impl Node {
             scrubbing: Arc::default(),
             scrub_queue: Arc::default(),
             budget: Arc::new(Budget::new(config.cache_bytes)),
+            reads: Arc::default(),
             map: Arc::default(),
             rate: Arc::new(Rate::new(config.move_rate)),
             former: Arc::default(),

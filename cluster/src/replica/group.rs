@@ -39,6 +39,7 @@ use crate::replica::proposer::{Proposer, QUEUE};
 use crate::replica::retention::duties;
 use crate::replica::retention::expiry;
 use crate::replica::storage::machine::{Applied, Closer, Files, Machine, Raft};
+use crate::replica::storage::read_cache::ReadCache;
 use crate::replica::storage::recent::Budget;
 use crate::replica::storage::store::Store;
 use crate::support::io::{Io, damaged};
@@ -93,6 +94,7 @@ pub(crate) struct Shared {
     /// earliest time of the next one.
     pub(crate) scrub_queue: Arc<tokio::sync::Mutex<Option<Instant>>>,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) reads: Arc<ReadCache>,
     pub(crate) map: Arc<Map>,
     pub(crate) rate: Arc<Rate>,
     pub(crate) former: Arc<FormerLevels>,

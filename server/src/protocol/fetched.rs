@@ -34,6 +34,11 @@ pub fn encode(parts: Vec<Stored>, epoch: impl Fn(u64) -> i32) -> (Vec<Bytes>, u6
                 }
                 next = offsets.end;
             }
+            Stored::Complete { chunks: complete, end } => {
+                chunks.extend((!out.0.is_empty()).then(|| exact(std::mem::take(&mut out))));
+                chunks.extend(complete);
+                next = end;
+            }
             Stored::Records { term, records } => {
                 put_records(&mut out, &records, epoch(term));
                 next = records.last().map_or(next, |last| last.offset + 1);

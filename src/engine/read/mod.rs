@@ -8,6 +8,7 @@ mod refresh;
 mod times;
 mod watch;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::engine::pool::threads::Task;
@@ -118,6 +119,20 @@ impl Reads {
         }
         let segment = view.segment_of(offset).ok_or_else(|| view.held_by_none(&self.shared.place, offset))?;
         Ok(segment.read(offset, self.shared.options.verify_reads)?.0)
+    }
+
+    /// See `Log::read_bulk`.
+    pub(crate) fn read_bulk(
+        &self,
+        offsets: Range<u64>,
+        buffer: &mut [u8],
+        limit: usize,
+    ) -> Vec<Range<usize>> {
+        let end = offsets.end.min(self.shared.visible_end());
+        let view = self.shared.view_to_keep();
+        let is_plain = offsets.start >= view.front && view.damaged.is_empty() && view.lost.is_empty();
+        let segment = view.segment_of(offsets.start).filter(|_| is_plain);
+        segment.and_then(|segment| segment.read_bulk(offsets.start..end, buffer, limit)).unwrap_or_default()
     }
 
     /// Returns the error for a failed read. Replaces `error` with `OutOfRange` if a concurrent

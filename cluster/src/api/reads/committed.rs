@@ -7,7 +7,8 @@ use std::ops::Range;
 
 use crate::api::log::ReplicatedLog;
 use crate::api::reads::record::{Record, Role};
-use crate::api::reads::stored::{Stored, Wanted};
+use crate::api::reads::stored::Stored;
+use crate::api::reads::wanted::Wanted;
 use crate::format::messages::inquiry::Query;
 use crate::format::parts::transactions::{Aborted, Outcomes};
 use crate::support::error::Result;

@@ -1,7 +1,7 @@
 //! Reads committed records as the log stores them, for a server that passes them on.
 //!
-//! The caller accounts for the memory of what it gets. Invariant: a result keeps little more memory
-//! alive than its own size, and a node reads only a few entries from the disk for it at a time.
+//! The caller accounts for the memory of what it gets. Invariant: a result keeps at most twice
+//! its own size alive, and a node reads only a few entries from the disk for it at a time.
 
 use std::io;
 use std::ops::Range;
@@ -9,13 +9,14 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::api::log::ReplicatedLog;
+use crate::api::reads::bulk;
 use crate::api::reads::reading::{missing, refuse_lost};
 use crate::api::reads::record::{Part, Record, StoredBatch, each_kept_part, each_part};
 use crate::api::reads::terms::term_of;
+use crate::api::reads::wanted::Wanted;
 use crate::format::codec::Malformed;
 use crate::format::entry::Entry;
 use crate::replica::compaction::view::View;
-use crate::replica::storage::landmarks::Place;
 use crate::replica::storage::store::Store;
 use crate::support::error::{Error, Result};
 use crate::support::io::damaged;
@@ -42,6 +43,13 @@ pub enum Stored {
         /// The whole batch. Below 2 KiB, it may keep its whole entry alive, so copy it.
         bytes: Bytes,
     },
+    /// Batches of any terms, with their base offsets and leader epochs.
+    Complete {
+        /// The batches, one after the other.
+        chunks: Vec<Bytes>,
+        /// The offset after their last record.
+        end: u64,
+    },
     /// Other records. They may keep their whole entries alive, so copy them.
     Records {
         /// The term of their entries.
@@ -56,33 +64,9 @@ impl Stored {
     pub(super) fn end(&self) -> u64 {
         match self {
             Stored::Batch { offsets, .. } => offsets.end,
+            Stored::Complete { end, .. } => *end,
             Stored::Records { records, .. } => records.last().map_or(0, |last| last.offset + 1),
         }
-    }
-}
-
-/// What to read. See [`ReplicatedLog::read_stored`].
-#[derive(Debug, Clone, Copy)]
-pub struct Wanted {
-    /// The first record. Its batch may begin earlier.
-    pub offset: u64,
-    /// No record from this offset on is read. No batch may span it.
-    pub end: u64,
-    /// The limit for the result. A record counts as in [`ReplicatedLog::read_many`].
-    pub bytes: usize,
-    /// The first batch or record may have this size, even if that exceeds `bytes`.
-    pub first_bytes: usize,
-    /// Whether the reader knows zstd. If not, it gets the records of such batches.
-    pub knows_zstd: bool,
-}
-
-impl Wanted {
-    fn at(self, offset: u64) -> Place {
-        Place { offset, knows_zstd: self.knows_zstd }
-    }
-
-    fn first_limit(self) -> usize {
-        self.bytes.max(self.first_bytes)
     }
 }
 
@@ -97,10 +81,13 @@ impl ReplicatedLog {
     pub async fn read_stored(&self, wanted: Wanted) -> Result<Vec<Stored>> {
         let (group, now) = self.readable().await?;
         let (store, is_kept) = (group.store.clone(), wanted.offset < now.compacted);
-        if now.offsets().contains(&wanted.offset) && (is_kept || store.recent_with(wanted.offset).is_none()) {
-            if !is_kept {
-                refuse_known(&store, wanted)?;
+        if now.offsets().contains(&wanted.offset) && !is_kept {
+            refuse_known(&store, wanted)?;
+            if let Some((chunks, end)) = bulk::read(&group, wanted, now.end).await {
+                return Ok(vec![Stored::Complete { chunks, end }]);
             }
+        }
+        if now.offsets().contains(&wanted.offset) && (is_kept || store.recent_with(wanted.offset).is_none()) {
             // The disk goes on reading if the caller leaves, so the turn travels with the work.
             let turn = group.shared.budget.turn_to_read().await;
             let read = group.io.run(move || Ok((read(&store, &now, wanted)?, turn)));

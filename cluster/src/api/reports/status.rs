@@ -427,6 +427,7 @@ pub(crate) async fn report(node: Weak<Host>) {
         });
         told.report(&inner, &status);
         inner.in_sync.observe_replicas();
+        inner.shared.reads.expire();
         crate::api::reports::whereabouts::report(&inner);
         let placements = inner.shared.map.all();
         let moving: BTreeSet<_> =

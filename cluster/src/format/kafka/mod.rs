@@ -43,6 +43,13 @@ const LOG_APPEND_TIME: i16 = 0b1000;
 const TRANSACTIONAL: i16 = 0b1_0000;
 const CONTROL: i16 = 0b10_0000;
 
+/// Sets the base offset and the leader epoch of a batch. Its checksum does not cover them.
+pub(crate) fn set_position(batch: &mut [u8], offset: u64, epoch: i32) -> Option<()> {
+    *batch.first_chunk_mut()? = offset.to_be_bytes();
+    *batch.get_mut(COUNTED_AT..)?.first_chunk_mut()? = epoch.to_be_bytes();
+    Some(())
+}
+
 /// The fields of a batch before its records, except for the length and the magic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Head {

@@ -46,6 +46,12 @@ impl Landmarks {
         all.insert(entry.first_offset, (entry.log_id.index(), entry.offsets().end));
     }
 
+    /// The index of a landmark that has `offset`, or the one after a landmark that ends there.
+    pub(super) fn near(&self, offset: u64) -> Option<u64> {
+        let (index, end) = *self.all().range(..=offset).next_back()?.1;
+        (offset <= end).then(|| index + u64::from(offset == end))
+    }
+
     /// Guesses which of the entries `indexes` contains `offset`. Together, they contain `offsets`.
     pub(super) fn guess(&self, offset: u64, mut indexes: Range<u64>, mut offsets: Range<u64>) -> u64 {
         let all = self.all();

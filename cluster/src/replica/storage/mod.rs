@@ -5,6 +5,7 @@ pub(crate) mod holes;
 pub(crate) mod landmarks;
 pub(crate) mod machine;
 pub(crate) mod raft;
+pub(crate) mod read_cache;
 pub(crate) mod recent;
 pub(crate) mod search;
 pub(crate) mod spans;

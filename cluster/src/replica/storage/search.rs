@@ -59,6 +59,13 @@ impl Store {
         Ok(Ages(marks.into()))
     }
 
+    /// The index of the entry with `offset`, or of one shortly before it, if that needs no read. It is a hint.
+    pub(crate) fn index_near(&self, offset: u64) -> Option<u64> {
+        let first = || (offset == self.offsets().start).then(|| self.indexes().start);
+        let recent = self.recent_with(offset).map(|entry| entry.log_id.index());
+        recent.or_else(|| self.landmarks.near(offset)).or_else(first)
+    }
+
     /// Speeds up a later search for a record in `entry`, or just after it.
     pub(crate) fn note_landmark(&self, entry: &Entry) {
         self.landmarks.note(entry);

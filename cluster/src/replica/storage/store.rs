@@ -413,6 +413,16 @@ impl Store {
         Ok(entries)
     }
 
+    /// See `Log::read_bulk`.
+    pub(crate) fn read_bulk(
+        &self,
+        indexes: Range<u64>,
+        buffer: &mut [u8],
+        limit: usize,
+    ) -> Vec<Range<usize>> {
+        self.log.read_bulk(indexes, buffer, limit)
+    }
+
     /// The offsets of the user records in the stored entries.
     pub(crate) fn offsets(&self) -> Range<u64> {
         let tail = self.tail();

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use stonelog::disk::SimDisk;
 use stonelog::disk::sim::{Operation, Outcome};
 
-use crate::api::reads::stored::{Stored, Wanted};
+use crate::api::reads::stored::Stored;
+use crate::api::reads::wanted::Wanted;
 use crate::tests::cluster::{PATIENCE, until};
 use crate::{Config, Error, Messages, Node, ReplicatedLog};
 
@@ -108,7 +109,7 @@ async fn a_read_of_stored_records_reads_nothing_that_does_not_fit() {
     let read = async |offset, bytes, first_bytes| {
         let parts = it
             .log
-            .read_stored(Wanted { offset, end: u64::MAX, bytes, first_bytes, knows_zstd: true })
+            .read_stored(Wanted { offset, end: u64::MAX, bytes, first_bytes, knows_zstd: true, epoch: None })
             .await?;
         let [Stored::Records { records, .. }] = &parts[..] else { panic!("{parts:?}") };
         Ok::<_, Error>(records.iter().map(|record| record.offset).collect::<Vec<_>>())

@@ -53,7 +53,7 @@ async fn a_follower_can_read_only_committed_records_on_any_node() {
     assert!(markers.map(|it| (it.offset, it.key(), it.bytes.len())).eq([(3, None, 0), (4, None, 0)]));
 
     // A client without zstd gets records without their producer, and cannot filter them.
-    let wanted = Wanted { offset: 0, end: 2, bytes: 1 << 20, first_bytes: 0, knows_zstd: false };
+    let wanted = Wanted { offset: 0, end: 2, bytes: 1 << 20, first_bytes: 0, knows_zstd: false, epoch: None };
     let parts = logs[0].read_stable(wanted).await.unwrap().parts;
     assert!(matches!(&parts[..], [Stored::Records { records, .. }] if records[..] == all[1..2]), "{parts:?}");
     stop_all(nodes).await;

@@ -1,7 +1,8 @@
 //! The terms of records, through truncations, damage, repairs and restores.
 
 use super::*;
-use crate::api::reads::stored::{Stored, Wanted};
+use crate::api::reads::stored::Stored;
+use crate::api::reads::wanted::Wanted;
 
 /// Some day in 2027.
 const NOW: u64 = 1_800_000_000_000;
@@ -31,7 +32,8 @@ async fn each_term_ends_after_its_last_record_whatever_happens_to_the_records() 
     for (offset, term) in [(0, one), (200, two), (219, two), (220, four), (230, now)] {
         assert_eq!(log.term_at(offset).await.unwrap(), term);
     }
-    let wanted = Wanted { offset: 195, end: u64::MAX, bytes: 1 << 20, first_bytes: 0, knows_zstd: true };
+    let wanted =
+        Wanted { offset: 195, end: u64::MAX, bytes: 1 << 20, first_bytes: 0, knows_zstd: true, epoch: None };
     let runs = log.read_stored(wanted).await.unwrap().into_iter().map(|part| match part {
         Stored::Records { term, records } => (term, records.len()),
         batch => panic!("{batch:?}"),

@@ -148,13 +148,21 @@ impl Model {
             return log.read_many(offset, bytes).await;
         }
         let parts = log
-            .read_stored(Wanted { offset, end: u64::MAX, bytes, first_bytes: 1 << 20, knows_zstd: chance(2) })
+            .read_stored(Wanted {
+                offset,
+                end: u64::MAX,
+                bytes,
+                first_bytes: 1 << 20,
+                knows_zstd: chance(2),
+                epoch: None,
+            })
             .await?;
         let group = log.group().await?;
         self.observe(&group, 0);
         let records = parts.into_iter().flat_map(|part| match part {
             Stored::Batch { term, offsets, bytes } => self.open(term, offsets, &bytes),
             Stored::Records { records, .. } => records,
+            Stored::Complete { .. } => unreachable!(),
         });
         Ok(records.filter(|record| record.offset >= offset).collect())
     }

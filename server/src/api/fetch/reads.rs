@@ -10,7 +10,7 @@ use stonelog_cluster::kafka::{Aborted, Stable};
 use stonelog_cluster::{Error, Health, ReplicatedLog, Wanted};
 use tokio::time::{Instant, timeout_at};
 
-use crate::broker::Broker;
+use crate::broker::{Broker, NO_EPOCH, epoch_of};
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::protocol::fetched;
 use crate::protocol::messages::{FetchPartition, FetchRequest, READ_COMMITTED};
@@ -218,6 +218,7 @@ impl<'a> Reads<'a> {
                 bytes,
                 first_bytes,
                 knows_zstd: self.knows_zstd,
+                epoch: (self.broker.epoch(1) != NO_EPOCH).then_some(epoch_of),
             };
             let size = match read(self.broker, source, wanted).await? {
                 Read::TooLarge(size) => size,
