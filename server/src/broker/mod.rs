@@ -9,7 +9,6 @@ pub mod removal;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metrics_exporter_prometheus::PrometheusHandle;
 use stonelog_cluster::Node;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
@@ -21,6 +20,7 @@ use crate::registry::salt_secret::SaltSecret;
 use crate::settings::Settings;
 use crate::support::limits::{ANSWERS_BYTES, SESSIONS_BYTES, SHARED_BYTES};
 use crate::support::memory::Memory;
+use crate::support::recorder::Recorder;
 use crate::topics::Topics;
 use crate::transactions;
 
@@ -74,7 +74,7 @@ pub struct Broker {
     pub transactions: transactions::Coordinator,
     pub permissions: Permissions,
     pub salt_secret: SaltSecret,
-    pub metrics: PrometheusHandle,
+    pub metrics: Recorder,
     pub requests: Budget,
     pub inflated: Budget,
     pub fetched: Memory,
@@ -88,7 +88,7 @@ impl Broker {
         node: Arc<Node>,
         registry: Registry,
         address: String,
-        metrics: PrometheusHandle,
+        metrics: Recorder,
         most_partitions: u32,
     ) -> Broker {
         let topics = Arc::new(Topics::new(node.clone(), registry.clone(), settings.kept, most_partitions));
@@ -164,7 +164,6 @@ impl Broker {
                 }
                 if round % 60 == 59 {
                     let _ = self.groups.expire(self.settings.offsets_retention).await;
-                    self.metrics.run_upkeep();
                 }
                 // Otherwise, only further allocations would give free memory back to the system.
                 mimalloc::collect(false);

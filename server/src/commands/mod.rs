@@ -130,10 +130,18 @@ pub async fn execute(arguments: Arguments) -> u8 {
 
 pub fn main(commit: Option<&'static str>) -> ExitCode {
     set_commit(commit);
-    parse_and_run()
+    // Many logs start at once. Tokio then wakes their idle threads in turn, so under load none would
+    // ever end, and each keeps memory of its own.
+    let threads = 32 + std::thread::available_parallelism().map_or(1, usize::from);
+    match tokio::runtime::Builder::new_multi_thread().max_blocking_threads(threads).enable_all().build() {
+        Ok(runtime) => runtime.block_on(parse_and_run()),
+        Err(error) => {
+            print_error(&format!("stonelogd: cannot start its threads: {error}. Check `ulimit -a`\n"));
+            ExitCode::FAILURE
+        }
+    }
 }
 
-#[tokio::main]
 async fn parse_and_run() -> ExitCode {
     let arguments = match Arguments::try_parse() {
         Err(error) if error.use_stderr() && std::env::args_os().nth(1).is_some_and(|it| it == "repair") => {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use stonelog_cluster::{Error, Node};
 use tokio::time::{sleep, timeout};
 use tracing::Level;
@@ -22,6 +21,7 @@ use crate::security::renewal::Renewal;
 use crate::settings::{Settings, in_flags};
 use crate::support::limits::Handles;
 use crate::support::listeners::Listener;
+use crate::support::recorder::Recorder;
 use crate::support::system::{spawn, spawn_blocking};
 use crate::support::version::version;
 
@@ -37,7 +37,8 @@ pub async fn run(settings: Settings) -> Result<(), String> {
     print_events(settings.log_level);
     // A thread waits for one sync at a time, and the disk merges those of many partitions.
     stonelog::disk::OsDisk::set_max_workers(64);
-    let metrics = PrometheusBuilder::new().install_recorder().map_err(|error| error.to_string())?;
+    let metrics = Recorder::default();
+    metrics::set_global_recorder(metrics.clone()).map_err(|error| error.to_string())?;
     let signals = stop_signal().and_then(|stop| Ok((stop, Hangups::new()?)));
     let (stop, hangups) = signals.map_err(|error| format!("cannot wait for signals: {error}"))?;
     serve(settings, metrics, share_handles, stop, |port| drop(spawn(reload(port.clone(), hangups)))).await
@@ -46,7 +47,7 @@ pub async fn run(settings: Settings) -> Result<(), String> {
 /// The part of a node that needs no process of its own. It calls `on_open` once its port is open.
 pub async fn serve(
     mut settings: Settings,
-    metrics: PrometheusHandle,
+    metrics: Recorder,
     share_handles: fn(Option<u32>) -> Handles,
     stop: impl Future<Output = ()>,
     on_open: impl FnOnce(&Arc<Port>),
@@ -88,6 +89,7 @@ pub async fn serve(
         () = stop => tracing::info!("stonelogd hands its partitions over, and stops"),
         () = acceptor.during(broker.keep_house()) => {}
         () = crate::page::remember(&port.page, &broker) => {}
+        () = crate::status::prune_metrics(&broker) => {}
         () = finish_start(&broker) => {}
     }
     port.stage.send_modify(|stage| stage.is_stopping = true);

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -17,6 +16,7 @@ use crate::page::Page;
 use crate::settings::Settings;
 use crate::support::limits::SPARE_CONNECTIONS;
 use crate::support::listeners::Listeners;
+use crate::support::recorder::Recorder;
 use crate::support::system::{TcpListener, TcpStream, spawn_in, watch};
 
 /// How long a stopping node waits for its connections.
@@ -66,12 +66,7 @@ pub struct Acceptor {
 
 impl Acceptor {
     /// `sockets` come from [`bind`].
-    pub fn new(
-        sockets: Vec<TcpListener>,
-        most: usize,
-        settings: &Settings,
-        metrics: PrometheusHandle,
-    ) -> Acceptor {
+    pub fn new(sockets: Vec<TcpListener>, most: usize, settings: &Settings, metrics: Recorder) -> Acceptor {
         let port = Port {
             listener: settings.listeners.first.name.clone(),
             tls: settings.tls.clone(),

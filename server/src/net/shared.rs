@@ -5,7 +5,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use metrics_exporter_prometheus::PrometheusHandle;
 use stonelog_cluster::Node;
 use tokio::sync::Semaphore;
 
@@ -15,6 +14,7 @@ use crate::security::admins::Admins;
 use crate::security::log_limit::LogLimit;
 use crate::security::renewal::Certificates;
 use crate::security::users::live::UsersFile;
+use crate::support::recorder::Recorder;
 use crate::support::system::watch;
 
 /// What exists of the node at the moment.
@@ -39,7 +39,7 @@ pub struct Port {
     pub page: Arc<Page>,
     /// Limits the threads that `/health` can hold.
     pub health_checks: Arc<Semaphore>,
-    pub metrics: PrometheusHandle,
+    pub metrics: Recorder,
     /// For the lines that strangers cause.
     pub log_limit: Arc<LogLimit>,
     pub stage: watch::Sender<Stage>,

@@ -18,11 +18,13 @@ pub mod snapshot;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::time::Duration;
 
 use stonelog_cluster::{CompactionStatus, FollowerStatus, Health, LogStatus, Node, Role, Status};
 
 use crate::broker::Broker;
 use crate::registry;
+use crate::support::system::spawn_blocking;
 use crate::support::version::version;
 pub use advice::of_problems;
 pub use groups::of_groups;
@@ -48,8 +50,23 @@ pub fn judged(node: &Node) -> Status {
 
 /// The page of the recorder, without the series of logs that `status` lacks.
 pub fn current_metrics(status: &Status, page: &str) -> String {
+    series::current(page, &held(status))
+}
+
+/// Frees the series of logs that have left this node. Never returns.
+pub async fn prune_metrics(broker: &Broker) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let (metrics, node) = (broker.metrics.clone(), broker.node.clone());
+        // The labels come first, so that a log that starts meanwhile keeps its series.
+        let prune = move || metrics.forget(&series::former(&metrics.logs(), &held(&node.status())));
+        let _ = spawn_blocking(prune).await;
+    }
+}
+
+fn held(status: &Status) -> series::Held<'_> {
     let followers = |log: &LogStatus| log.followers.iter().map(|follower| follower.id).collect();
-    series::current(page, &all_logs(status).map(|log| (log.name.as_str(), followers(log))).collect())
+    all_logs(status).map(|log| (log.name.as_str(), followers(log))).collect()
 }
 
 fn all_logs(status: &Status) -> impl Iterator<Item = &LogStatus> {

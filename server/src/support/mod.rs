@@ -3,6 +3,7 @@
 pub mod limits;
 pub mod listeners;
 pub mod memory;
+pub mod recorder;
 #[cfg(test)]
 pub mod sockets;
 pub mod system;

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use clap::Parser;
 use futures_util::FutureExt;
-use metrics_exporter_prometheus::PrometheusBuilder;
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog_cluster::Node;
 use stonelog_cluster::sim::{Network, Tasks, connected};
@@ -29,6 +28,7 @@ use crate::commands::{Arguments, Command, execute};
 use crate::net::shared::Port;
 use crate::security::admins::Admins;
 use crate::support::limits::Handles;
+use crate::support::recorder::Recorder;
 use crate::support::sockets::ADMIN;
 use crate::support::system::random;
 
@@ -291,7 +291,7 @@ impl World {
             let node = settings.node.disk(disk).segment_bytes(SEGMENT_BYTES as u64).reserve_bytes(64 << 10);
             settings.node = connected(node, network, machine);
             settings.admins = Some(Arc::new(Admins::parse(&[ADMIN.to_string()])?));
-            let metrics = PrometheusBuilder::new().build_recorder().handle();
+            let metrics = Recorder::default();
             let remember = |port: &Arc<Port>| *opened.lock().unwrap() = Arc::downgrade(port);
             serve(settings, metrics, |_| Handles::share(4096, 1000), stopped.notified(), remember).await
         });
