@@ -59,7 +59,9 @@ pub async fn begin(
             let claims = Claims::of(&records).ok();
             let numbers = claims.and_then(|claims| claims.numbers);
             let arrival = found.as_ref().ok().zip(numbers).map(|(name, it)| retries.arrive(name, index, it));
-            let is_transactional = claims.is_some_and(|claims| claims.is_transactional) && numbers.is_some();
+            // Without a producer id, the batch is invalid. But Kafka looks for the transactional id first.
+            let is_transactional = claims.is_some_and(|claims| claims.is_transactional)
+                && (numbers.is_some() || enlistments.is_none());
             let target = target(caller, &found, index, &records, request.acks).await;
             let target = target.and_then(|(name, log)| match &enlistments {
                 _ if !is_transactional => Ok((name, log, None)),
