@@ -166,9 +166,8 @@ impl Proposer {
     /// earlier leaders acknowledged.
     async fn lead(&self) -> Result<LeaderId, Option<u64>> {
         self.rest.wake();
-        let patience = SETTLING + self.peers.pulses.slack() * 2;
         if self.rest.was_parked_within(self.election) {
-            let _ = tokio::time::timeout(patience, self.lease_renewed()).await;
+            let _ = tokio::time::timeout(SETTLING, self.lease_renewed()).await;
         }
         let leader = self.raft.as_leader().map_err(|other| other.leader_id)?.to_committed_leader_id();
         if broken(Rule::SettledLeader) {
@@ -176,7 +175,7 @@ impl Proposer {
         }
         let mut progress = self.applied.progress();
         let settled = progress.wait_for(|progress| progress.leader == Some(leader));
-        match tokio::time::timeout(patience, settled).await {
+        match tokio::time::timeout(SETTLING + self.peers.pulses.slack() * 2, settled).await {
             Ok(Ok(_)) => Ok(leader),
             _ => Err(None),
         }
@@ -184,7 +183,9 @@ impl Proposer {
 
     /// A parked leader lets its lease expire, and openraft takes no entry without one.
     async fn lease_renewed(&self) {
-        let is_fresh = |heard| openraft::Instant::elapsed(&heard) < self.election;
+        // The age counts only until now, because a round trip can take longer than the limit.
+        let begun = Instant::now();
+        let is_fresh = |heard| openraft::Instant::elapsed(&heard) < self.election + begun.elapsed();
         let mut metrics = self.raft.metrics();
         // The only voter needs no lease, and nobody would ever renew it.
         if metrics.borrow_watched().membership_config.voter_ids().all(|voter| voter == self.peers.raft()) {

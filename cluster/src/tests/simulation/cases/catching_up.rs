@@ -46,7 +46,7 @@ fn a_snapshot_that_ends_inside_the_log_does_not_stop_the_follower() {
 
 #[test]
 fn a_read_does_not_wait_for_an_entry_of_a_leader_that_committed_nothing() {
-    needs(Rule::ReadIndexCommitted, 1, async || {
+    needs(Rule::ReadIndexCommitted, 10, async || {
         let mut scene = Scene::new(5).await;
         let [a, b, c] = scene.ids;
         [b, c].into_iter().for_each(|id| scene.world.crash(id, false));
@@ -54,8 +54,9 @@ fn a_read_does_not_wait_for_an_entry_of_a_leader_that_committed_nothing() {
         scene.logs[a - 1].append_with(["never committed"], brief).await.unwrap_err();
         scene.world.crash(a, false);
         // On its full disk, `b` answers heartbeats, but takes no records.
-        scene.limit_disk(b, 60 << 10);
         scene.boot(b).await;
+        scene.limit_disk(b, 60 << 10);
+        scene.until("the disk is full", |world| node(world, b).status().disk_full).await;
         scene.boot(a).await;
         scene.until("the longest log leads", |world| world.leader() == Some(a)).await;
         let reader = scene.logs[b - 1].clone();
