@@ -78,6 +78,24 @@ fn zeros_ahead_on(device: Capabilities) {
     assert!(file.len() > 64 << 10, "no group of this test ever lay where zeros are written ahead");
 }
 
+#[test]
+fn no_zeros_are_written_between_large_commits() {
+    let disk = SimDisk::new(1);
+    let log = options(&disk).segment_bytes(8 << 20).open(DIRECTORY).unwrap();
+    let calls_for = |bytes: usize| {
+        let before = disk.mutations();
+        log.append(vec![1; bytes]).unwrap();
+        disk.mutations() - before
+    };
+    // These let the log reserve its space.
+    for bytes in [1 << 20, 200 << 10, 200 << 10] {
+        calls_for(bytes);
+    }
+    let calls = [10; 9].map(calls_for);
+    let with_zeros: Vec<usize> = (0..9).filter(|commit| calls[*commit] > calls[8]).collect();
+    assert_eq!(with_zeros, [7], "{calls:?}");
+}
+
 /// On a filesystem without fallocate, the log reserves space by writing zeros. These zeros must not
 /// overwrite new records.
 #[test]

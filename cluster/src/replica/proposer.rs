@@ -87,7 +87,10 @@ impl Proposer {
             let Some(first) = first else { return };
             // Some writers have just received an answer, and will now send their next record. Let
             // these writers run first, so that their records go into the current entry.
-            tokio::task::yield_now().await;
+            // After a large one, they would only keep the disk waiting.
+            if size(&first) < most_bytes / 2 {
+                tokio::task::yield_now().await;
+            }
             let (mut proposals, bytes) = self.collect(first, most_bytes, &mut linger).await;
             // A consumer takes 1 MiB of a partition at a time. It would read a larger entry twice.
             if bytes > most_bytes && proposals.len() > 1 && proposals.last().is_some_and(is_batch) {

@@ -33,20 +33,29 @@ pub(crate) struct WriteStage {
     /// `true` while a thread writes records. If that thread panics, the flag stays `true`. The next
     /// thread that takes the lock sees the flag, and knows that the write is incomplete.
     pub(super) writing: bool,
+    /// For how many more commits a large one keeps [`WriteStage::zero_ahead`] from writing.
+    commits_without_zeros: u8,
 }
 
 impl WriteStage {
     /// Writes zeros after the last record. Future records overwrite the zeros. Syncing an
     /// overwritten block is faster than syncing a new block. See [`Store::zero_ahead`]. If the
     /// commit is large or the store is small, zeros do not help, so none are written.
-    pub(super) fn zero_ahead(&self) {
+    pub(super) fn zero_ahead(&mut self) {
         const LARGEST_GROUP: u64 = 128 << 10;
         const SMALLEST_STORE: u64 = 32 << 10;
         // The number of bytes to fill with zeros. A larger number would delay the current commit
         // without making future syncs faster.
         const AHEAD: u64 = 256 << 10;
+        // If large and small commits take turns, the large ones use up all zeros. Then the log would
+        // write each block twice.
+        self.commits_without_zeros = match self.unsynced_bytes {
+            0 => return,
+            1..=LARGEST_GROUP => self.commits_without_zeros.saturating_sub(1),
+            _ => 8,
+        };
         let Some((store, end, _)) = &self.mark_place else { return };
-        if (1..=LARGEST_GROUP).contains(&self.unsynced_bytes)
+        if self.commits_without_zeros == 0
             && *end >= SMALLEST_STORE
             && let Err(error) = store.zero_ahead(*end, AHEAD)
         {
