@@ -188,7 +188,7 @@ pub fn create(
     for (key, value) in configs {
         request.string(key).string(value);
     }
-    request.i32(60_000).i8(0);
+    request.i32(180_000).i8(0);
     let mut answer = connection.ask(request)?;
     let (_throttle, _topics, _name) = (answer.i32()?, answer.count()?, answer.string()?);
     let (code, message) = (answer.i16()?, answer.string()?);

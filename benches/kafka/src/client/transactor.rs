@@ -1,7 +1,8 @@
 //! A transactional producer, with the classic protocol.
 //!
-//! It repeats a request after a millisecond, and not after a real client's 20. That favours Kafka, which
-//! answers a commit before it has written the markers.
+//! Kafka answers a commit before it has written the markers, and refuses the next transaction until then.
+//! The pause before a retry begins at a millisecond, so that one producer loses no time. It grows to a
+//! real client's 20, or the retries of many producers would take Kafka's processor.
 
 use std::time::Duration;
 
@@ -66,7 +67,7 @@ impl<'a> Transactor<'a> {
 
     /// Both answers end with an error code.
     fn ask(&mut self, api: Api, rest: &[u8]) -> Result<()> {
-        for _ in 0..60_000 {
+        for pause in [1, 1, 2, 4, 8].into_iter().chain([20; 3000]) {
             let mut request = Writer::request(api);
             request.string(&self.name).i64(self.identity.id).i16(self.identity.epoch).0.extend(rest);
             let code =
@@ -75,7 +76,7 @@ impl<'a> Transactor<'a> {
                 ensure!(code == 0, "the request {api:?} got Kafka's error {code}");
                 return Ok(());
             }
-            std::thread::sleep(Duration::from_millis(1));
+            std::thread::sleep(Duration::from_millis(pause));
         }
         bail!("the last transaction of {} does not end", self.name)
     }

@@ -143,7 +143,7 @@ impl Connection {
     pub fn open(address: &str) -> Result<Connection> {
         let socket = TcpStream::connect(address).with_context(|| format!("connecting to {address}"))?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(Duration::from_secs(60)))?;
+        socket.set_read_timeout(Some(Duration::from_secs(200)))?;
         socket.set_write_timeout(Some(Duration::from_secs(60)))?;
         Ok(Connection { socket, buffer: Vec::new(), unread: 0..0 })
     }

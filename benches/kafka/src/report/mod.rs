@@ -2,7 +2,6 @@
 //!
 //! In the page, each table stands between the lines `<!-- NAME -->` and `<!-- end -->`.
 
-mod aims;
 mod plot;
 mod tables;
 
@@ -20,8 +19,7 @@ const SYNCING: &str = "kafka-sync";
 
 /// Prints the tables. With a page, also replaces them there, and draws the plot.
 pub fn show(results: &Results, page: Option<&Path>) -> Result<()> {
-    let mut sections = tables::all(results);
-    sections.push(("aims", aims::table(results)));
+    let sections = tables::all(results);
     for (name, text) in sections.iter().filter(|(_, text)| !text.is_empty()) {
         println!("\n{name}:\n\n{}", text.trim_end());
     }

@@ -54,7 +54,7 @@ fn consuming(results: &Results) -> String {
 }
 
 /// The highest figure in all rows.
-pub fn highest(results: &Results, server: &str, names: &[&str]) -> Option<f64> {
+fn highest(results: &Results, server: &str, names: &[&str]) -> Option<f64> {
     let figures = |name| results.rows_with(name).into_iter().map(move |(nodes, row)| (nodes, row, name));
     let figures = names.iter().copied().flat_map(figures);
     figures.filter_map(|(nodes, row, name)| results.get(server, nodes, row, name)).reduce(f64::max)
@@ -81,7 +81,7 @@ fn transactions(results: &Results) -> String {
     table(head, lines)
 }
 
-pub const LOADED: [&str; 3] = ["produce MiB", "consume MiB", "cold MiB"];
+const LOADED: [&str; 3] = ["produce MiB", "consume MiB", "cold MiB"];
 
 fn other(results: &Results) -> String {
     let line = |title: &str, cell: &dyn Fn(&str) -> String| {
