@@ -120,6 +120,12 @@ impl Fetch<'_> {
         metrics::counter!("stonelogd_fetched_bytes_total").increment(reads.bytes() as u64);
         let mut sources: Vec<_> = sources.into_iter().collect();
         sources.sort_by_cached_key(|(key, _)| partitions.rank(key));
+        if reads.is_large() {
+            // In a session, the partitions that have had their turn go last.
+            let mut next: Vec<_> = sources.iter().filter_map(|(_, source)| source.as_ref().ok()).collect();
+            next.sort_by_key(|source| all.is_none() && source.has_records());
+            reads.read_ahead(next.into_iter());
+        }
         sources.retain(|(key, source)| partitions.settle(key, source, all.is_none()) || all.is_some());
         if let Some(source) = sources.iter_mut().find_map(|(_, source)| source.as_mut().ok()) {
             source.chunks.extend(reads.into_lease());

@@ -447,12 +447,32 @@ class Costs(Fetching):
         for producer in producers:
             producer.receive()
         client, reads = self.restart(), []
-        for offset in [*range(13)] * 3:
+        # Fetches with different limits share no read.
+        for limit in range(MIB - 5, MIB):
             before = self.counted("io", "rchar")
-            self.assertEqual(offsets(client.fetch({"FetchOffset": offset})), [[offset]])
+            for offset in range(13):
+                answer = client.fetch({"FetchOffset": offset, "PartitionMaxBytes": limit})
+                self.assertEqual(offsets(answer), [[offset]])
             reads.append(self.counted("io", "rchar") - before)
         # The first search and the scrub read more.
-        self.assertLess(max(min(reads[offset::13]) for offset in range(13)), 1.5 * len(records))
+        self.assertLess(min(reads), 13.5 * len(records))
+
+    def test_the_next_large_answer_is_read_ahead(self):
+        self.cluster.start(1)
+        self.cluster.create("t")
+        records, limits = filled(os.urandom(900_000)), iter(range(MIB, 0, -1))
+        for _ in range(2):
+            self.connect(self.cluster.nodes[0]).produce(records)
+        client = self.restart()
+
+        def read_by_second_fetch(limit):
+            client.fetch({"PartitionMaxBytes": limit})
+            time.sleep(0.2)
+            before = self.counted("io", "rchar")
+            self.assertEqual(offsets(client.fetch({"FetchOffset": 1, "PartitionMaxBytes": limit})), [[1]])
+            return self.counted("io", "rchar") - before
+
+        until("the second fetch reads nothing", lambda: read_by_second_fetch(next(limits)) < len(records))
 
     def test_batches_that_inflate_stay_within_their_memory_and_return_it(self):
         self.start()

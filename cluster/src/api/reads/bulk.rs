@@ -5,6 +5,7 @@
 //! Invariant: the result has only the bytes of verified batches, although the buffer has others too.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -15,8 +16,9 @@ use crate::format::entry::Entry;
 use crate::format::kafka::set_position;
 use crate::format::operation::Operation;
 use crate::replica::group::Group;
-use crate::replica::storage::read_cache::{BUFFER_BYTES, Bulk, ReadCache, SLACK_BYTES};
+use crate::replica::storage::read_cache::{BUFFER_BYTES, Bulk, ReadCache, SLACK_BYTES, Slot};
 use crate::replica::storage::store::Store;
+use crate::support::runtime::spawn;
 
 /// A bulk read ends with a whole entry, so it would leave too much of a smaller limit unused.
 const SMALLEST_LIMIT: usize = 256 << 10;
@@ -29,17 +31,14 @@ const FEW_ENTRIES: u64 = 16;
 /// Reads from the entries below the index `end`. Returns the chunks and the offset after them, or
 /// `None` if the usual way must do it.
 pub(super) async fn read(group: &Group, mut wanted: Wanted, end: u64) -> Option<(Vec<Bytes>, u64)> {
-    let is_at_hand = |entry: Entry| entry.bytes() >= LARGE_ENTRY || entry.log_id.index() + FEW_ENTRIES >= end;
-    if wanted.epoch.is_none()
-        || !wanted.knows_zstd
-        || group.store.recent_with(wanted.offset).is_some_and(is_at_hand)
-    {
+    if !suits(group, wanted, end) {
         return None;
     }
     let (mut chunks, mut least) = (Vec::new(), SMALLEST_LIMIT);
     while wanted.offset < wanted.end
         && wanted.bytes >= least
-        && let Some(bulk) = read_shared(group, wanted, end).await
+        && let Some(bulk) =
+            fill(group.shared.reads.slot(&group.store, request(wanted)), group, wanted, end).await
     {
         // Another consumer may have had wider limits.
         let size: usize = bulk.chunks.iter().map(Bytes::len).sum();
@@ -54,11 +53,31 @@ pub(super) async fn read(group: &Group, mut wanted: Wanted, end: u64) -> Option<
     (!chunks.is_empty()).then_some((chunks, wanted.offset))
 }
 
-async fn read_shared(group: &Group, wanted: Wanted, end: u64) -> Option<Bulk> {
+/// Begins the first read of [`read`] on another task, so that it overlaps with the consumer's work.
+pub(super) fn read_ahead(group: Arc<Group>, wanted: Wanted, end: u64) {
+    if wanted.bytes >= SMALLEST_LIMIT
+        && suits(&group, wanted, end)
+        && let Some(slot) = group.shared.reads.slot_ahead(&group.store, request(wanted))
+    {
+        spawn(async move { drop(fill(slot, &group, wanted, end).await) });
+    }
+}
+
+fn suits(group: &Group, wanted: Wanted, end: u64) -> bool {
+    let is_at_hand = |entry: Entry| entry.bytes() >= LARGE_ENTRY || entry.log_id.index() + FEW_ENTRIES >= end;
+    wanted.epoch.is_some()
+        && wanted.knows_zstd
+        && !group.store.recent_with(wanted.offset).is_some_and(is_at_hand)
+}
+
+fn request(wanted: Wanted) -> (u64, usize) {
+    (wanted.offset, wanted.bytes.min(BUFFER_BYTES))
+}
+
+async fn fill(slot: Slot, group: &Group, wanted: Wanted, end: u64) -> Option<Bulk> {
     let (store, cache) = (group.store.clone(), group.shared.reads.clone());
-    let index = store.index_near(wanted.offset)?;
-    let slot = cache.slot(&store, wanted.offset, wanted.bytes.min(BUFFER_BYTES));
     let read = async || {
+        let index = store.index_near(wanted.offset).ok_or(())?;
         let turn = group.shared.budget.turn_to_read().await;
         let read = group.io.run(move || Ok((read_once(&store, &cache, index..end, wanted), turn)));
         read.await.ok().and_then(|(bulk, _)| bulk).ok_or(())

@@ -7,6 +7,7 @@ use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 use crate::api::log::ReplicatedLog;
 use crate::api::reads::bulk;
@@ -97,6 +98,17 @@ impl ReplicatedLog {
             }
         }
         self.read_with(Some(wanted.offset), move |store, now| read(store, now, wanted)).await?
+    }
+
+    /// A hint that [`ReplicatedLog::read_stored`] will soon get the same request. It never waits.
+    #[doc(hidden)]
+    pub fn read_ahead(&self, wanted: Wanted) {
+        if let Some(Ok((group, now))) = self.readable().now_or_never()
+            && now.offsets().contains(&wanted.offset)
+            && wanted.offset >= now.compacted
+        {
+            bulk::read_ahead(group, wanted, now.end);
+        }
     }
 
     /// Returns when the offsets on this node differ from `known`, or when the log stops here or gets

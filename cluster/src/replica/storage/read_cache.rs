@@ -20,7 +20,9 @@ pub(crate) const SLACK_BYTES: usize = 16 << 10;
 /// An entry with Kafka's largest default batch fits.
 pub(crate) const BUFFER_BYTES: usize = (1 << 20) + SLACK_BYTES;
 const MOST_READS: usize = 32;
-const MOST_SPARES: usize = 4;
+/// Reads that no consumer has asked for yet. They stay for their lifetime, which bounds the wasted work.
+const MOST_AHEAD: usize = MOST_READS / 2;
+const MOST_SPARES: usize = 8;
 const LIFETIME: Duration = Duration::from_secs(1);
 
 /// Consecutive Kafka batches, as a consumer gets them.
@@ -34,7 +36,7 @@ pub(crate) struct Bulk {
 }
 
 /// The first consumer fills it, and the others wait for that.
-type Slot = Arc<OnceCell<Bulk>>;
+pub(crate) type Slot = Arc<OnceCell<Bulk>>;
 
 #[derive(Debug)]
 struct Read {
@@ -42,7 +44,18 @@ struct Read {
     /// The first offset, and the limit in bytes.
     request: (u64, usize),
     begun: Instant,
+    is_ahead: bool,
     slot: Slot,
+}
+
+impl Read {
+    fn new(store: &Arc<Store>, request: (u64, usize), is_ahead: bool) -> Read {
+        Read { store: Arc::downgrade(store), request, begun: Instant::now(), is_ahead, slot: Slot::default() }
+    }
+
+    fn is_for(&self, store: &Arc<Store>, request: (u64, usize)) -> bool {
+        self.request == request && self.store.as_ptr() == Arc::as_ptr(store)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -53,17 +66,31 @@ pub(crate) struct ReadCache {
 }
 
 impl ReadCache {
-    pub(crate) fn slot(&self, store: &Arc<Store>, offset: u64, limit: usize) -> Slot {
-        let (mut reads, store, request) = (lock(&self.reads), Arc::downgrade(store), (offset, limit));
-        if let Some(read) = reads.iter().find(|read| read.request == request && read.store.ptr_eq(&store)) {
+    pub(crate) fn slot(&self, store: &Arc<Store>, request: (u64, usize)) -> Slot {
+        let mut reads = lock(&self.reads);
+        if let Some(read) = reads.iter_mut().find(|read| read.is_for(store, request)) {
+            read.is_ahead = false;
             return read.slot.clone();
         }
-        let oldest = if reads.len() >= MOST_READS { reads.pop_front() } else { None };
+        self.add(&mut reads, Read::new(store, request, false))
+    }
+
+    /// A slot for a read that a consumer may ask for soon. `None` if it exists, or too many wait.
+    pub(crate) fn slot_ahead(&self, store: &Arc<Store>, request: (u64, usize)) -> Option<Slot> {
+        let mut reads = lock(&self.reads);
+        let is_useful = reads.iter().filter(|read| read.is_ahead).count() < MOST_AHEAD
+            && !reads.iter().any(|read| read.is_for(store, request));
+        is_useful.then(|| self.add(&mut reads, Read::new(store, request, true)))
+    }
+
+    fn add(&self, reads: &mut VecDeque<Read>, read: Read) -> Slot {
+        let oldest = reads.iter().position(|read| !read.is_ahead).filter(|_| reads.len() >= MOST_READS);
+        let oldest = oldest.and_then(|place| reads.remove(place));
         if let Some(buffer) = oldest.and_then(|read| Arc::into_inner(read.slot)?.into_inner()?.buffer) {
             self.give_back(buffer);
         }
-        let slot = Slot::default();
-        reads.push_back(Read { store, request, begun: Instant::now(), slot: slot.clone() });
+        let slot = read.slot.clone();
+        reads.push_back(read);
         slot
     }
 

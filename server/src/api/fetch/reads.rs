@@ -46,6 +46,7 @@ pub struct Source {
     is_read_committed: bool,
     /// The offset after `chunks`.
     next: u64,
+    limit: usize,
     /// How many more bytes it may add.
     room: usize,
 }
@@ -60,6 +61,7 @@ impl Source {
             aborted: Vec::new(),
             is_read_committed: false,
             next,
+            limit: room,
             room,
         }
     }
@@ -199,6 +201,34 @@ impl<'a> Reads<'a> {
         Ok(())
     }
 
+    fn wanted(&self, source: &Source, bytes: usize, first_bytes: usize) -> Wanted {
+        Wanted {
+            offset: source.next,
+            end: source.end(),
+            bytes,
+            first_bytes,
+            knows_zstd: self.knows_zstd,
+            epoch: (self.broker.epoch(1) != NO_EPOCH).then_some(epoch_of),
+        }
+    }
+
+    /// Whether the answer is so large that the next one is worth reading ahead.
+    pub fn is_large(&self) -> bool {
+        self.taken >= ENTRY_BYTES / 2
+    }
+
+    /// Lets the disk begin on the next fetch, which will take the `sources` in this order.
+    pub fn read_ahead<'s>(&self, sources: impl Iterator<Item = &'s Source>) {
+        let mut left = self.max_bytes;
+        for source in sources.filter(|source| source.next < source.end()) {
+            source.log.read_ahead(self.wanted(source, source.limit.min(left), 0));
+            left = left.saturating_sub(source.limit);
+            if left < ENTRY_BYTES {
+                return;
+            }
+        }
+    }
+
     /// The first batch of an answer may exceed the limits, and may wait for memory. Otherwise, it
     /// would stop its consumer for ever.
     async fn within_memory(&mut self, source: &Source) -> Answer<Option<Batches>> {
@@ -212,14 +242,7 @@ impl<'a> Reads<'a> {
                 return Ok(None);
             }
             let first_bytes = if is_first { paid + memory.free() } else { 0 };
-            let wanted = Wanted {
-                offset: source.next,
-                end: source.end(),
-                bytes,
-                first_bytes,
-                knows_zstd: self.knows_zstd,
-                epoch: (self.broker.epoch(1) != NO_EPOCH).then_some(epoch_of),
-            };
+            let wanted = self.wanted(source, bytes, first_bytes);
             let size = match read(self.broker, source, wanted).await? {
                 Read::TooLarge(size) => size,
                 Read::Batches(batches) => {
