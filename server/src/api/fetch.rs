@@ -31,6 +31,8 @@ pub use sessions::Sessions;
 const ZSTD_VERSION: i16 = 10;
 /// The version from which a client knows `STORAGE_ERROR`.
 const STORAGE_ERROR_VERSION: i16 = 6;
+/// A client that pauses longer between its fetches gains nothing if the node reads ahead.
+const SHORT_PAUSE: Duration = Duration::from_millis(250);
 
 /// The offsets of a partition, its records, and the aborted transactions among them.
 type Found = Answer<(Offsets, Vec<Bytes>, Vec<Aborted>)>;
@@ -52,6 +54,7 @@ pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse 
         Err(error_code) => return FetchResponse { error_code, ..Default::default() },
     };
     let reads = Reads::new(broker, &request, version >= ZSTD_VERSION, deadline);
+    let is_quick = session.answered.is_some_and(|answered| answered.elapsed() < SHORT_PAUSE);
     let mut fetch = Fetch { caller, partitions: &mut session.partitions, reads, sources: HashMap::new() };
     for key in fetch.partitions.take_due(request.isolation_level) {
         fetch.look(key).await;
@@ -60,7 +63,7 @@ pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse 
         fetch.wait_for_more(deadline).await;
     }
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
-    for (Key { index, name }, found) in fetch.finish(all) {
+    for (Key { index, name }, found) in fetch.finish(all, is_quick) {
         let answer = answer(index, found, request.isolation_level, version);
         match responses.last_mut().filter(|last| last.topic_id == name.id && last.topic == name.topic) {
             Some(last) => last.partitions.push(answer),
@@ -72,6 +75,7 @@ pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse 
         }
     }
     let session_id = session.id;
+    session.answered = Some(Instant::now());
     caller.sessions.keep(session);
     FetchResponse { responses, session_id, ..Default::default() }
 }
@@ -115,12 +119,12 @@ impl Fetch<'_> {
     }
 
     /// What the answer says: about `all` partitions, or else about those with news.
-    fn finish(self, all: Option<Vec<Key>>) -> Vec<(Key, Found)> {
+    fn finish(self, all: Option<Vec<Key>>, is_quick: bool) -> Vec<(Key, Found)> {
         let Fetch { partitions, reads, sources, .. } = self;
         metrics::counter!("stonelogd_fetched_bytes_total").increment(reads.bytes() as u64);
         let mut sources: Vec<_> = sources.into_iter().collect();
         sources.sort_by_cached_key(|(key, _)| partitions.rank(key));
-        if reads.is_large() {
+        if is_quick && reads.is_large() {
             // In a session, the partitions that have had their turn go last.
             let mut next: Vec<_> = sources.iter().filter_map(|(_, source)| source.as_ref().ok()).collect();
             next.sort_by_key(|source| all.is_none() && source.has_records());

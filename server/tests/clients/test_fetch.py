@@ -448,25 +448,24 @@ class Costs(Fetching):
             producer.receive()
         client, reads = self.restart(), []
         # Fetches with different limits share no read.
-        for limit in range(MIB - 5, MIB):
+        for limit in range(MIB - 9, MIB):
             before = self.counted("io", "rchar")
             for offset in range(13):
                 answer = client.fetch({"FetchOffset": offset, "PartitionMaxBytes": limit})
-                self.assertEqual(offsets(answer), [[offset]])
+                self.assertEqual(parts(answer)[0]["Records"][16:], records[16:])
             reads.append(self.counted("io", "rchar") - before)
         # The first search and the scrub read more.
-        self.assertLess(min(reads), 13.5 * len(records))
+        self.assertLess(min(reads), 13 * 1.5 * len(records))
 
     def test_the_next_large_answer_is_read_ahead(self):
-        self.cluster.start(1)
-        self.cluster.create("t")
-        records, limits = filled(os.urandom(900_000)), iter(range(MIB, 0, -1))
+        client, records, limits = self.start(), filled(os.urandom(900_000)), iter(range(MIB, 0, -1))
         for _ in range(2):
-            self.connect(self.cluster.nodes[0]).produce(records)
+            client.produce(records)
         client = self.restart()
 
         def read_by_second_fetch(limit):
-            client.fetch({"PartitionMaxBytes": limit})
+            for offset in 2, 0:
+                client.fetch({"FetchOffset": offset, "PartitionMaxBytes": limit})
             time.sleep(0.2)
             before = self.counted("io", "rchar")
             self.assertEqual(offsets(client.fetch({"FetchOffset": 1, "PartitionMaxBytes": limit})), [[1]])

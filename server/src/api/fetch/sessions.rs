@@ -7,6 +7,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio::time::Instant;
+
 use super::partitions::{Key, Partitions};
 use crate::broker::Broker;
 use crate::protocol::codes::{self, Code};
@@ -32,6 +34,8 @@ pub struct Sessions(Arc<Mutex<VecDeque<Session>>>);
 pub struct Session {
     pub id: i32,
     pub partitions: Partitions,
+    /// When the last fetch ended.
+    pub answered: Option<Instant>,
     /// The epoch of the next request.
     epoch: i32,
     has_topic_ids: bool,
@@ -69,11 +73,11 @@ impl Sessions {
             let session = named.ok_or(codes::FETCH_SESSION_ID_NOT_FOUND)?;
             return Ok((self.resume(session, request, has_topic_ids)?, None));
         }
-        let (partitions, lease) = match named.or_else(|| self.take(NO_ID)) {
-            Some(earlier) => (earlier.partitions, earlier.lease),
-            None => (Partitions::default(), broker.sessions.nothing()),
+        let (partitions, answered, lease) = match named.or_else(|| self.take(NO_ID)) {
+            Some(earlier) => (earlier.partitions, earlier.answered, earlier.lease),
+            None => (Partitions::default(), None, broker.sessions.nothing()),
         };
-        let mut session = Session { id: NO_ID, partitions, epoch: 1, has_topic_ids, lease };
+        let mut session = Session { id: NO_ID, partitions, answered, epoch: 1, has_topic_ids, lease };
         let order = session.partitions.replace(&request.topics);
         if request.session_epoch == OPENING && session.pay() {
             session.id = (random_id() >> 32).try_into().unwrap_or(NO_ID);
