@@ -95,6 +95,19 @@ class OneNode(Viewing):
         self.visit(self.node, group="far")
         self.tab.until("#offsets td", ["orders 0", str(2**63 - 1), "67", "0"])
 
+    def test_aborted_and_open_records_are_marked(self):
+        producer = Producer(self.cluster.config({"transactional.id": "x", "transaction.timeout.ms": 600_000}))
+        producer.init_transactions(PATIENCE)
+        for end in producer.commit_transaction, producer.abort_transaction, producer.flush:
+            producer.begin_transaction()
+            producer.produce("orders", "value")
+            producer.flush(PATIENCE)
+            end(PATIENCE)
+        self.visit(self.node, topic="orders", offset=0)
+        self.tab.until(OFFSETS, ["0", "2", "aborted", "4", "waits for an open transaction"])
+        self.tab.until(".gap", ["Offset 1: a transaction commits.", "Offset 3: a transaction aborts."])
+        self.assert_sound()
+
     def test_the_newest_records_an_offset_a_time_and_live(self):
         for hour in range(3):
             values = numbers(hour * 40, hour * 40 + 40)
