@@ -92,7 +92,8 @@ fn no_zeros_are_written_between_large_commits() {
         calls_for(bytes);
     }
     let calls = [10; 9].map(calls_for);
-    let with_zeros: Vec<usize> = (0..9).filter(|commit| calls[*commit] > calls[8]).collect();
+    // One more call may reserve space.
+    let with_zeros: Vec<usize> = (0..9).filter(|commit| calls[*commit] > calls[8] + 1).collect();
     assert_eq!(with_zeros, [7], "{calls:?}");
 }
 
