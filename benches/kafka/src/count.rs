@@ -27,6 +27,8 @@ const ROUNDS: usize = 5;
 const REQUESTS: usize = 2;
 /// Long enough for the timers to have run.
 const IDLE: Duration = Duration::from_secs(12);
+/// These are left out. Chance decides whether the idle server runs them, and whether a batch is copied again.
+const BYTE_LOOPS: [&str; 4] = ["__memcpy", "__memmove", "__memset", "crc32fast::specialized"];
 
 /// Prints a name and a count on each line.
 pub fn print(options: &Options) -> Result<()> {
@@ -70,6 +72,9 @@ fn producing(topic: &Topic, body: &Body) -> Result<impl FnMut() -> Result<usize>
 fn fetching(topic: &Topic, body: &Body) -> Result<impl FnMut() -> Result<usize>> {
     let mut consumer = Consumer::open(topic, &topic.leaders[0])?;
     Ok(move || {
+        // With the same limit, a fetch would share the last one's read if it came soon enough.
+        consumer.partition_max_bytes += 1;
+        consumer.forget_session();
         consumer.offsets[0] = topic.starts[0];
         consumer.poll(|_, _, batch| batch.has(body).then_some(()).context("the batch has changed"))?;
         Ok((consumer.offsets[0] - topic.starts[0]) as usize)
@@ -114,6 +119,7 @@ impl Counter {
             for _ in 0..ROUNDS {
                 let records = (0..REQUESTS).map(|_| request()).sum::<Result<usize>>()?;
                 let costs = self.dump()?.into_iter().filter(|(name, _)| !self.timers.contains_key(name));
+                let costs = costs.filter(|(name, _)| !BYTE_LOOPS.iter().any(|start| name.starts_with(start)));
                 let count: u64 = costs.map(|(_, count)| count).sum();
                 ensure!(records > 0 && count > 0, "nothing was counted");
                 least = least.min(count as f64 / records as f64);

@@ -23,6 +23,7 @@ pub struct Consumer {
     /// The offsets that the session knows.
     told: Vec<i64>,
     pub is_read_committed: bool,
+    pub partition_max_bytes: i32,
     session: i32,
     epoch: i32,
     /// The bytes of all answers.
@@ -38,10 +39,16 @@ impl Consumer {
             offsets: topic.starts.clone(),
             told: Vec::new(),
             is_read_committed: false,
+            partition_max_bytes: PARTITION_MAX_BYTES,
             session: 0,
             epoch: 0,
             received: 0,
         })
+    }
+
+    /// The next fetch begins a new session, and so names all partitions with their limits.
+    pub fn forget_session(&mut self) {
+        (self.session, self.epoch) = (0, 0);
     }
 
     fn request(&self, partitions: &[usize]) -> Writer {
@@ -54,7 +61,12 @@ impl Consumer {
             request.count(1).string(&self.topic).count(partitions.len());
         }
         for &partition in partitions {
-            request.count(partition).i32(-1).i64(self.offsets[partition]).i64(-1).i32(PARTITION_MAX_BYTES);
+            request
+                .count(partition)
+                .i32(-1)
+                .i64(self.offsets[partition])
+                .i64(-1)
+                .i32(self.partition_max_bytes);
         }
         request.count(0).string("");
         request
