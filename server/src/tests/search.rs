@@ -18,29 +18,28 @@ const RECOVERIES: [(&str, Within); 2] = [("repair", Within::Pass), ("restore", W
 
 /// Each rule, the invariant that fails without it, and the seed that is tried first. A change of
 /// the code can give that seed another history. Then the search takes longer, and prints a new seed.
-const RULES: [(Rule, u8, u64); 22] = [
-    (OldBrokersForgotten, 7, 0),
-    (LostEndsNamed, 1, 0),
-    (VotersHoldShares, 2, 1589),
-    (PartialCopiesSaved, 2, 18),
-    (IntactPiecesStay, 2, 86),
-    (OlderRulesNamed, 3, 114),
-    (LimitsCompared, 4, 537),
-    (PartitionsSettleAlone, 4, 52),
-    (PassesYield, 4, 1098),
-    (AdviceCoversLostMajority, 5, 22),
-    (VotersMakeMajority, 6, 5),
-    (SurvivorsEndTerms, 7, 9),
-    (OffsetsStayBehind, 8, 68),
+const RULES: [(Rule, u8, u64); 21] = [
+    (OldBrokersForgotten, 7, 2),
+    (LostEndsNamed, 1, 3),
+    (VotersHoldShares, 2, 51),
+    (PartialCopiesSaved, 2, 141),
+    (IntactPiecesStay, 2, 298),
+    (OlderRulesNamed, 3, 149),
+    (LimitsCompared, 4, 397),
+    (PartitionsSettleAlone, 4, 376),
+    (AdviceCoversLostMajority, 5, 65),
+    (VotersMakeMajority, 6, 343),
+    (SurvivorsEndTerms, 7, 29),
+    (OffsetsStayBehind, 8, 49),
     (AbortsListed, 9, 0),
     (OpenIsUnstable, 9, 0),
     (AbortedNeverWins, 9, 0),
-    (TransactionsDeduplicate, 1, 3),
+    (TransactionsDeduplicate, 1, 8),
     (AllPartitionsCommit, 9, 0),
     (ZombiesFenced, 9, 0),
     (AbortDropsOffsets, 9, 0),
     (TimeoutsAbort, 5, 0),
-    (TornTransactionsNamed, 9, 76),
+    (TornTransactionsNamed, 9, 17),
 ];
 
 fn variable(name: &str) -> Option<String> {

@@ -253,6 +253,22 @@ fn a_new_leader_resumes_a_pass_from_any_step() {
 }
 
 #[test]
+fn a_pass_without_a_majority_lets_other_logs_have_their_turn() {
+    needs(Rule::PassesYield, 1, async || {
+        let mut keyed = Keyed::new(30).await;
+        let [leader, followers @ ..] = keyed.scene.ids;
+        keyed.set(eager()).await;
+        keyed.until(leader, |kept| !kept.pending.is_empty()).await;
+        followers.into_iter().for_each(|id| keyed.scene.world.crash(id, false));
+        let space = keyed.scene.world.group(leader).unwrap().shared.space.clone();
+        assert!(space.passes.try_lock().is_err());
+        sleep(20 * SECOND).await;
+        assert!(space.passes.try_lock().is_ok());
+        keyed.finish_compacted().await;
+    });
+}
+
+#[test]
 fn a_key_that_is_deleted_during_a_pass_never_returns() {
     needs(Rule::GoalOnlyFalls, 1, async || {
         let mut keyed = Keyed::new(30).await;
