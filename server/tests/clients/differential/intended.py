@@ -46,6 +46,11 @@ def times_of_producers(d):
     return d.path[-1] == "LastTimestamp" and d.ours in ("<time>", -1)
 
 
+def later_aborts(d):
+    is_left_out = d.field.endswith(".AbortedTransactions") and d.ours == MISSING
+    return is_left_out and d.kafka["FirstOffset"] >= d.near("LastStableOffset")
+
+
 def late_commits(d):
     return (d.step.api, d.step.note) == ("EndTxn", "CompleteAbort, 1 epochs late") and answers(d, {48}, {90})
 
@@ -269,7 +274,9 @@ INTENDED = {
     ],
     "A classic EndTxn may repeat a commit of version 2, as Flink does. A commit after a timeout gets "
     "`PRODUCER_FENCED`. So does an InitProducerId whose successor has begun a transaction. "
-    "DescribeProducers gives the time at which the leader wrote the last batch.": [
+    "DescribeProducers gives the time at which the leader wrote the last batch. "
+    "Fetch lists no aborted transaction that begins beyond the stable offset.": [
+        later_aborts,
         late_commits,
         repeated_commits,
         times_of_producers,

@@ -75,8 +75,8 @@ class Producer:
         if self.is_classic:
             self.ask("AddOffsetsToTxn", None, age, {**self.fields(age), "GroupId": self.name})
 
-    def produce(self, age=0):
-        partition, epoch = stream = self.s.randrange(2), max(self.epoch - age, 0)
+    def produce(self, age=0, partitions=2):
+        partition, epoch = stream = self.s.randrange(partitions), max(self.epoch - age, 0)
         numbers = self.id, epoch, self.sequences.get(stream, 0)
         data = batch(some_records(self.s, 2), producer=numbers, flags=TRANSACTIONAL)
         request = {**produce_request(self.s, [(self.topic, partition, data)]), "TransactionalId": self.name}
@@ -140,6 +140,17 @@ def transactions_out_of_order(s):
         producer.state()
 
 
+def an_abort_behind_an_open_transaction(s):
+    classic, new = two_producers(s)
+    classic.enlist(partitions=[0])
+    for writers in [new], [classic, new]:
+        for producer in writers:
+            producer.produce(partitions=1)
+        new.ask("EndTxn", 5, 0, {**new.fields(0), "Committed": False})
+        new.state()
+    fetch(s, [(new.topic, 0, 0)], s.version("Fetch", 10), IsolationLevel=1)
+
+
 def wrong_transactions(s):
     classic, new = two_producers(s)
     new.produce()
@@ -165,4 +176,9 @@ def wrong_transactions(s):
                 step()
 
 
-SEQUENCES = [transactions_in_order, transactions_out_of_order, wrong_transactions]
+SEQUENCES = [
+    transactions_in_order,
+    transactions_out_of_order,
+    an_abort_behind_an_open_transaction,
+    wrong_transactions,
+]
