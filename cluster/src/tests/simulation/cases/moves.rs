@@ -175,7 +175,7 @@ fn a_log_that_returns_does_not_replay_its_old_majority() {
 
 #[test]
 fn a_log_that_returns_refuses_a_leader_that_slept_through_its_absence() {
-    needs(Rule::ReturnHasVote, 1, async || {
+    needs(Rule::ReturnHasVote, 2, async || {
         let mut stage = Stage::new(5, &[1, 2, 3]).await;
         stage.plan_on(5).await;
         let stale = stage.log(1).await;

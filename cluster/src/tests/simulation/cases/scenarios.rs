@@ -232,7 +232,8 @@ fn one_full_disk_stops_nobody_and_a_truncation_reaches_it() {
 #[test]
 fn full_disks_on_a_majority_reject_appends_until_records_are_removed() {
     for count in 2..=sized(2, 3) {
-        seeded(10, async {
+        // The seed decides whether a simulated log deletes its files at once, or at its next call.
+        seeded(sized(10, 12), async {
             let mut scene = Scene::new(400).await;
             let log = scene.logs[scene.ids[0] - 1].clone();
             scene.ids.into_iter().rev().take(count).for_each(|id| scene.limit_disk(id, sized(90, 150) << 10));
