@@ -10,6 +10,8 @@ import socket
 import struct
 from pathlib import Path
 
+from confluent_kafka import Producer
+
 from harness import PATIENCE, run, spoil, until
 from test_fetch import MIB, Fetching, filled, offsets, parts, wish
 
@@ -74,6 +76,19 @@ class BulkReads(Fetching):
             while number < len(self.stored):
                 number = self.read(number, limit)
                 self.read(choose.randrange(len(self.stored)), limit)
+
+    def test_a_shared_read_shows_no_other_partition_and_no_open_transaction(self):
+        self.write([10])
+        producer = Producer(self.cluster.config({"transactional.id": "x", "transaction.timeout.ms": 600_000}))
+        producer.init_transactions(PATIENCE)
+        producer.begin_transaction()
+        producer.produce("t", "open", partition=0)
+        self.assertEqual(producer.flush(PATIENCE), 0)
+        client = self.restart()
+        until("both partitions are read", lambda: all(offsets(client.fetch({}, {"Partition": 1}))))
+        first = offsets(client.fetch())
+        other, committed = offsets(client.fetch({"Partition": 1})), offsets(client.fetch(IsolationLevel=1))
+        self.assertEqual(first + other + committed, [[0, 1, 2], [0], [0, 1]])
 
     def test_a_fetch_ends_before_a_damaged_batch(self):
         self.write([100_000] * 40)
