@@ -53,6 +53,13 @@ struct Vacancy {
     hurry: Option<Duration>,
 }
 
+/// Whether an election has begun since the vote `before`. A new log also changes without one: openraft
+/// reports its first vote and role some time after its start.
+fn shows_election(before: Vote, (vote, role): (Vote, ServerState), own: u64) -> bool {
+    let is_foreign = vote.leader_id().term > before.leader_id().term && vote.leader_id().node_id != own;
+    role == ServerState::Candidate || vote.is_committed() || is_foreign
+}
+
 impl Elections {
     pub(crate) fn timing(&self) -> Timing {
         Timing { election: self.election, slack: self.peers.pulses.slack() }
@@ -144,6 +151,9 @@ impl Elections {
     /// Asks for votes, if that is due. Returns when to look again.
     async fn campaign(&self, vacancy: &mut Vacancy) -> Instant {
         let (standing, timing) = (self.standing(), self.timing());
+        if vacancy.hurry.is_some() && !shows_election(vacancy.seen.0, standing, self.peers.raft()) {
+            vacancy.seen = standing;
+        }
         if standing != vacancy.seen {
             let next = Instant::now() + timing.campaign(vacancy.failed, random());
             let is_new_term = standing.0.leader_id().term > vacancy.seen.0.leader_id().term;
@@ -165,5 +175,17 @@ impl Elections {
                 Instant::now() + pause.unwrap_or_else(|| timing.campaign(vacancy.failed, random()));
         }
         vacancy.next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_report_of_a_new_log_is_no_election() {
+        let shows = |term, node, role| shows_election(Vote::new(0, 0), (Vote::new(term, node), role), 7);
+        assert!(!shows(0, 7, ServerState::Follower) && !shows(900, 7, ServerState::Follower));
+        assert!(shows(1, 7, ServerState::Candidate) && shows(1, 8, ServerState::Follower));
     }
 }
