@@ -47,6 +47,8 @@ impl Loader<'_> {
         if at > 0 && next > self.limit {
             return None;
         }
+        // With the padding, the same read also gets the next header.
+        self.load(body..next.min(self.buffer.len()))?;
         let checksum = PayloadChecksum::of(self.load(body..body + header.length as usize)?);
         let record = body..body + header.record_length() as usize;
         frame::verifies(&head, checksum, self.store.seed()).then_some((record, next))
