@@ -1,7 +1,6 @@
 //! Turns an argument into backups: a directory, or a URL such as `s3://bucket/orders`.
 //!
-//! Invariant: only the variables of the URL's own service configure the client. A variable such as
-//! `TOKEN` or `ENDPOINT` belongs to another program, and must not redirect a backup.
+//! Invariant: a URL is never taken for a relative path.
 
 use std::path::{Path, PathBuf};
 
@@ -42,76 +41,21 @@ mod objects {
 
 #[cfg(feature = "object-store")]
 mod objects {
-    use std::fmt::Display;
     use std::sync::Arc;
 
     use stonelog::ObjectBackups;
     use stonelog::internals::names;
-    use stonelog::object_store::{self, ObjectStoreScheme};
-    use url::Url;
+    use stonelog_arguments::storage;
 
     use super::{Backups, Failure, Path};
 
     pub(super) fn connect(address: &Path) -> Result<Backups, Failure> {
-        let wrong = |error: &dyn Display| {
-            Failure::Said(format!("{} cannot be used as object storage: {error}", names::shell(address)))
-        };
-        let url = Url::parse(&address.to_string_lossy()).map_err(|error| wrong(&error))?;
-        if let ("file", Some(host)) = (url.scheme(), url.host_str()) {
-            return Err(wrong(&format!(
-                "it names the host {host}. For a local directory, write three slashes and an absolute path, as in \
-                 file:///mnt/backup"
-            )));
-        }
-        if url.scheme() == "memory" {
-            return Err(wrong(&"its objects vanish when this command ends. Choose a directory or a bucket"));
-        }
-        let (scheme, _) = ObjectStoreScheme::parse(&url).map_err(|error| wrong(&error))?;
-        let variables = std::env::vars_os();
-        let variables =
-            variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-        let (store, prefix) = object_store::parse_url_opts(&url, settings(&scheme, variables))
-            .map_err(|error| wrong(&error))?;
-        Ok(ObjectBackups::new(Arc::from(store), prefix).into())
-    }
-
-    /// Returns the client's settings. Later entries replace earlier ones.
-    fn settings(
-        scheme: &ObjectStoreScheme,
-        variables: impl Iterator<Item = (String, String)>,
-    ) -> Vec<(String, String)> {
-        let is_own = |name: &str| match scheme {
-            ObjectStoreScheme::AmazonS3 => name.starts_with("AWS_"),
-            ObjectStoreScheme::GoogleCloudStorage => name.starts_with("GOOGLE_"),
-            // Azure's machines set the second variable for managed identities.
-            ObjectStoreScheme::MicrosoftAzure => name.starts_with("AZURE_") || name == "IDENTITY_ENDPOINT",
-            _ => false,
-        };
         // The client's default of 30 s is too short for a slow link. The library gives each request
         // a deadline that fits its size.
-        let timeout = ("timeout".to_string(), "1h".to_string());
-        [timeout]
-            .into_iter()
-            .chain(variables.filter(|(name, _)| is_own(&name.to_ascii_uppercase())))
-            .collect()
-    }
-
-    #[cfg(test)]
-    mod tests {
-        use super::*;
-
-        #[test]
-        fn only_the_variables_of_the_service_are_used() {
-            let names =
-                ["TOKEN", "ENDPOINT", "REGION", "BUCKET", "AWS_ENDPOINT", "GOOGLE_BUCKET", "AZURE_ENDPOINT"];
-            let used = |scheme| {
-                let settings =
-                    settings(&scheme, names.iter().map(|name| (name.to_string(), "x".to_string())));
-                settings.into_iter().map(|(name, _)| name).collect::<Vec<_>>()
-            };
-            assert_eq!(used(ObjectStoreScheme::AmazonS3), ["timeout", "AWS_ENDPOINT"]);
-            assert_eq!(used(ObjectStoreScheme::GoogleCloudStorage), ["timeout", "GOOGLE_BUCKET"]);
-            assert_eq!(used(ObjectStoreScheme::MicrosoftAzure), ["timeout", "AZURE_ENDPOINT"]);
-        }
+        let (store, prefix) =
+            storage::connect(&address.to_string_lossy(), &[("timeout", "1h")]).map_err(|why| {
+                Failure::Said(format!("{} cannot be used as object storage: {why}", names::shell(address)))
+            })?;
+        Ok(ObjectBackups::new(Arc::from(store), prefix).into())
     }
 }

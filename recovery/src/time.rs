@@ -7,10 +7,9 @@
 use std::time::Duration;
 use std::time::SystemTime;
 
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Span, Timestamp};
+use jiff::{Span, Timestamp};
 use stonelog::disk::{Disk, OsDisk};
+use stonelog_arguments::time::{parse_at, zone_remark};
 
 use crate::output::Output;
 
@@ -18,24 +17,14 @@ use crate::output::Output;
 #[derive(Debug, Clone)]
 pub(crate) struct Moment {
     pub(crate) time: SystemTime,
-    /// Whether the text names a date, but no time zone.
-    is_zoneless: bool,
+    remark: Option<String>,
 }
 
 impl Moment {
     /// Returns the time of `option`. Remarks on a time that the operator may have meant as local.
     pub(crate) fn take(&self, option: &str, output: &mut Output) -> SystemTime {
-        if let Some(time) = Timestamp::try_from(self.time).ok().filter(|_| self.is_zoneless) {
-            let local = TimeZone::system().to_offset(time).seconds();
-            if local != 0 {
-                let (sign, minutes) = (if local < 0 { '-' } else { '+' }, local.abs() / 60);
-                output.remark(&format!(
-                    "{option} has no time zone, so it means {time} (UTC). For local time, end it with \
-                     ' {sign}{:02}{:02}'",
-                    minutes / 60,
-                    minutes % 60
-                ));
-            }
+        if let Some(remark) = &self.remark {
+            output.remark(&format!("{option} {remark}"));
         }
         self.time
     }
@@ -54,7 +43,7 @@ pub(crate) fn exact(time: SystemTime) -> Option<String> {
 pub(crate) fn parse(text: &str) -> Result<Moment, String> {
     let now = Timestamp::UNIX_EPOCH + Duration::from_nanos(OsDisk.now_nanos());
     let time = SystemTime::try_from(parse_at(now, text)?).map_err(|error| error.to_string())?;
-    Ok(Moment { time, is_zoneless: zoneless(now, TimeZone::UTC, text.trim()).is_some() })
+    Ok(Moment { time, remark: zone_remark(now, text) })
 }
 
 /// Parses an age for clap, such as `30d`, `12h` or `forever`.
@@ -67,117 +56,4 @@ pub(crate) fn parse_age(text: &str) -> Result<Duration, String> {
         .map_err(|_| "not an age. Examples: 12h, 30d, '3 months', forever".to_string())?;
     let now = Timestamp::UNIX_EPOCH + Duration::from_nanos(OsDisk.now_nanos());
     Ok(now.duration_since(parse_at(now, text)?).unsigned_abs())
-}
-
-fn parse_at(now: Timestamp, text: &str) -> Result<Timestamp, String> {
-    let text = text.trim();
-    if text == "now" {
-        return Ok(now);
-    }
-    if let Ok(time) = text.parse::<Timestamp>() {
-        return Ok(time);
-    }
-    let (date, zone) = text
-        .rsplit_once(' ')
-        .and_then(|(date, end)| Some((date, zone(end)?)))
-        .unwrap_or((text, TimeZone::UTC));
-    if let Some(time) = zoneless(now, zone.clone(), date.trim_end()) {
-        return zone.to_timestamp(time).map_err(|error| error.to_string());
-    }
-    if let Some(time) = since_1970(text) {
-        return Ok(time);
-    }
-    // "2h" means the same as "2h ago".
-    let span = text.parse::<Span>().map_err(|_| {
-        "not a time. Examples: 2026-01-31T12:00:00Z, '2026-01-31 12:00 +0100', yesterday, '2h ago', 1769860800".to_string()
-    })?;
-    let past =
-        now.to_zoned_datetime(TimeZone::UTC).checked_sub(span.abs()).map_err(|error| error.to_string())?;
-    Ok(past.timestamp())
-}
-
-/// Parses a date, or a date and a time, that names no zone. `today` is the day in `zone`.
-fn zoneless(now: Timestamp, zone: TimeZone, text: &str) -> Option<DateTime> {
-    let today = zone.to_datetime(now).date();
-    match text {
-        "today" => Some(today.into()),
-        "yesterday" => today.yesterday().ok().map(DateTime::from),
-        // The parser of `DateTime` would ignore these zones.
-        _ if text.contains('[') || text.parse::<Timestamp>().is_ok() => None,
-        _ => text.parse().ok(),
-    }
-}
-
-/// Parses `UTC`, `+0100` or `-05:00`.
-fn zone(text: &str) -> Option<TimeZone> {
-    if text.eq_ignore_ascii_case("UTC") {
-        return Some(TimeZone::UTC);
-    }
-    let midnight: Timestamp =
-        format!("1970-01-01T00:00{text}").parse().ok().filter(|_| text.starts_with(['+', '-']))?;
-    let seconds = i32::try_from(-midnight.as_second()).ok()?;
-    jiff::tz::Offset::from_seconds(seconds).ok().map(TimeZone::fixed)
-}
-
-/// Parses seconds or milliseconds since 1970. The number of digits tells them apart, for all times
-/// from 1973 to 2286. A number of another length is more likely a mistake.
-fn since_1970(text: &str) -> Option<Timestamp> {
-    let whole = text.split('.').next().filter(|whole| whole.bytes().all(|byte| byte.is_ascii_digit()))?;
-    let unit = match whole.len() {
-        9 | 10 => "s",
-        12 | 13 => "ms",
-        _ if text == "0" => "s",
-        _ => return None,
-    };
-    Timestamp::UNIX_EPOCH.checked_add(format!("{text}{unit}").parse::<SignedDuration>().ok()?).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn common_time_formats_are_parsed() {
-        let now: Timestamp = "2026-03-31T12:00:00Z".parse().unwrap();
-        for (text, expected) in [
-            ("now", "2026-03-31T12:00:00Z"),
-            ("2026-01-31T12:00:00Z", "2026-01-31T12:00:00Z"),
-            ("2026-01-31T12:00:00.25+02:00", "2026-01-31T10:00:00.25Z"),
-            ("2026-01-31 12:00", "2026-01-31T12:00:00Z"),
-            ("2026-01-31T12:00:01", "2026-01-31T12:00:01Z"),
-            ("2026-01-31", "2026-01-31T00:00:00Z"),
-            ("20260131", "2026-01-31T00:00:00Z"),
-            ("2026-01-31 12:00 UTC", "2026-01-31T12:00:00Z"),
-            ("2026-01-31 UTC", "2026-01-31T00:00:00Z"),
-            ("2026-01-31 12:00:00 +0100", "2026-01-31T11:00:00Z"),
-            ("2026-01-31T12:00 -05:30", "2026-01-31T17:30:00Z"),
-            ("today", "2026-03-31T00:00:00Z"),
-            ("yesterday", "2026-03-30T00:00:00Z"),
-            ("today +1300", "2026-03-31T11:00:00Z"),
-            ("0", "1970-01-01T00:00:00Z"),
-            ("1769860800", "2026-01-31T12:00:00Z"),
-            ("1769860800.5", "2026-01-31T12:00:00.5Z"),
-            ("1769860800250", "2026-01-31T12:00:00.25Z"),
-            ("2h ago", "2026-03-31T10:00:00Z"),
-            ("2h", "2026-03-31T10:00:00Z"),
-            ("90 minutes ago", "2026-03-31T10:30:00Z"),
-            ("1 day 2 hours ago", "2026-03-30T10:00:00Z"),
-            ("3 days ago", "2026-03-28T12:00:00Z"),
-            ("1 month ago", "2026-02-28T12:00:00Z"),
-        ] {
-            assert_eq!(parse_at(now, text).unwrap(), expected.parse().unwrap(), "{text}");
-        }
-        for text in [
-            "",
-            "12",
-            "17698608002",
-            "2026-01-31 12:00 CET",
-            "2026-01-31T12:00+02:00 UTC",
-            "2026-01-31T12:00[Europe/Paris]",
-            "2026-13-01",
-            "20000 years ago",
-        ] {
-            assert!(parse_at(now, text).is_err(), "{text}");
-        }
-    }
 }
