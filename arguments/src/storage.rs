@@ -21,6 +21,7 @@ pub fn connect(address: &str, defaults: &[(&str, &str)]) -> Result<(Box<dyn Obje
     }
     // This fails only if the program has chosen a provider already.
     #[cfg(feature = "cloud")]
+    #[allow(deprecated, reason = "the alternative builds a C library")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let (scheme, _) = ObjectStoreScheme::parse(&url).map_err(|error| error.to_string())?;
     let variables = std::env::vars_os();

@@ -35,6 +35,7 @@ pub struct Config {
     pub(crate) retention: Retention,
     pub(crate) keeps_max_bytes: bool,
     pub(crate) may_clean: Arc<AtomicBool>,
+    pub(crate) is_archived: bool,
     pub(crate) rack: String,
     pub(crate) move_rate: u64,
     pub(crate) max_logs: u32,
@@ -65,6 +66,7 @@ impl Config {
             retention: Retention::default(),
             keeps_max_bytes: false,
             may_clean: Arc::new(true.into()),
+            is_archived: false,
             rack: String::new(),
             move_rate: 64 << 20,
             max_logs: u32::MAX,
@@ -214,6 +216,13 @@ impl Config {
     #[doc(hidden)]
     pub fn clean_only_if(mut self, allowed: Arc<AtomicBool>) -> Config {
         self.may_clean = allowed;
+        self
+    }
+
+    /// Keeps deleted entries until the archive has them. This is for `stonelogd`, and not promised.
+    #[doc(hidden)]
+    pub fn archived(mut self, is_archived: bool) -> Config {
+        self.is_archived = is_archived;
         self
     }
 

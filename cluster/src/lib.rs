@@ -32,6 +32,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `archive` | for `stonelogd`: keeps the cluster in a bucket |
 //! | [`offline`] | tools for the directory of a node |
 //! | `kafka`, `system`, `sim` | for `stonelogd`: batches of Kafka; tasks and the disk; the simulation |
 //! | `api` | the node, its logs, and their readers |
@@ -64,6 +65,8 @@
 )]
 
 mod api;
+#[doc(hidden)]
+pub mod archive;
 mod config;
 mod files;
 mod format;

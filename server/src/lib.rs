@@ -11,6 +11,7 @@
 //! | `page` | the web page |
 //! | `api`, `status` | answers Kafka's requests; says what is wrong, and what to do |
 //! | `broker` | what all connections share, and the first start after a recovery |
+//! | `archive` | the archive of a running node, and the restore of one topic |
 //! | `transactions` | their coordinator, and their recovery |
 //! | `settings`, `groups` | the flags of a node; consumer groups and their offsets |
 //! | `topics` | topics, their configs, and the logs of their partitions |
@@ -26,6 +27,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
 mod api;
+mod archive;
 mod broker;
 mod commands;
 mod groups;

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a node listens beyond loopback only with TLS and authentication, or with `--insecure`.
 
+pub mod archive;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -110,6 +112,13 @@ flags! {
     /// The retention.bytes of a new topic [default: -1, no limit]
     #[arg(allow_negative_numbers = true)]
     retention_bytes: i64 = "STONELOGD_RETENTION_BYTES", "NUMBER";
+    /// Keeps the cluster in s3://bucket/prefix, gs://, az://, or a directory that all nodes share
+    #[arg(hide_env_values = true)]
+    archive: String = "STONELOGD_ARCHIVE", "URL";
+    /// How long a moment of the archive stays restorable [default: 7]
+    archive_days: f64 = "STONELOGD_ARCHIVE_DAYS", "NUMBER";
+    /// The time between two uploads to the archive [default: 10000]
+    archive_interval_ms: u64 = "STONELOGD_ARCHIVE_INTERVAL_MS", "NUMBER";
     /// Disk space is freed in pieces of this size [default: 67108864]
     segment_bytes: u64 = "STONELOGD_SEGMENT_BYTES", "NUMBER";
     /// A group without members and commits loses its offsets after this time [default: 30]
@@ -138,6 +147,7 @@ pub struct Settings {
     pub partitions: i32,
     pub factor: Option<u32>,
     pub kept: Kept,
+    pub archive: Option<archive::Archived>,
     pub offsets_retention: Duration,
     pub transaction_max_timeout: Duration,
     pub initial_rebalance_delay: Duration,
@@ -208,6 +218,11 @@ impl Flags {
             check_local(relative).map_err(|why| format!("{}: {why}", path.display()))?;
             *relative = path.parent().unwrap_or(Path::new("")).join(&relative);
         }
+        if let Some(directory) =
+            file.archive.as_mut().filter(|place| !place.trim().is_empty() && !place.contains(':'))
+        {
+            *directory = path.with_file_name(directory.trim()).to_string_lossy().into_owned();
+        }
         Ok(self.or(file))
     }
 
@@ -243,10 +258,11 @@ impl Flags {
         let level = flags.log_level.as_deref().unwrap_or("info");
         let node = flags.placed(flags.node(listeners.first.bound, &listeners.first.host)?.id(id))?;
         let node = tls.iter().try_fold(node, |node, tls| tls.secure_peers(node))?;
-        let admins = flags.admins()?;
+        let (admins, archive) = (flags.admins()?, flags.archived()?);
         Ok(Settings {
-            node: with_secrets(node, users.clone(), admins.clone()),
+            node: with_secrets(node, users.clone(), admins.clone()).archived(archive.is_some()),
             admins,
+            archive,
             data: flags.data().to_path_buf(),
             id,
             rack: flags.rack().map(String::from),

@@ -20,6 +20,7 @@ pub(super) const LAYERS: &[&[&str]] = &[
 /// The layers of `cluster/src`.
 pub(super) const CLUSTER_LAYERS: &[&[&str]] = &[
     &["main"],
+    &["archive"],
     &["offline", "kafka", "system", "sim"],
     &["api"],
     &["host"],
@@ -34,6 +35,7 @@ pub(super) const CLUSTER_LAYERS: &[&[&str]] = &[
 
 /// The layers inside a folder of `cluster/src`.
 pub(super) const CLUSTER_FOLDERS: &[(&str, &[&[&str]])] = &[
+    ("archive", &[&["writing"], &["reading"], &["head"], &["journal"], &["bucket"]]),
     (
         "replica",
         &[
@@ -72,6 +74,7 @@ pub(super) const SERVER_LAYERS: &[&[&str]] = &[
     &["page"],
     &["api", "status"],
     &["broker"],
+    &["archive"],
     &["transactions"],
     &["settings", "groups"],
     &["topics"],

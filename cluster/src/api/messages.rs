@@ -76,6 +76,13 @@ impl Messages {
         self.compress = true;
         self
     }
+
+    pub(crate) fn propose(self) -> Proposed {
+        let Messages { lengths, data, latest, sequence, resumes, compress } = self;
+        let records = Payloads { lengths: lengths.into(), data: data.into() };
+        let operation = Operation::Send { sequence, records: records.count(), latest };
+        Proposed { records, resumes, compress, ..Proposed::alone(operation) }
+    }
 }
 
 impl ReplicatedLog {
@@ -90,10 +97,7 @@ impl ReplicatedLog {
     /// [`Error::OutOfOrder`], [`Error::UnknownProducer`], [`Error::OldEpoch`] and
     /// [`Error::TooManyProducers`].
     pub fn send(&self, messages: Messages) -> impl Future<Output = Result<Range<u64>>> + Send + use<> {
-        let Messages { lengths, data, latest, sequence, resumes, compress } = messages;
-        let records = Payloads { lengths: lengths.into(), data: data.into() };
-        let operation = Operation::Send { sequence, records: records.count(), latest };
-        self.attempt(Proposed { records, resumes, compress, ..Proposed::alone(operation) })
+        self.attempt(messages.propose())
     }
 
     /// Queues an operation that appends records.

@@ -24,6 +24,7 @@ use crate::net::tls::Tls;
 use crate::net::transport::reachable_address;
 use crate::replica::consensus::throttle::Rate;
 use crate::replica::group::Shared;
+use crate::replica::retention::holds::Holds;
 use crate::replica::storage::recent::Budget;
 use crate::support::error::{Error, Result};
 use crate::support::io::Io;
@@ -83,10 +84,12 @@ impl Node {
         let file = Identity::file(config.disk.clone(), &config.directory);
         let ledger = Arc::new(ledger);
         let identity = OwnIdentity::new(address, run, identity, file, ledger.clone(), io);
+        let space = Arc::new(space);
         let shared = Shared {
             raft,
             peers: Arc::new(Peers::new(transport, identity, ledger, gate)),
-            space: Arc::new(space),
+            holds: Arc::new(Holds::new(config.is_archived, space.clone())),
+            space,
             scrubbing: Arc::default(),
             scrub_queue: Arc::default(),
             budget: Arc::new(Budget::new(config.cache_bytes)),

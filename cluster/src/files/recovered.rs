@@ -17,6 +17,8 @@ use crate::support::io::{damaged, is_damage};
 
 /// In the place of a log's name, this says that each log may lack its newest entries.
 pub const BEHIND: &str = "_behind";
+/// This says that all logs are from one moment. So the registry knows each transaction that was committed.
+pub const EXACT: &str = "_exact";
 
 /// The names of the logs whose state may be outdated, each with the names of its doubtful values.
 #[derive(Debug, Default)]

@@ -57,6 +57,12 @@ impl Requests {
                 self.placer.usage_holding(()).await.map_or_else(failed, |it| Reply::Found(it.encoded()))
             }
             _ if was_cut_off => Reply::Failed("this node was disconnected from the network".to_string()),
+            Request::Inquire { inquiry: Inquiry::Archive(kind, message), .. } => {
+                match self.shared.holds.responder() {
+                    Some(archive) => archive.answer(kind, message).await.map_or_else(failed, Reply::Found),
+                    None => Reply::Failed("this node has no archive".to_string()),
+                }
+            }
             Request::Ask { log, question } => {
                 Box::pin(self.tell(&peer, &log, question)).await.map_or_else(failed, Reply::Told)
             }

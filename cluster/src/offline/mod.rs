@@ -7,13 +7,13 @@
 //! applied. So if a batch is in the log, all earlier records are committed.
 
 mod alone;
-mod backup;
+pub(crate) mod backup;
 mod kept;
 mod lock;
 mod overlay;
 mod progress;
 mod repair;
-mod share;
+pub(crate) mod share;
 #[doc(hidden)]
 pub mod tool;
 

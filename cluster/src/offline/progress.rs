@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     step: Mutex<String>,
     /// The bytes that were read so far, if the work counts them.
     pub(super) read: AtomicU64,

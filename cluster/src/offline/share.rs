@@ -24,7 +24,7 @@ use crate::support::io::is_damage;
 use crate::support::rules::{Rule, broken};
 
 /// Opens the entries in `path` for reading. Their node may be running.
-pub(super) fn open_entries(disk: &Arc<dyn Disk>, path: &Path) -> stonelog::Result<Log> {
+pub(crate) fn open_entries(disk: &Arc<dyn Disk>, path: &Path) -> stonelog::Result<Log> {
     let options = Options::new().disk(disk.clone()).read_mode(ReadMode::Buffered);
     options.on_damage(DamagePolicy::Serve).open_read_only(path)
 }

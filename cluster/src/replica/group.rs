@@ -38,6 +38,7 @@ use crate::replica::map::Map;
 use crate::replica::proposer::{Proposer, QUEUE};
 use crate::replica::retention::duties;
 use crate::replica::retention::expiry;
+use crate::replica::retention::holds::{Hold, Holds};
 use crate::replica::storage::machine::{Applied, Closer, Files, Machine, Raft};
 use crate::replica::storage::read_cache::ReadCache;
 use crate::replica::storage::recent::Budget;
@@ -88,6 +89,7 @@ pub(crate) struct Shared {
     pub(crate) raft: Arc<openraft::Config>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) space: Arc<Space>,
+    pub(crate) holds: Arc<Holds>,
     /// Only one log of a node is scrubbed at a time.
     pub(crate) scrubbing: Arc<tokio::sync::Mutex<()>>,
     /// The logs queue here for a routine scrub, so that many small ones cost little. The value is the
@@ -117,6 +119,7 @@ impl Group {
         let network = Network::new(name.clone(), shared.peers.clone(), shared.rate.clone());
         let throttle = network.throttle.clone();
         let floor = shared.peers.ledger.standing(&name).floor.filter(|_| !broken(Rule::Floor));
+        let hold = Hold::new(shared.holds.clone(), name.clone(), &store);
         let start = begin(shared, &name, &store, members).await?;
         let raft = Raft::new(shared.peers.raft(), shared.raft.clone(), network, store.clone(), machine);
         let raft = raft.await.map_err(other)?;
@@ -145,7 +148,7 @@ impl Group {
             election,
             floor,
         });
-        let mut tasks = start_tasks(shared, proposer, &store, expiring, keeping);
+        let mut tasks = start_tasks(shared, proposer, &store, hold, expiring, keeping);
         crate::support::runtime::spawn_in(&mut tasks, elections.clone().run(start));
         Ok(Group {
             name,
@@ -471,13 +474,14 @@ fn start_tasks(
     shared: &Shared,
     proposer: Proposer,
     store: &Arc<Store>,
+    hold: Hold,
     expiring: mpsc::Sender<expiry::Expired>,
     keeping: mpsc::Sender<Box<Proposal>>,
 ) -> JoinSet<()> {
     use crate::support::runtime::spawn_in;
     let (Proposer { raft, applied, rest, .. }, mut tasks) = (&proposer, JoinSet::new());
     let (config, ledger) = (shared.config.clone(), shared.peers.ledger.clone());
-    spawn_in(&mut tasks, duties::purge(raft.clone(), applied.clone(), store.clone()));
+    spawn_in(&mut tasks, duties::purge(raft.clone(), applied.clone(), store.clone(), Arc::new(hold)));
     spawn_in(&mut tasks, duties::keep_witness(store.clone(), ledger, rest.clone()));
     let (raft, applied, store, space) = (raft.clone(), applied.clone(), store.clone(), shared.space.clone());
     let compactor = Compactor {

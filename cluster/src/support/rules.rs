@@ -139,6 +139,16 @@ pub enum Rule {
     TimeoutsAbort,
     /// A recovery names the partitions whose transactions may be partial.
     TornTransactionsNamed,
+    /// A moment of the archive has no commit of a transaction that its registry lacks.
+    MomentsEndBeforeLaterCommits,
+    /// Deleted entries and logs stay on the disks until the archive has them.
+    DeletionsWaitForArchive,
+    /// A log that no longer continues the archive is uploaded again.
+    StreamsKeepOneHistory,
+    /// A pruning keeps a piece of which only the last entries are needed.
+    PruningKeepsNeeded,
+    /// A topic from the archive has no aborted record.
+    CopiesSkipAborted,
 }
 
 /// Whether a test has broken the rule.

@@ -13,6 +13,8 @@ use stonelog_cluster::Node;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
+use crate::archive::Archiving;
+use crate::archive::topic::Jobs;
 use crate::groups::Coordinator;
 use crate::registry::Registry;
 use crate::registry::permissions::Permissions;
@@ -72,6 +74,8 @@ pub struct Broker {
     pub topics: Arc<Topics>,
     pub groups: Arc<Coordinator>,
     pub transactions: transactions::Coordinator,
+    pub archive: Option<Arc<Archiving>>,
+    pub restores: Jobs,
     pub permissions: Permissions,
     pub salt_secret: SaltSecret,
     pub metrics: Recorder,
@@ -104,6 +108,8 @@ impl Broker {
                 topics.clone(),
                 timeout,
             ),
+            archive: settings.archive.clone().map(|archived| Archiving::new(&node, archived)),
+            restores: Jobs::default(),
             permissions: Permissions::new(registry.clone(), settings.admins.clone()),
             salt_secret: SaltSecret::new(registry.clone()),
             settings,

@@ -2,6 +2,7 @@
 //!
 //! Invariant: released flags, subcommands and exit codes keep their meaning.
 
+mod archive;
 mod offline;
 mod readiness;
 mod remote;
@@ -62,6 +63,17 @@ pub enum Command {
         #[command(flatten)]
         remote: remote::Target,
     },
+    /// Copies a topic from the archive into the running cluster. Repeat it if it is interrupted
+    RestoreTopic {
+        /// The topic in the archive. It may be deleted
+        topic: String,
+        /// The name of the new topic
+        new: String,
+        #[command(flatten)]
+        moment: archive::Moment,
+        #[command(flatten)]
+        remote: remote::Target,
+    },
     /// Adds a user, or changes a password. Reads the password from standard input
     AddUser {
         /// The user's name
@@ -111,11 +123,14 @@ async fn run(arguments: Arguments) -> Result<u8, String> {
         Some(Command::Remove { id, cancel: true, remote }) => remote.cancel_removal(id).await,
         Some(Command::SetFactor { topic, factor, remote }) => remote.set_factor(&topic, factor).await,
         Some(Command::DeleteLogs { logs, remote }) => remote.delete_logs(&logs).await,
+        Some(Command::RestoreTopic { topic, new, moment, remote }) => {
+            remote.restore_topic(&topic, &new, &moment).await.map_err(|why| archive::readable(&why))
+        }
         Some(Command::AddUser { name, users }) => edit::add(&users, &name, &password()?),
         Some(Command::RemoveUser { name, users }) => edit::remove(&users, &name),
         Some(Command::ListUsers { users }) => edit::list(&users),
         Some(Command::Repair(repair)) => return Ok(repair.run()),
-        Some(Command::Offline(command)) => command.run().map_err(|error| error.to_string()),
+        Some(Command::Offline(command)) => command.run().await,
     };
     done.map(|()| 0)
 }

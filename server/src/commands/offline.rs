@@ -1,4 +1,4 @@
-//! The commands that work on a data directory: `repair`, `backup`, `restore` and `start-alone`.
+//! The commands that work on a data directory: `repair`, `backup`, `verify`, `restore` and `start-alone`.
 //!
 //! `stonelog-cluster` does the work. This module gives it the words of a Kafka operator. Invariant: a
 //! restored directory never starts as a member of its old cluster.
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use stonelog_cluster::offline::RepairOptions;
 use stonelog_cluster::offline::tool::{self, Contents, Done, Mode, RestoreOptions, Terms};
 
+use super::archive::{self, Cluster, Moment, is_archive, readable};
 use crate::broker::recovery::{OLDER_ACLS, describe};
 use crate::groups::{Committed, parse_offset_key};
 use crate::registry;
@@ -72,19 +73,34 @@ pub enum Command {
         #[arg(long)]
         share: bool,
     },
-    /// Lists the backups in a directory
+    /// Shows what an archive can restore, or lists the backups in a directory
     History {
-        /// The directory with the backups
+        /// The URL of the archive, or the directory with the backups
         backup: PathBuf,
+        #[command(flatten)]
+        of: Cluster,
     },
-    /// Copies backups to a new data directory, as the only member of a new cluster
+    /// Reads all of an archive or of backups, and checks that it can be restored
+    Verify {
+        /// The URL of the archive, or the directories with the backups, one for each node
+        #[arg(required = true, value_name = "BACKUP")]
+        backups: Vec<PathBuf>,
+        #[command(flatten)]
+        of: Cluster,
+    },
+    /// Copies an archive or backups to a new data directory, as the only member of a new cluster
     Restore {
         #[command(flatten)]
         data: Data,
-        /// The directories with the backups, one for each node. After a directory, you can add a number
-        /// that `history` shows [default: the newest]
+        /// The URL of the archive, or the directories with the backups, one for each node. After a directory,
+        /// you can add a number that `history` shows [default: the newest]
         #[arg(required = true, value_name = "BACKUP [NUMBER]")]
         backups: Vec<PathBuf>,
+        #[command(flatten)]
+        moment: Moment,
+        /// Restores only these topics of the archive, with commas
+        #[arg(long, value_name = "LIST", value_delimiter = ',')]
+        topics: Vec<String>,
         #[command(flatten)]
         lost: Lost,
         /// Only checks that the backups have every partition
@@ -117,21 +133,58 @@ impl Repair {
     }
 }
 
+/// The archive, if `places` names one. `has_options` says whether an option needs one.
+fn only_archive(places: &[PathBuf], has_options: bool) -> Result<Option<&Path>, String> {
+    match places {
+        [place] if is_archive(place) => Ok(Some(place)),
+        _ if places.iter().any(|place| is_archive(place)) => {
+            Err("name the archive alone. --data chooses the new directory, and --time the moment".to_string())
+        }
+        _ if has_options => Err("--time, --topics and --cluster need an archive. Check its path".to_string()),
+        _ => Ok(None),
+    }
+}
+
 impl Command {
-    pub fn run(self) -> Done {
-        match self {
+    pub async fn run(self) -> Result<(), String> {
+        let done = match self {
             Command::Backup { data, backup, force, share } => {
                 tool::backup(&disk(), &data.data, &backup, Mode { is_forced: force, is_share: share }, &Kafka)
             }
-            Command::History { backup } => tool::history(&disk(), &backup),
-            Command::Restore { data, backups, lost: Lost { lost }, dry_run } => {
-                let options =
-                    RestoreOptions { from: tool::sources(backups), to: data.data, lost, is_dry_run: dry_run };
-                tool::restore(&disk(), &options, &Kafka)?;
+            Command::History { backup, of } => {
+                match only_archive(std::slice::from_ref(&backup), of.cluster.is_some())? {
+                    Some(place) => {
+                        return archive::show(place, &of, false).await.map_err(|why| readable(&why));
+                    }
+                    None => tool::history(&disk(), &backup),
+                }
+            }
+            Command::Verify { backups, of } => match only_archive(&backups, of.cluster.is_some())? {
+                Some(place) => return archive::show(place, &of, true).await.map_err(|why| readable(&why)),
+                None => tool::verify(&disk(), &backups, &Kafka),
+            },
+            Command::Restore { data, backups, moment, topics, lost: Lost { lost }, dry_run } => {
+                let options = RestoreOptions {
+                    from: tool::sources(backups.clone()),
+                    to: data.data,
+                    lost,
+                    is_dry_run: dry_run,
+                };
+                match only_archive(&backups, moment.is_set() || !topics.is_empty())? {
+                    Some(place) => {
+                        // All logs are open at once, as in a node.
+                        super::serve::share_handles(None);
+                        archive::restore(place, &moment, &topics, &options)
+                            .await
+                            .map_err(|why| readable(&why))?;
+                    }
+                    None => tool::restore(&disk(), &options, &Kafka).map_err(|error| error.to_string())?,
+                }
                 if dry_run { Ok(()) } else { start_alone(&options.to, &[]) }
             }
             Command::StartAlone { data, lost } => start_alone(&data.data, &lost.lost),
-        }
+        };
+        done.map_err(|error| error.to_string())
     }
 }
 

@@ -8,6 +8,8 @@ use std::time::Duration;
 use base64::Engine;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::archive::Moment;
+use crate::archive::topic::RUNNING;
 use crate::broker::removal::{NO_SUCH_MEMBER, STILL_LEAVING, progress, removed};
 use crate::net::frames::Socket;
 use crate::security::rights::LACKS;
@@ -27,7 +29,8 @@ const REMOVAL_ATTEMPTS: usize = 30;
 pub struct Remote {
     #[command(flatten)]
     target: Target,
-    /// Also fails if a node is unhealthy, ignores the ACLs, or has a partition in trouble
+    /// Also fails if a node is unhealthy, ignores the ACLs, or has a partition in trouble, or if the archive
+    /// is far behind
     #[arg(long)]
     strict: bool,
     /// Lists every log and every group, each on one line
@@ -167,6 +170,30 @@ impl Target {
     pub async fn set_factor(&self, topic: &str, factor: u32) -> Result<(), String> {
         check_name(topic).map_err(|refusal| refusal.message)?;
         print(&self.call(&self.server, &format!("PUT /topics/{topic}/factor/{factor}"), 300).await?)
+    }
+
+    pub async fn restore_topic(&self, topic: &str, new: &str, moment: &Moment) -> Result<(), String> {
+        check_name(topic).and(check_name(new)).map_err(|refusal| refusal.message)?;
+        let mut request = format!("PUT /topics/{new}/from/{topic}?");
+        request.extend(moment.millis()?.map(|millis| format!("time={millis}&")));
+        request.extend(moment.of.cluster.iter().map(|id| format!("cluster={id}&")));
+        let mut query = "";
+        loop {
+            match self.call(&self.server, &format!("{request}{query}"), 30).await {
+                Ok(progress) if progress.starts_with(RUNNING) => print(&progress)?,
+                Ok(answer) => return print(&answer),
+                Err(why) if why.contains(NO_SUCH_ROUTE) => {
+                    return Err(format!("{} cannot restore topics. Upgrade it", self.server));
+                }
+                Err(why) if query.is_empty() => return Err(why.replace("\\n", "\n")),
+                Err(why) => {
+                    return Err(
+                        why.replace("\\n", "\n") + "\nThe same command goes on where this one has ended"
+                    );
+                }
+            }
+            query = "repeated";
+        }
     }
 
     pub async fn delete_logs(&self, logs: &[String]) -> Result<(), String> {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use stonelog_cluster::{Error, Node};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::Level;
 use tracing_subscriber::filter::{Targets, filter_fn};
@@ -22,7 +23,7 @@ use crate::settings::{Settings, in_flags};
 use crate::support::limits::Handles;
 use crate::support::listeners::Listener;
 use crate::support::recorder::Recorder;
-use crate::support::system::{spawn, spawn_blocking};
+use crate::support::system::{spawn, spawn_blocking, spawn_in};
 use crate::support::version::version;
 
 /// After the handover, clients have this long to learn of the new leaders.
@@ -84,6 +85,8 @@ pub async fn serve(
     };
     let node = broker.node.clone();
     port.stage.send_modify(|stage| stage.broker = Some(broker.clone()));
+    let (archive, mut archiving) = (broker.archive.clone(), JoinSet::new());
+    archive.iter().cloned().for_each(|archive| spawn_in(&mut archiving, async move { archive.run().await }));
     tokio::select! {
         biased;
         () = stop => tracing::info!("stonelogd hands its partitions over, and stops"),
@@ -101,6 +104,10 @@ pub async fn serve(
     }
     acceptor.drain().await;
     drop(broker);
+    if let Some(archive) = archive {
+        acceptor.during(archive.before_stop()).await;
+    }
+    drop(archiving);
     acceptor.during(shut_down(node)).await
 }
 
@@ -220,7 +227,7 @@ async fn shut_down(mut node: Arc<Node>) -> Result<(), String> {
 }
 
 /// Raises the limit on file handles as far as allowed, and shares them out.
-fn share_handles(wanted: Option<u32>) -> Handles {
+pub fn share_handles(wanted: Option<u32>) -> Handles {
     #[cfg(unix)]
     let handles = {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

@@ -5,11 +5,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use stonelog_cluster::offline::tool::wrap;
 use tokio::time::timeout;
 
 use super::shared::{Port, Stage};
+use crate::archive::topic::{Job, Request};
 use crate::broker::Broker;
 use crate::broker::removal;
+use crate::page::query::Query;
 use crate::page::{self, Response, Visit};
 use crate::protocol::codes::{self, Refusal};
 use crate::registry::Address;
@@ -41,13 +44,14 @@ enum Route {
     CancelRemoval,
     SetFactor,
     DeleteLog,
+    RestoreTopic,
 }
 
 /// This route needs no login, so it is answered first.
 pub const HEALTH: &str = "GET /health";
 
 /// Each route, with the operation on the cluster that it needs. `*` stands for one part of a path.
-const ROUTES: [(&str, Route, Option<Operation>); 11] = [
+const ROUTES: [(&str, Route, Option<Operation>); 12] = [
     // The page shows each user their own part.
     ("GET /", Route::Page, None),
     ("GET /page/*", Route::Page, None),
@@ -61,6 +65,7 @@ const ROUTES: [(&str, Route, Option<Operation>); 11] = [
     ("DELETE /members/*", Route::Remove, Some(Operation::Alter)),
     ("DELETE /members/*/removal", Route::CancelRemoval, Some(Operation::Alter)),
     ("PUT /topics/*/factor/*", Route::SetFactor, Some(Operation::Alter)),
+    ("PUT /topics/*/from/*", Route::RestoreTopic, Some(Operation::Alter)),
 ];
 
 pub struct Call {
@@ -151,6 +156,7 @@ pub async fn answer(port: &Port, call: &Call, client: &Arc<Client>) -> Response 
                 remove(&*ready(port).await?, call, *route, &shown()).await
             }
             Route::DeleteLog => delete_log(&*ready(port).await?, call.part(2), &rights).await,
+            Route::RestoreTopic => restore_topic(&*ready(port).await?, call, &rights).await?,
             Route::SetFactor => set_factor(&*ready(port).await?, call, &rights).await,
         })
     };
@@ -194,6 +200,20 @@ async fn set_factor(broker: &Broker, call: &Call, rights: &Rights) -> Response {
         ))),
         Err(refusal) => refused(refusal),
     }
+}
+
+/// The archive has topics that today's rules no longer cover, so this needs an administrator.
+async fn restore_topic(broker: &Broker, call: &Call, rights: &Rights) -> Result<Response, String> {
+    if !rights.is_admin() {
+        return Ok(text(FORBIDDEN, "only a user of --admins may restore a topic"));
+    }
+    let (archive, query) =
+        (broker.archive.clone().ok_or("this node runs without --archive")?, Query(&call.query));
+    let (source, target) = (call.part(4).to_string(), call.part(2).to_string());
+    let request = Request { source, target, time: query.get("time")?, cluster: query.get("cluster")? };
+    let job = Job::new(archive, broker.registry.clone(), broker.topics.clone(), request);
+    let answer = broker.restores.ask(job, call.has("repeated")).await;
+    Ok(answer.map_or_else(refused, |lines| reply(Ok(lines.iter().map(|line| wrap("", line)).collect()))))
 }
 
 fn refused(Refusal { code, message }: Refusal) -> Response {
@@ -253,6 +273,9 @@ fn metrics(port: &Port, shown: &Shown) -> String {
     let unhealthy = status::unhealthy_partitions(&status::judged(&node));
     metrics::gauge!("stonelogd_unhealthy_partitions").set(unhealthy as f64);
     let broker = port.stage.borrow().broker.clone();
+    if let Some(archive) = broker.as_ref().and_then(|broker| broker.archive.as_ref()) {
+        metrics::gauge!("stonelogd_archive_lag_seconds").set(archive.standing().lag.age.as_secs_f64());
+    }
     let open = broker.map(|broker| status::snapshot::unfinished(&broker.registry)).unwrap_or_default();
     metrics::gauge!("stonelogd_open_transactions").set(open.len() as f64);
     metrics::gauge!("stonelogd_oldest_transaction_seconds")
@@ -282,7 +305,7 @@ async fn describe(port: &Port, shown: &Shown, length: Length) -> Result<String, 
     let node = node.ok_or_else(|| not_ready(&port.stage.borrow()))?;
     let status = shown.only(status::judged(&node));
     let rest = match broker {
-        Ok(broker) => status::of_groups(&broker, &status, shown, length).await,
+        Ok(broker) => status::of_archive(&broker) + &status::of_groups(&broker, &status, shown, length).await,
         Err(_) => "  is not ready for clients\n".to_string(),
     };
     Ok(status::of_node(&node, &status, length) + &rest)

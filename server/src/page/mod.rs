@@ -9,7 +9,7 @@
 
 mod content;
 mod history;
-mod query;
+pub mod query;
 mod records;
 mod views;
 

@@ -94,6 +94,7 @@ impl<'a> View<'a> {
         topics.sort_by_cached_key(|topic| self.troubled(topic) == 0);
         let groups = self.groups().filter(|(name, _)| filter.matches(name));
         let rates = all.iter().filter_map(|topic| self.history.rate(topic, self.now.taken));
+        let archive = self.now.archive.as_ref().filter(|_| self.sees_cluster());
         json!({
             "node": self.now.status.id,
             "version": env!("CARGO_PKG_VERSION"),
@@ -105,6 +106,7 @@ impl<'a> View<'a> {
                 "groups": self.groups().count(),
                 "bytes": sum(all.iter().map(|topic| bytes(topic))),
                 "rate": rates.reduce(|one, other| one + other),
+                "archive": archive.map(|it| json!({ "seconds": it.lag.has_moment.then_some(it.lag.age.as_secs()) })),
             },
             "topics": {
                 "count": topics.len(),

@@ -90,15 +90,22 @@ pub fn unhealthy_partitions(status: &Status) -> usize {
 pub fn health(broker: &Broker, is_strict: bool) -> Result<String, String> {
     let status = if is_strict { judged(&broker.node) } else { broker.node.status() };
     let unhealthy = all_logs(&status).filter(|log| !is_healthy(&status, log)).count();
+    let archive = broker.archive.as_ref().map(|archive| archive.standing());
     if !status.has_majority || broker.registry.log.leader().is_none() {
         Err("this node reaches no majority, or its registry is healing".to_string())
     } else if status.disk_full {
         Err("the disk is full".to_string())
     } else if is_strict && unhealthy > 0 {
         Err(format!("logs that are damaged, fenced or without a leader: {unhealthy}. Run `stonelogd status`"))
+    } else if let Some(archive) = archive.filter(|archive| is_strict && archive.is_too_far) {
+        Err(format!("the archive {}. Run `stonelogd status`", archive.words()))
     } else {
         Ok("ok\n".to_string())
     }
+}
+
+pub fn of_archive(broker: &Broker) -> String {
+    broker.archive.iter().map(|archive| format!("  the archive {}\n", archive.standing().words())).collect()
 }
 
 /// "node 2", or "nodes 2, 3".

@@ -12,6 +12,7 @@ use stonelog::internals::names::shell;
 use super::partitions::{Partition, State};
 use super::snapshot::{Member, Snapshot};
 use super::{Length, nodes};
+use crate::archive::Standing;
 use crate::security::rights::{Operation, Resource, Rights};
 use crate::support::system::{Rule, broken};
 use crate::transactions::stored::Target;
@@ -130,6 +131,7 @@ pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
     all.extend(examiner.of_partitions().into_iter().chain(examiner.of_this_node()).flatten());
     all.extend(examiner.of_orphans(others.filter(|place| now.orphans.contains(place.name)).collect()));
     all.extend(of_transactions(now, viewer));
+    all.extend(now.archive.as_ref().and_then(of_archive));
     for problem in &mut all {
         // Only the cause of a partition's trouble is sure to name no other topic.
         if !is_admin && problem.places.first().is_none_or(|place| place.partition.is_none()) {
@@ -142,6 +144,20 @@ pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
     }
     all.sort_by_key(|problem| problem.severity);
     all
+}
+
+fn of_archive<'a>(archive: &Standing) -> Option<Problem<'a>> {
+    let problem = match (archive.is_too_far, &archive.lag.trouble) {
+        (true, _) => Problem::new(Severity::Failure, format!("The archive {}", archive.words())),
+        (false, Some(_)) => {
+            Problem::new(Severity::Warning, format!("The archive fails, and {}", archive.words()))
+        }
+        (false, None) => return None,
+    };
+    Some(Problem { cause: archive.lag.trouble.clone(), ..problem }.say(match archive.lag.trouble {
+        Some(_) => "Check --archive and the keys on each node. The archive then catches up by itself.",
+        None => "It catches up if the bucket is fast enough, and each partition has a leader.",
+    }))
 }
 
 /// The oldest transactions, with the partitions that they hold back.

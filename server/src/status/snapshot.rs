@@ -11,6 +11,7 @@ use stonelog_cluster::{MemberStatus, Node, Placement, Status};
 use tokio::time::Instant;
 
 use super::partitions::{Evidence, Partition};
+use crate::archive::{Archiving, Standing};
 use crate::broker::Broker;
 use crate::groups::stored::{GROUP, decode_group};
 use crate::groups::{Committed, OFFSET, parse_offset_key};
@@ -26,11 +27,16 @@ use crate::transactions::stored::{Transaction, Values};
 pub struct Stores {
     pub registry: Registry,
     pub topics: Arc<Topics>,
+    pub archive: Option<Arc<Archiving>>,
 }
 
 impl Stores {
     pub fn of(broker: &Broker) -> Stores {
-        Stores { registry: broker.registry.clone(), topics: broker.topics.clone() }
+        Stores {
+            registry: broker.registry.clone(),
+            topics: broker.topics.clone(),
+            archive: broker.archive.clone(),
+        }
     }
 }
 
@@ -100,6 +106,7 @@ pub struct Snapshot {
     pub has_rules: bool,
     /// Those that are not complete, each with its age in seconds. The oldest comes first.
     pub transactions: Vec<(u64, Transaction)>,
+    pub archive: Option<Standing>,
 }
 
 impl Snapshot {
@@ -133,6 +140,7 @@ impl Snapshot {
         let without_majority =
             placed.filter(|log| evidence.judge(log).lacks_majority).map(String::from).collect();
         let transactions = stores.iter().flat_map(|it| unfinished(&it.registry)).collect();
+        let archive = stores.iter().find_map(|it| it.archive.as_deref()).map(Archiving::standing);
         let read = stores.and_then(|stores| {
             let topics = topics(&stores.topics, &evidence).map_err(|refusal| refusal.message)?;
             Ok((groups(&stores.registry, &topics).map_err(|refusal| refusal.message)?, topics))
@@ -167,6 +175,7 @@ impl Snapshot {
             unchecked,
             has_rules,
             transactions,
+            archive,
         }
     }
 }

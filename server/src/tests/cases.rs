@@ -16,14 +16,14 @@ use super::steps::write;
 use super::world::{SPARE, State, World, seconds};
 use super::{Story, found, recovery, simulate};
 
-fn check(words: &str, story: Story) {
+pub fn check(words: &str, story: Story) {
     let report = simulate(0, &[], story);
     assert_eq!(report.verdict, Ok(()), "{}", report.history);
     assert!(unwrapped(&report.history.replace('|', "")).contains(words), "{}", report.history);
 }
 
 /// Creates the topic `a` with one partition, and writes to it. Without `replicas`, every node has it.
-async fn create(world: &World, replicas: &[i32], compacts: bool) -> (Client, Partition) {
+pub async fn create(world: &World, replicas: &[i32], compacts: bool) -> (Client, Partition) {
     let (mut client, cleanup) = (world.client(), Cleanup { compacts, ..Cleanup::default() });
     world.model.borrow_mut().allow("a", cleanup);
     client.metadata().await.unwrap();

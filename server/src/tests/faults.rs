@@ -8,6 +8,7 @@ use stonelog::disk::sim::Fault as DiskFault;
 use tokio::time::sleep;
 
 use super::aim;
+use super::archive::bucket::Condition;
 use super::dice::{below, chance, millis, pick};
 use super::disks::{self, Damage};
 use super::world::{MACHINES, State, World};
@@ -116,6 +117,7 @@ pub fn spoil(world: &mut World, hit: Vec<usize>, log: &str, damage: Damage) {
 /// Ends the faults that need no operator.
 pub fn end(world: &World) {
     world.network.heal();
+    world.archive.set(Condition::Fine);
     for machine in 1..=MACHINES {
         world.disk(machine).clear_faults();
         world.disk(machine).set_capacity(None);

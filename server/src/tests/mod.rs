@@ -6,6 +6,7 @@
 //! | `search` | the tests: many seeds, and the broken rules |
 //! | `cases` | rare faults that the search has found, as fixed stories |
 //! | `steps`, `faults`, `aim` | what happens at random |
+//! | `archive` | a faulty bucket, and restores of any moment |
 //! | `operator`, `recovery` | follow the printed advice |
 //! | `judge` | what must be there, and whether it is |
 //! | `traffic`, `clients` | producers, consumers and the admin client |
@@ -14,6 +15,7 @@
 //! Invariant: one seed gives the same history each time.
 
 mod aim;
+mod archive;
 mod cases;
 mod clients;
 mod dice;
@@ -84,8 +86,11 @@ async fn found(world: &mut World, nodes: usize, level: Option<u32>) -> Verdict {
     operator::heal(world).await
 }
 
-async fn at_random(world: &mut World) -> Verdict {
-    let (nodes, steps) = steps::plan();
+async fn at_random(world: &mut World, is_archived: bool) -> Verdict {
+    let (nodes, mut steps) = steps::plan();
+    if is_archived {
+        archive::join(world, &mut steps);
+    }
     found(world, nodes, steps.contains(&Step::Upgrade).then_some(RELEASED_LEVEL)).await?;
     let mut left = VecDeque::from_iter([Step::Create, Step::Rule].into_iter().chain(steps));
     let mut extras = dice::below(6);

@@ -186,11 +186,14 @@ pub async fn trial(world: &mut World) -> Verdict {
     world.history.note("a trial of the backups");
     world.traffic.idle().await;
     let real = world.model.borrow().clone();
+    world.archive.real.set(Some(real.clone().into()));
     let id = restore_backups(world).await?;
     start_alone(world, SPARE, id).await?;
     audit::of_trial(world).await?;
+    super::archive::trials::note_trial(world);
     world.wipe(SPARE, State::Unused);
     world.model.replace(real);
+    world.archive.real.set(None);
     Ok(())
 }
 
@@ -202,7 +205,7 @@ async fn adopt_spare(world: &mut World, id: usize) -> Verdict {
 }
 
 /// The very first answer of a new cluster must not send a client to the old one.
-async fn start_alone(world: &mut World, machine: usize, id: usize) -> Verdict {
+pub async fn start_alone(world: &mut World, machine: usize, id: usize) -> Verdict {
     world.configure(machine, "", id, &[]);
     world.start(machine);
     match Client::new(vec![address(machine); 3]).metadata().await {

@@ -18,7 +18,7 @@ const RECOVERIES: [(&str, Within); 2] = [("repair", Within::Pass), ("restore", W
 
 /// Each rule, the invariant that fails without it, and the seed that is tried first. A change of
 /// the code can give that seed another history. Then the search takes longer, and prints a new seed.
-const RULES: [(Rule, u8, u64); 21] = [
+const RULES: [(Rule, u8, u64); 22] = [
     (OldBrokersForgotten, 7, 2),
     (LostEndsNamed, 1, 3),
     (VotersHoldShares, 2, 51),
@@ -40,14 +40,21 @@ const RULES: [(Rule, u8, u64); 21] = [
     (AbortDropsOffsets, 9, 0),
     (TimeoutsAbort, 5, 0),
     (TornTransactionsNamed, 9, 17),
+    (CopiesSkipAborted, 10, 10_001),
 ];
+
+/// The odd seeds above this one have an archive.
+const FIRST_ARCHIVED: u64 = 10_000;
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
 fn run(seed: u64, broken: &[Rule]) -> Report {
-    simulate(seed, broken, |world| Box::pin(at_random(world)))
+    match seed > FIRST_ARCHIVED && seed % 2 == 1 {
+        true => simulate(seed, broken, |world| Box::pin(at_random(world, true))),
+        false => simulate(seed, broken, |world| Box::pin(at_random(world, false))),
+    }
 }
 
 /// `STONELOG_SERVER_SEEDS` is a list such as `7,20..30`.
@@ -56,7 +63,11 @@ fn seeds() -> Vec<std::ops::Range<u64>> {
         Some((first, end)) => first.parse().unwrap()..end.parse().unwrap_or(u64::MAX),
         None => part.parse().map(|seed: u64| seed..seed + 1).unwrap(),
     };
-    variable("STONELOG_SERVER_SEEDS").unwrap_or("0..16".to_string()).split(',').map(range).collect()
+    variable("STONELOG_SERVER_SEEDS")
+        .unwrap_or("0..8,10000..10008".to_string())
+        .split(',')
+        .map(range)
+        .collect()
 }
 
 /// Runs the seeds on all cores, or on `STONELOG_SERVER_JOBS`.
@@ -119,7 +130,7 @@ fn a_seed_catches_each_broken_rule() {
     let is_full = variable("STONELOG_FULL").is_some_and(|value| value == "1");
     let mut left = RULES[..if is_full { RULES.len() } else { 1 }].to_vec();
     left.retain(|(rule, invariant, seed)| !catches(*seed, *rule, *invariant));
-    for seed in 0..if is_full { 5000 } else { 40 } {
+    for seed in (0..if is_full { 5000 } else { 40 }).flat_map(|seed| [seed, FIRST_ARCHIVED + seed]) {
         // Most seeds catch nothing, and one run with all rules broken shows that.
         let rules = Vec::from_iter(left.iter().map(|(rule, ..)| *rule));
         if let Some(Err(wrong)) = (!left.is_empty()).then(|| run(seed, &rules).verdict) {
@@ -133,5 +144,5 @@ fn a_seed_catches_each_broken_rule() {
 
 #[test]
 fn the_same_seed_gives_the_same_history() {
-    assert_eq!(run(1, &[]), run(1, &[]));
+    assert_eq!(run(10_001, &[]), run(10_001, &[]));
 }

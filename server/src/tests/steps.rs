@@ -4,6 +4,8 @@
 
 use tokio::time::sleep;
 
+use super::archive::bucket::Condition;
+use super::archive::trials;
 use super::clients::admin::Cleanup;
 use super::clients::connection::{Answered, Client, Partition};
 use super::dice::{below, chance, millis, pick, shuffled};
@@ -34,6 +36,9 @@ pub enum Step {
     BackupAll,
     Trial,
     Restore,
+    /// Restores a moment of the archive as a trial.
+    Rewind,
+    Bucket(Condition),
     Fault(Fault),
     EndFaults,
     Rest,
@@ -189,7 +194,13 @@ pub async fn take(world: &mut World, step: Step) -> Verdict {
         world.count_overlaps(&format!("{step:?}"));
     }
     (world.is_hasty, world.is_reconfigured) = (false, step == Step::Configure);
+    world.archive.steps.push(step);
     match step {
+        Step::Rewind => trials::at_random(world).await?,
+        Step::Bucket(condition) => {
+            world.history.note(format!("the bucket is {condition:?}"));
+            world.archive.set(condition);
+        }
         Step::Fault(fault) => _ = faults::cause(world, fault).await,
         Step::EndFaults => {
             world.history.note("the faults end");

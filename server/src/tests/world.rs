@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::archive::Archive;
 use super::clients::connection::Client;
 use super::dice::{chance, pick};
 use super::disks::Backup;
@@ -138,6 +139,7 @@ pub struct World {
     pub model: Shared,
     pub network: Arc<Network>,
     pub traffic: Traffic,
+    pub archive: Archive,
     /// By their numbers. The operator works on the machine 0.
     pub machines: Vec<Machine>,
     disks: Rc<RefCell<Disks>>,
@@ -180,6 +182,7 @@ impl World {
             history: History { begun: Instant::now(), lines },
             traffic: Traffic::new(&model),
             model,
+            archive: Archive::default(),
             network: Arc::new(Network::passing_closes()),
             machines: (0..=SPARE).map(|_| Machine::default()).collect(),
             disks,
@@ -201,6 +204,12 @@ impl World {
     pub fn set_disk(&self, machine: usize, disk: SimDisk) {
         self.disks.borrow_mut().all[machine] = disk;
         self.pass_time_of_day(Duration::ZERO);
+    }
+
+    /// Tells the time of day, in milliseconds.
+    pub fn clock(&self) -> impl Fn() -> u64 + use<> {
+        let disks = self.disks.clone();
+        move || disks.borrow().millis
     }
 
     pub fn pass_time_of_day(&self, time: Duration) {
@@ -258,10 +267,11 @@ impl World {
         let peers: Vec<String> = peers.iter().map(|peer| format!("127.0.0.{peer}:10092")).collect();
         self.machines[machine].line = format!(
             "stonelogd {command} --data /data --id {id} --listen {} --peer-advertise 127.0.0.{machine}:10092 \
-             --peers={} --move-rate {} --auto-create false --group-initial-rebalance-delay-ms 100",
+             --peers={} --move-rate {} --auto-create false --group-initial-rebalance-delay-ms 100 {}",
             address(machine),
             peers.join(","),
             self.move_rate,
+            self.archive.flags,
         );
     }
 

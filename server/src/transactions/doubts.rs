@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stonelog_cluster::kafka::{Decisions, Open, Transactions};
-use stonelog_cluster::offline::tool::BEHIND;
+use stonelog_cluster::offline::tool::{BEHIND, EXACT};
 
 use super::head::Head;
 use super::stored::{HEAD, MARKED, Marked, Target, Values};
@@ -27,6 +27,13 @@ pub fn log_of(target: &Target) -> Option<String> {
 /// Whether the recovery concerns all logs. Otherwise the cluster has gone on, and some partitions were repaired.
 pub fn is_total(doubtful: &Doubtful) -> bool {
     doubtful.contains_key(BEHIND) || doubtful.contains_key(registry::NAME)
+}
+
+/// The logs whose markers may decide a transaction. In a moment of the archive, an abort marker can tell of a
+/// later commit, whose records are not all there.
+pub fn witnesses<'a>(logs: &'a Logs, doubtful: &Doubtful) -> &'a Logs {
+    static NONE: Logs = Logs::new();
+    if doubtful.contains_key(EXACT) { &NONE } else { logs }
 }
 
 /// The offset after the last marker of a log.
@@ -80,7 +87,7 @@ pub struct Doubts {
 impl Doubts {
     pub fn find(registry: &impl Values, logs: &Logs, doubtful: &Doubtful) -> Answer<Doubts> {
         let (evidence, commits, mut doubts) =
-            (Evidence::gather(registry, logs)?, registry.commits()?, Doubts::default());
+            (Evidence::gather(registry, witnesses(logs, doubtful))?, registry.commits()?, Doubts::default());
         // A merge of backups also doubts the registry, but only a repair can leave holes in it.
         let has_holes = doubtful.get(registry::NAME).is_some_and(|values| !values.is_empty());
         for (name, log) in logs {
@@ -117,6 +124,9 @@ impl Doubts {
                 evidence.outcome(it.producer(), it.serial) == Some(true)
                     && !known.is_some_and(|known| known.has_ended(it.serial))
             });
+        }
+        if doubtful.contains_key(EXACT) {
+            doubts.behind.retain(|name| doubtful.contains_key(name));
         }
         if !is_total(doubtful) {
             doubts.aborted.retain(|name, _| doubtful.contains_key(name));

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use stonelog_cluster::kafka::{Decisions, End, open_transactions};
 use stonelog_cluster::{Change, Health};
 
-use super::doubts::{Evidence, Logs, is_total, log_of, marked_end};
+use super::doubts::{Evidence, Logs, is_total, log_of, marked_end, witnesses};
 use super::head::Head;
 use super::stored::{COMMITS, HEAD, MARKED, Marked, Target, Values};
 use super::{Coordinator, swap};
@@ -22,7 +22,7 @@ impl Coordinator {
     /// Call this before the node serves, and before offsets are checked.
     pub async fn recover(&self, doubtful: &Doubtful) -> Answer<()> {
         let (registry, logs) = (&self.registry, self.local_logs(doubtful).await?);
-        let evidence = Evidence::gather(registry, &logs)?;
+        let evidence = Evidence::gather(registry, witnesses(&logs, doubtful))?;
         let is_hurt = |target: &Target| log_of(target).is_some_and(|log| doubtful.contains_key(&log));
         for old in registry.unfinished()? {
             if let Some(head) = old.head.filter(|_| old.is_open())
@@ -34,7 +34,7 @@ impl Coordinator {
             }
         }
         // Without a part of its decisions, the registry would abort what another partition has committed.
-        self.end_open(&logs, true).await?;
+        self.end_open(&logs, witnesses(&logs, doubtful), true).await?;
         if !is_total(doubtful) {
             return Ok(());
         }
@@ -70,7 +70,7 @@ impl Coordinator {
                 logs.extend(read.map(|log| (name, log)));
             }
         }
-        if logs.is_empty() { Ok(()) } else { self.end_open(&logs, false).await }
+        if logs.is_empty() { Ok(()) } else { self.end_open(&logs, &logs, false).await }
     }
 
     /// The log, the producer and the serial number of each enlisted partition.
@@ -85,9 +85,10 @@ impl Coordinator {
 
     /// `logs` is older than the registry here. So a transaction without an enlistment is either complete, and
     /// has its marker by now, or it is lost.
-    async fn end_open(&self, logs: &Logs, with_decided: bool) -> Answer<()> {
+    async fn end_open(&self, logs: &Logs, witnesses: &Logs, with_decided: bool) -> Answer<()> {
         self.registry.catch_up().await?;
-        let (enlisted, evidence) = (self.enlisted(with_decided)?, Evidence::gather(&self.registry, logs)?);
+        let (enlisted, evidence) =
+            (self.enlisted(with_decided)?, Evidence::gather(&self.registry, witnesses)?);
         for (name, log) in logs {
             for (producer, known) in log.producers() {
                 let is_lost = |serial| !enlisted.contains(&(name.clone(), *producer, serial));

@@ -30,11 +30,11 @@ class Starts(Case):
         (node,), home, url = self.cluster.nodes, Path(self.cluster.home), "s3://bucket/node1"
         run(STONELOGD, "backup", "--data", "n1", "saved", cwd=home, check=True)
         (home / "node.toml").write_text(f'data = "{url}"\n')
-        shared = ["backup --data n1 URL", "backup --data URL new", "history URL", "start-alone --data URL"]
+        shared = ["backup --data n1 URL", "backup --data URL new", "start-alone --data URL"]
         shared += ["repair --data URL", "repair --data n1 --search URL"]
         of_tool = [line.replace("--data ", "") for line in shared] + ["dump URL t", "positions URL"]
-        of_tool += ["restore URL new", "restore saved URL", "restore saved URL --to new"]
-        of_server = [*shared, "restore --data URL saved", "restore --data new saved URL"]
+        of_tool += ["history URL", "restore URL new", "restore saved URL", "restore saved URL --to new"]
+        of_server = [*shared, "restore --data URL saved"]
         of_server += [f"{verb} --users URL" for verb in ("add-user a", "remove-user a", "list-users")]
         of_server += [f"status --server {node.address} --ca URL"]
         starts = ["--data URL", "--config URL", f"--config {home}/node.toml", "--users URL"]

@@ -136,16 +136,6 @@ impl CopyReport {
     }
 }
 
-impl Wire for String {
-    fn put(&self, bytes: &mut Vec<u8>) {
-        bytes.put_bytes(self.as_bytes());
-    }
-
-    fn take(reader: &mut Reader) -> Result<String, Malformed> {
-        reader.string()
-    }
-}
-
 impl Wire for CopyReport {
     fn put(&self, bytes: &mut Vec<u8>) {
         self.log.put(bytes);

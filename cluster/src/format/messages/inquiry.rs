@@ -16,6 +16,7 @@ use crate::support::retention::Retention;
 
 /// The first protocol version that has the messages of this module.
 pub(crate) const PLACING: u32 = 5;
+pub(crate) const ARCHIVING: u32 = 7;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Inquiry {
@@ -25,6 +26,8 @@ pub(crate) enum Inquiry {
     Usage,
     /// Reads from a copy that has reached `seen`.
     Read { seen: Reached, query: Query },
+    /// The kind and the bytes of a message of `archive`. It needs the protocol [`ARCHIVING`].
+    Archive(u8, Bytes),
 }
 
 /// How far a copy of a log has come.
@@ -141,7 +144,7 @@ impl<T: Wire> Wire for Vec<T> {
     }
 
     fn take(reader: &mut Reader) -> Result<Vec<T>, Malformed> {
-        (0..reader.count(8)?).map(|_| T::take(reader)).collect()
+        (0..reader.count(4)?).map(|_| T::take(reader)).collect()
     }
 }
 
@@ -159,17 +162,47 @@ impl Wire for Outcomes {
     }
 }
 
-impl Wire for ByLog {
+impl<T: Wire> Wire for BTreeMap<String, T> {
     fn put(&self, bytes: &mut Vec<u8>) {
         bytes.put_u32(length(self.len()));
-        for (key, number) in self {
-            bytes.put_bytes(key.as_bytes());
-            bytes.put_u64(*number);
+        for (key, value) in self {
+            key.put(bytes);
+            value.put(bytes);
         }
     }
 
-    fn take(reader: &mut Reader) -> Result<ByLog, Malformed> {
-        (0..reader.count(12)?).map(|_| Ok((reader.string()?, reader.u64()?))).collect()
+    fn take(reader: &mut Reader) -> Result<Self, Malformed> {
+        (0..reader.count(5)?).map(|_| Wire::take(reader)).collect::<Result<BTreeMap<String, T>, _>>()
+    }
+}
+
+impl Wire for u32 {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        bytes.put_u32(*self);
+    }
+
+    fn take(reader: &mut Reader) -> Result<u32, Malformed> {
+        reader.u32()
+    }
+}
+
+impl Wire for bool {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        bytes.put_u8((*self).into());
+    }
+
+    fn take(reader: &mut Reader) -> Result<bool, Malformed> {
+        reader.flag()
+    }
+}
+
+impl Wire for String {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        bytes.put_bytes(self.as_bytes());
+    }
+
+    fn take(reader: &mut Reader) -> Result<String, Malformed> {
+        reader.string()
     }
 }
 
@@ -251,6 +284,10 @@ impl Wire for Inquiry {
         match self {
             Inquiry::Leads => bytes.put_u8(1),
             Inquiry::Usage => bytes.put_u8(2),
+            Inquiry::Archive(kind, message) => {
+                bytes.extend([4, *kind]);
+                bytes.put_bytes(message);
+            }
             Inquiry::Read { seen, query } => {
                 bytes.put_u8(3);
                 seen.put(bytes);
@@ -264,6 +301,7 @@ impl Wire for Inquiry {
             1 => Inquiry::Leads,
             2 => Inquiry::Usage,
             3 => Inquiry::Read { seen: Reached::take(reader)?, query: Query::take(reader)? },
+            4 => Inquiry::Archive(reader.u8()?, reader.bytes()?),
             _ => return Err(Malformed("inquiry: its kind is unknown")),
         })
     }

@@ -13,7 +13,7 @@ use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
 use crate::format::messages::health::{HEALING, Question, Remembered, Told};
-use crate::format::messages::inquiry::{Inquiry, PLACING, Wire};
+use crate::format::messages::inquiry::{ARCHIVING, Inquiry, PLACING, Wire};
 use crate::format::messages::pulse::{Mark, Pulse};
 use crate::format::operation::{LEVEL, Operation};
 use crate::format::parts::senders::Misfit;
@@ -26,7 +26,7 @@ use crate::format::types::Types;
 const MAGIC: u64 = u64::from_le_bytes(*b"STONECLU");
 /// The newest protocol version that this build supports. If two nodes support different versions,
 /// they use the lower version.
-pub(crate) const PROTOCOL: u32 = 6;
+pub(crate) const PROTOCOL: u32 = 7;
 /// The first protocol version in which each message has a checksum.
 pub(crate) const CHECKED: u32 = 3;
 /// The first protocol version in which a leader tells who is in sync.
@@ -300,6 +300,7 @@ impl Request {
     /// The first protocol version that has this request. An older peer would close the connection.
     pub(crate) fn protocol(&self) -> u32 {
         match self {
+            Request::Inquire { inquiry: Inquiry::Archive(..), .. } => ARCHIVING,
             Request::Inquire { .. } | Request::Survey => PLACING,
             Request::InSync { .. } => TELLS_IN_SYNC,
             Request::Ask { .. } | Request::Ping { .. } | Request::Park { .. } => HEALING,

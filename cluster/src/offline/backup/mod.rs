@@ -10,6 +10,7 @@ mod partial;
 mod restoring;
 mod runs;
 mod source;
+mod verifying;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -41,6 +42,7 @@ use crate::support::rules::{Rule, broken};
 pub use restoring::{RestoreOptions, restore, restore_shares};
 pub(crate) use restoring::{Restored, copy_back};
 use runs::{HISTORY, History, Run, Saved};
+pub(crate) use verifying::verify;
 
 /// The maximum number of attempts to copy a log. If the node removes entries during the copy, a new
 /// attempt starts.
@@ -153,7 +155,11 @@ fn top_level(history: &History<'_>) -> io::Result<Option<Run>> {
 }
 
 /// Returns a name in `directory` that is not `expected`.
-fn foreign_name(disk: &Arc<dyn Disk>, directory: &Path, expected: &[&str]) -> io::Result<Option<String>> {
+pub(crate) fn foreign_name(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    expected: &[&str],
+) -> io::Result<Option<String>> {
     let entries = match retry_interrupted(|| disk.list(directory)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         entries => entries?,
@@ -526,7 +532,7 @@ impl Copier<'_> {
 
 /// Creates a directory and its missing parents, but does not sync them. They are synced later, when
 /// the first log is copied.
-fn create(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<()> {
+pub(crate) fn create(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<()> {
     let mut above: Vec<&Path> = directory.ancestors().filter(|path| !path.as_os_str().is_empty()).collect();
     above.reverse();
     for path in above {

@@ -9,14 +9,15 @@ mod text;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stonelog::disk::Disk;
 
 use crate::api::node::Node;
-pub use crate::files::recovered::BEHIND;
 use crate::files::recovered::Recovered;
+pub use crate::files::recovered::{BEHIND, EXACT};
+use crate::files::tree::remove_tree;
 use crate::offline::alone::{self, Position};
 pub use crate::offline::backup::{Mode, RestoreOptions};
 use crate::offline::backup::{backups, copy_back, save};
@@ -64,6 +65,40 @@ pub fn restore(disk: &Arc<dyn Disk>, options: &RestoreOptions, terms: &dyn Terms
         let _ = print(&text::restored(options, &restored, disk.now_millis(), terms));
     }
     Ok(())
+}
+
+/// Reads every backup in these directories. Then checks that their newest ones have all logs together.
+///
+/// # Errors
+/// Fails at any damage, and as [`restore`] does.
+pub fn verify(disk: &Arc<dyn Disk>, directories: &[PathBuf], terms: &dyn Terms) -> Done {
+    let mut is_damaged = false;
+    for directory in directories {
+        check_local(directory)?;
+        if disk.exists(&directory.join("LOCK"))? {
+            return Err(format!(
+                "{} is the data directory of a node. `repair` checks it",
+                directory.display()
+            )
+            .into());
+        }
+        let (count, bytes, faults) =
+            Progress::show(|progress| super::backup::verify(disk, directory, progress))?;
+        print(&wrap("", &format!("{}: read {bytes} bytes. Backups: {count}.", directory.display())))?;
+        print(&faults.iter().map(|fault| wrap("  ", fault)).collect::<String>())?;
+        is_damaged |= !faults.is_empty();
+    }
+    if is_damaged {
+        return Err("the backups are damaged. Back up again, to a new directory".into());
+    }
+    // A merge may need a scratch file.
+    let to = std::env::temp_dir().join(format!("stonelog-verify-{:016x}", disk.random()));
+    let from = directories.iter().map(|directory| (directory.clone(), None)).collect();
+    let options = RestoreOptions { from, to, lost: Vec::new(), is_dry_run: true };
+    let merged = Progress::show(|progress| copy_back(disk, &options, &|_, _, _| None, true, progress));
+    let _ = remove_tree(&**disk, &options.to);
+    merged.map_err(|error| readable(error, terms))?;
+    Ok(print("Nothing is damaged, and the newest backups have every log.\n")?)
 }
 
 /// Prints where each log of a stopped node ends, and which logs it lacks.

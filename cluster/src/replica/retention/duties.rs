@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::files::ledger::Ledger;
 use crate::format::state::State;
 use crate::replica::consensus::rest::Rest;
+use crate::replica::retention::holds::Hold;
 use crate::replica::storage::machine::{Applied, Progress, Raft};
 use crate::replica::storage::store::Store;
 use crate::support::seed::small_in_tests;
@@ -22,6 +23,8 @@ const WITNESS_SYNC: Duration = Duration::from_secs(1);
 const COMMIT_PAUSE: Duration = Duration::from_millis(20);
 /// The shortest pause between two attempts to purge.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+/// The pause while the entries wait for the archive.
+const ARCHIVE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A log of named values without records drops its old entries after this many new ones.
 fn compact_entries() -> u64 {
@@ -66,7 +69,7 @@ pub(crate) async fn keep_witness(store: Arc<Store>, ledger: Arc<Ledger>, rest: A
 /// Purges entries whose records are truncated or copied. An entry can be purged only if a snapshot
 /// covers it. This function therefore requests a snapshot first. While openraft sends a snapshot to
 /// a follower, it purges nothing. So this function retries the purge.
-pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) {
+pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>, hold: Arc<Hold>) {
     let mut progress = applied.progress();
     let (mut done, mut compacted, mut compacted_bytes) = ((0, 0), store.indexes().start, 0);
     // A pass can free entries without moving the front.
@@ -94,9 +97,17 @@ pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>) 
             now.end = *goal.get_or_insert(now.end);
         }
         let (reading, needed) = (store.clone(), applied.state().kept.needed(now.first_offset));
-        let held = store.indexes();
-        let cut = match store.io.run(move || reading.cut(now.front(), now.end)).await {
-            Ok(cut) => cut.min(needed),
+        let (held, hold) = (store.indexes(), hold.clone());
+        let search = move || {
+            let wanted = reading.cut(now.front(), now.end)?.min(needed);
+            Ok((wanted, hold.allow(&reading, wanted)))
+        };
+        let cut = match store.io.run(search).await {
+            Ok((wanted, allowed)) if (allowed..wanted).contains(&store.indexes().start) => {
+                sleep(ARCHIVE_PAUSE).await;
+                continue;
+            }
+            Ok((_, allowed)) => allowed,
             Err(error) => {
                 sleep(SHORTEST_PAUSE).await;
                 // A snapshot reaches the state before the store, and a purge can overtake the search.

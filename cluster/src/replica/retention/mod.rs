@@ -2,3 +2,4 @@
 
 pub(crate) mod duties;
 pub(crate) mod expiry;
+pub(crate) mod holds;

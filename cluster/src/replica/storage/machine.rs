@@ -6,9 +6,11 @@
 //! are already on disk. Invariant: the snapshot covers only entries whose records were truncated or
 //! copied by compaction, because openraft deletes all covered entries.
 
+use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -24,6 +26,7 @@ use crate::format::state::State;
 use crate::format::types::Types;
 use crate::replica::storage::store::Store;
 use crate::support::io::{Io, damaged, is_damage};
+use crate::support::lock;
 use crate::support::rules::{Rule, broken};
 use crate::support::runtime::watch;
 use crate::support::seed::small_in_tests;
@@ -38,6 +41,8 @@ fn checkpoint_entries() -> u64 {
     small_in_tests(50, 50_000)
 }
 
+/// See `Applied::commits`.
+const MOST_COMMITS: usize = 4096;
 const CHECKPOINT_BYTES: usize = 256 << 20;
 /// To build a snapshot, the node reads entries in chunks of about this many bytes.
 const PIECE_BYTES: usize = 4 << 20;
@@ -107,6 +112,8 @@ pub(crate) enum Activity {
     Runs(u8),
 }
 
+type Commits = VecDeque<(u64, Range<u64>)>;
+
 /// The applied state of one log, shared by the state machine and the readers.
 #[derive(Debug)]
 pub(crate) struct Applied {
@@ -116,6 +123,9 @@ pub(crate) struct Applied {
     /// snapshot, so that nobody needs that entry any more.
     bypass: Mutex<Option<State>>,
     pub(crate) activity: Mutex<Activity>,
+    /// The newest entries that have raised the number of the last commit: each index, from what, and to what.
+    /// `None` until the archive asks.
+    commits: Mutex<Option<Commits>>,
 }
 
 impl Applied {
@@ -129,6 +139,24 @@ impl Applied {
 
     fn publish(&self, state: &State) {
         let _ = self.progress.send_replace(Progress::of(state));
+    }
+
+    fn note_commit(&self, index: u64, numbers: Range<u64>) {
+        if !numbers.is_empty()
+            && let Some(commits) = &mut *lock(&self.commits)
+        {
+            commits.push_back((index, numbers));
+            commits.drain(..commits.len().saturating_sub(MOST_COMMITS));
+        }
+    }
+
+    /// Returns the number of the log's last commit, and the end before its first commit above `known`.
+    pub(crate) fn end_before_commit(&self, known: u64) -> (u64, Option<u64>) {
+        let (state, mut commits) = (self.state(), lock(&self.commits));
+        let (last, commits) = (state.transactions.commit_number(), commits.get_or_insert_default());
+        commits.retain(|(_, numbers)| numbers.end > known);
+        let first = commits.front().filter(|(_, numbers)| numbers.contains(&known));
+        (last, if last <= known { Some(state.end()) } else { first.map(|(index, _)| *index) })
     }
 
     /// Takes over a committed truncation whose entry this node cannot store, because its disk is
@@ -231,6 +259,7 @@ impl Applied {
             progress: watch::Sender::default(),
             bypass: Mutex::default(),
             activity: Mutex::default(),
+            commits: Mutex::default(),
         };
         applied.publish(&state);
         *applied.state() = state;
@@ -312,7 +341,9 @@ impl RaftStateMachine<Types> for Machine {
             self.since_bytes += entry.bytes();
             let outcomes = {
                 let mut state = self.applied.state();
+                let before = state.transactions.commit_number();
                 let outcomes = state.apply(&entry).map_err(|why| self.store.failed(damaged(why)))?;
+                self.applied.note_commit(entry.log_id.index(), before..state.transactions.commit_number());
                 self.applied.publish(&state);
                 outcomes
             };
@@ -395,6 +426,7 @@ impl Builder {
             newest
         } else if kept.start < newest.end() && !kept.is_empty() && !broken(Rule::SnapshotBeforeKept) {
             let (front, needed) = (Progress::of(&newest).front(), newest.kept.needed(newest.first_offset));
+            let needed = needed.min(self.store.purge_limit.load(Ordering::Relaxed));
             let cut = self.store.cut(front, newest.end())?.min(needed);
             let bypass = self.applied.bypass.lock().unwrap_or_else(PoisonError::into_inner).clone();
             let is_usable = |state: &State| {

@@ -8,6 +8,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -41,6 +42,8 @@ pub(crate) struct Store {
     pub(crate) holes: Holes,
     pub(crate) growth: Growth,
     pub(super) landmarks: Landmarks,
+    /// No snapshot may cover the entry at this index, because the archive needs it.
+    pub(crate) purge_limit: AtomicU64,
     /// A copy of `State::ages`.
     ages: Mutex<Ages>,
     tail: Mutex<Tail>,
@@ -131,6 +134,7 @@ impl Store {
             witness,
             holes: Holes::default(),
             landmarks: Landmarks::default(),
+            purge_limit: u64::MAX.into(),
             ages: Mutex::default(),
             tail: Mutex::new(tail),
             failure: Mutex::default(),

@@ -47,6 +47,7 @@ function showOverview(answer) {
     cluster && ["nodes up", `${up} of ${cluster.nodes.length}`, up < cluster.nodes.length && "failure"],
     counted(totals.topics, "topic"), counted(totals.partitions, "partition"), counted(totals.groups, "group"),
     ["in one copy", size(totals.bytes)], ["records/s", rate(totals.rate)],
+    totals.archive && ["archive lag", totals.archive.seconds === null ? "?" : `${totals.archive.seconds} s`],
   ]);
   for (const id of ["verdict", "nodes-section", "map-title", "map-section", "troubled-label"]) $(id).hidden = !cluster;
   show("problems", cluster?.problems.map(problemCard));

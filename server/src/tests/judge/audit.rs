@@ -144,6 +144,10 @@ pub async fn of_trial(world: &mut World) -> Verdict {
             sleep(seconds(cleaning(world))).await;
             let published = published(world, &mut client).await?;
             read_all(world, &mut client, &probed).await?;
+            // The last partition can show a commit whose records the first one lacks.
+            if !world.archive.flags.is_empty() {
+                read_all(world, &mut client, &probed).await?;
+            }
             world.model.borrow().judge_transactions(&published)?;
             check_rules(world, &mut client).await
         };

@@ -1,4 +1,4 @@
-//! Judges a run by the nine invariants of `docs/TESTING.md`.
+//! Judges a run by the ten invariants of `docs/TESTING.md`.
 //!
 //! Invariant: what must exist follows from what users were told, and from the bytes on the disks. No
 //! check asks a node for its inner state.

@@ -3,6 +3,7 @@
 //! Invariant: a request allows its effect from the moment at which it is sent. It demands its effect
 //! only once it is answered.
 
+mod moments;
 pub mod transactions;
 
 use std::cell::RefCell;
@@ -275,6 +276,9 @@ impl Model {
     pub fn judge(&mut self, partition: &str, id: Option<Uuid>, content: &Content) -> Verdict {
         let mut present = Numbers::new();
         for (offset, record) in &content.records {
+            if record.number >= self.count() {
+                return violation(1, format!("{partition} has {record:?}, which was not sent yet"));
+            }
             if self.sent[record.number].partition != partition || !present.insert(record.number) {
                 return violation(
                     1,

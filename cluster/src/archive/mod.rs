@@ -1,0 +1,25 @@
+//! Keeps a whole cluster in a bucket, and restores it. This is for `stonelogd`, and any release may change
+//! it. `docs/FORMAT.md` describes the objects.
+//!
+//! | word | meaning |
+//! |---|---|
+//! | moment | where each log ended at one time |
+//! | stream | the entries of one log without a hole. A gap or a repair begins a new one |
+//! | base | a state of a log, from which a restore applies the later entries |
+//! | piece | a base, or some consecutive entries |
+//! | bundle | an object with pieces of any logs |
+//! | journal | a numbered object that lists new bundles and moments |
+//! | checkpoint | a numbered object that replaces the expired journals |
+//!
+//! Invariant: no object is ever replaced. A bundle counts only once a journal or a checkpoint lists it.
+
+mod bucket;
+mod head;
+mod journal;
+mod reading;
+mod writing;
+
+pub use bucket::{Bucket, Listed, WHOLE, clusters};
+pub use reading::index::{Archive, Damage};
+pub use reading::timeline::{Choice, Gap, Point, Timeline};
+pub use writing::archiver::{Archiver, Lag, Settings};

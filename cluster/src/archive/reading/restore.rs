@@ -1,0 +1,146 @@
+//! Writes a moment of the archive as the data directory of a node.
+//!
+//! Invariant: the file `node` comes last, and no node starts on the result before `start_alone` has run.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use openraft::EntryPayload;
+use stonelog::disk::Disk;
+use stonelog::{Change, Durability, Log};
+
+use super::index::Archive;
+use super::timeline::Point;
+use crate::config::Config;
+use crate::files::identity::Identity;
+use crate::files::recovered::{EXACT, Recovered};
+use crate::files::tree::remove_tree;
+use crate::files::unfinished;
+use crate::format::entry::{Batch, Entry};
+use crate::format::ids::{LogId, Vote};
+use crate::format::names::split;
+use crate::format::operation::Operation;
+use crate::format::payloads::Payloads;
+use crate::format::state::{CATALOGUE, State};
+use crate::heal::inspect::{directory, options};
+use crate::offline::backup::{create, foreign_name};
+use crate::replica::storage::machine::Files;
+use crate::replica::storage::store::with_marks;
+use crate::support::io::damaged;
+
+/// With more logs than this, none keeps its buffers between two writes.
+const FEW_LOGS: usize = 16;
+
+impl Archive {
+    /// Restores the point to the empty directory `to`, and returns the node's id. The node lacks the logs that
+    /// were not wanted, and the named values that `drops`. A failed call removes what it has written.
+    ///
+    /// # Errors
+    /// Fails if the bucket or the disk does, and at damage.
+    pub async fn restore(
+        &self,
+        point: &Point,
+        (disk, to): (&Arc<dyn Disk>, &Path),
+        drops: &(dyn Fn(&str) -> bool + Sync),
+    ) -> io::Result<u64> {
+        if let Some(name) = foreign_name(disk, to, &[])? {
+            return Err(io::Error::other(format!(
+                "{} contains {name:?}. Choose a new directory",
+                to.display()
+            )));
+        }
+        let written = self.write_logs(point, &Config::new(to).disk(disk.clone()), drops).await;
+        let (member, raft) = written.inspect_err(|_| {
+            ["logs", "state"].into_iter().for_each(|folder| _ = remove_tree(&**disk, &to.join(folder)));
+            let _ = unfinished::start_alone(disk, to).remove();
+        })?;
+        Recovered::add_behind(
+            disk,
+            to,
+            point.lost.iter().cloned().chain([EXACT.into()]).map(|it| (it, Vec::new())),
+        )?;
+        let (cluster, peers) = (Some(self.objects.cluster), BTreeMap::new());
+        let identity = Identity { cluster, member, raft, starts: 0, founding: 0, peers };
+        Identity::file(disk.clone(), to).save(&identity.encode()).map(|()| member)
+    }
+
+    /// Returns the id and the raft id of the first member.
+    async fn write_logs(
+        &self,
+        point: &Point,
+        config: &Config,
+        drops: &(dyn Fn(&str) -> bool + Sync),
+    ) -> io::Result<(u64, u64)> {
+        let mut replay = self.begin(&Vec::from_iter(point.logs.values().cloned())).await?;
+        create(&config.disk, &config.directory.join("state"))?;
+        unfinished::start_alone(&config.disk, &config.directory).save(&[])?;
+        let mut logs = BTreeMap::new();
+        for ((key, _), (base, _)) in &replay.0 {
+            logs.insert(key.clone(), begin_log(config, key, base)?);
+        }
+        let mut append = |key: &str, entries: Vec<Entry>| {
+            if let Some(log) = logs.get(key).filter(|_| !entries.is_empty()) {
+                log.append_batch(entries.iter().map(Entry::encoded))?;
+                if logs.len() > FEW_LOGS {
+                    log.shrink_to_fit();
+                }
+            }
+            Ok(())
+        };
+        self.finish(&mut replay, &mut append).await?;
+        let mut first = None;
+        for (((key, _), (mut state, _)), log) in replay.0.into_iter().zip(logs.into_values()) {
+            if let Some(entry) = removal(&state, point, drops) {
+                log.append(entry.encoded())?;
+                state.apply(&entry).map_err(damaged)?;
+            }
+            log.change(with_marks(Change::values(), None, &vote(&state)))?;
+            log.close()?;
+            files(config, &key).checkpoint.save(&state.encode())?;
+            if key == CATALOGUE {
+                first = state.catalogue.members.first_key_value().map(|(id, member)| (*id, member.raft));
+            }
+        }
+        first.ok_or_else(|| damaged("the archive lists no member"))
+    }
+}
+
+fn files(config: &Config, key: &str) -> Files {
+    Files::new(&config.disk, &config.directory.join("state"), key)
+}
+
+fn vote(state: &State) -> Vote {
+    let leader = state.applied.map(|last| *last.committed_leader_id());
+    leader.map_or(Vote::new(0, 0), |leader| Vote::new(leader.term, leader.node_id))
+}
+
+fn begin_log(config: &Config, key: &str, base: &State) -> io::Result<Log> {
+    // The key becomes a path.
+    let is_plain = key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-~".contains(&byte));
+    if !is_plain || key.is_empty() || key.starts_with('.') {
+        return Err(damaged(format!("the archive has a log with the impossible name {key:?}")));
+    }
+    let log = options(config).durability(Durability::Manual).open(directory(config, key))?;
+    if let Some(last) = base.applied {
+        log.change(with_marks(Change::reset_to(base.end()), Some((last, base.next_offset)), &vote(base)))?;
+        files(config, key).snapshot.save(&base.encode())?;
+    }
+    Ok(log)
+}
+
+/// The entry that removes the logs and the values that were not wanted, if the state has any.
+fn removal(state: &State, point: &Point, drops: &dyn Fn(&str) -> bool) -> Option<Entry> {
+    let stays = |name: &str| point.logs.contains_key(name) || point.lost.iter().any(|lost| lost == name);
+    let logs = state.catalogue.logs.keys().filter(|key| !stays(split(key).0));
+    let values = state.values.starting_with("").filter(|(name, _)| drops(name));
+    let changes: Vec<_> = values.map(|(name, _)| (name.clone(), None)).collect();
+    let put = (!changes.is_empty()).then_some(Operation::Put { conditions: Vec::new(), changes });
+    let mut batch = None::<Batch>;
+    for operation in logs.map(|key| Operation::Delete { log: key.clone() }).chain(put) {
+        batch.get_or_insert_default().push(&operation, Payloads::default());
+    }
+    let log_id = LogId::new(*state.applied?.committed_leader_id(), state.end());
+    Some(Entry { log_id, first_offset: state.next_offset, payload: EntryPayload::Normal(batch?.finish()) })
+}

@@ -1,0 +1,149 @@
+//! Keeps deleted entries on the disk until the archive has them.
+//!
+//! Invariant: they never take more space than is still free. So a dead bucket never fills the disk.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::files::space::Space;
+use crate::format::messages::inquiry::ByLog;
+use crate::replica::storage::store::Store;
+use crate::support::lock;
+use crate::support::rules::{Rule, broken};
+
+/// Unless the disk is full, a deleted log of any size may wait this long. It does not grow.
+const GRACE: Duration = Duration::from_secs(120);
+
+/// Answers `Inquiry::Archive`.
+pub(crate) trait Responder: Send + Sync {
+    fn answer(self: Arc<Self>, kind: u8, message: Bytes) -> BoxFuture<'static, io::Result<Bytes>>;
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    archived: ByLog,
+    learned: Option<Instant>,
+    /// The bytes that each log would have freed.
+    held: ByLog,
+    /// The committed entries of each deleted log that waits, and since when.
+    deleted: BTreeMap<String, (Range<u64>, Instant)>,
+    responder: Option<Weak<dyn Responder>>,
+}
+
+/// All logs go by their keys.
+#[derive(Debug)]
+pub(crate) struct Holds {
+    is_on: bool,
+    space: Arc<Space>,
+    known: Mutex<Known>,
+}
+
+impl Holds {
+    pub(crate) fn new(is_archived: bool, space: Arc<Space>) -> Holds {
+        Holds { is_on: is_archived && !broken(Rule::DeletionsWaitForArchive), space, known: Mutex::default() }
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    pub(crate) fn respond_with(&self, responder: &Arc<dyn Responder>) {
+        lock(&self.known).responder = Some(Arc::downgrade(responder));
+    }
+
+    pub(crate) fn responder(&self) -> Option<Arc<dyn Responder>> {
+        lock(&self.known).responder.as_ref()?.upgrade()
+    }
+
+    /// Notes the index after the archived entries, for each log that the archive wants.
+    pub(crate) fn learn(&self, archived: ByLog) {
+        let mut known = lock(&self.known);
+        (known.archived, known.learned) = (archived, Some(Instant::now()));
+    }
+
+    fn has_room(&self) -> bool {
+        let held: u64 = lock(&self.known).held.values().sum();
+        !self.space.is_full() && held <= self.space.room()
+    }
+
+    pub(crate) fn deleted(&self) -> BTreeMap<String, Range<u64>> {
+        lock(&self.known).deleted.iter().map(|(key, (entries, _))| (key.clone(), entries.clone())).collect()
+    }
+
+    /// Whether the files of a deleted log must stay. `measure` returns its committed entries and its size. Blocks.
+    pub(crate) fn keeps(&self, key: &str, measure: impl FnOnce() -> io::Result<(Range<u64>, u64)>) -> bool {
+        if !lock(&self.known).deleted.contains_key(key) {
+            let Ok((entries, bytes)) = measure() else { return false };
+            let mut known = lock(&self.known);
+            known.deleted.insert(key.to_string(), (entries, Instant::now()));
+            known.held.insert(key.to_string(), bytes);
+        }
+        let (has_room, mut known) = (self.has_room(), lock(&self.known));
+        let stays = known.deleted.get(key).is_some_and(|(entries, since)| {
+            let is_wanted =
+                known.archived.get(key).map_or(known.learned <= Some(*since), |end| *end < entries.end);
+            is_wanted && (has_room || since.elapsed() < GRACE && !self.space.is_full())
+        });
+        if !stays {
+            known.deleted.remove(key);
+            known.held.remove(key);
+        }
+        stays
+    }
+}
+
+/// The hold on one running log.
+#[derive(Debug)]
+pub(crate) struct Hold {
+    holds: Arc<Holds>,
+    key: Arc<str>,
+}
+
+impl Hold {
+    pub(crate) fn new(holds: Arc<Holds>, key: Arc<str>, store: &Store) -> Hold {
+        if holds.is_on {
+            store.purge_limit.store(0, Ordering::Relaxed);
+        }
+        Hold { holds, key }
+    }
+
+    /// The index below which entries may go now, if those below `wanted` are deleted. Blocks.
+    pub(crate) fn allow(&self, store: &Store, wanted: u64) -> u64 {
+        let Hold { holds, key } = self;
+        if !holds.is_on {
+            return wanted;
+        }
+        // The last archived entry stays, because it shows that the log continues the archive.
+        let mut limit =
+            lock(&holds.known).archived.get(&**key).map_or(0, |end| end.saturating_sub(1)).min(wanted);
+        let freed = store.segments().into_iter().filter(|it| limit < it.end && it.end <= wanted);
+        let bytes = freed.map(|segment| segment.length).sum();
+        lock(&holds.known).held.insert(key.to_string(), bytes);
+        if limit.max(store.indexes().start) < wanted
+            && (bytes > 0 || holds.space.is_full())
+            && !holds.has_room()
+        {
+            tracing::warn!(log = &**key, "the disk is short of space, so entries go that the archive lacks");
+            lock(&holds.known).held.remove(&**key);
+            limit = wanted;
+        }
+        store.purge_limit.fetch_max(limit, Ordering::Relaxed).max(limit).min(wanted)
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        let mut known = lock(&self.holds.known);
+        if !known.deleted.contains_key(&*self.key) {
+            known.held.remove(&*self.key);
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! The bad days of the archive, each as a short story.
+//!
+//! Invariant: a story that names a rule must fail without it.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::bucket::Condition;
+use super::trials::{restore, spans};
+use super::{URL, turn_on};
+use crate::support::system::Rule;
+use crate::tests::cases::{check, create};
+use crate::tests::clients::connection::{Client, Partition};
+use crate::tests::clients::producer::Producer;
+use crate::tests::clients::transactor::{NAMES, Transactor};
+use crate::tests::disks::Damage;
+use crate::tests::faults::{Fault, spoil};
+use crate::tests::judge::losses::unwrapped;
+use crate::tests::judge::{Verdict, violation};
+use crate::tests::steps::{Step, take, write};
+use crate::tests::world::{SPARE, State, World, address, seconds};
+use crate::tests::{Story, found, simulate};
+
+const HOUR_MILLIS: u64 = 3_600_000;
+
+fn check_rule(rule: Rule, words: &str, story: Story) {
+    check(words, story);
+    let broken = simulate(0, &[rule], story);
+    assert_eq!(broken.verdict.map_err(|wrong| wrong.invariant), Err(10), "{}", broken.history);
+}
+
+async fn begin(world: &mut World, nodes: usize, keep_millis: u64) -> Verdict<(Client, Partition)> {
+    turn_on(world, 1000, keep_millis);
+    found(world, nodes, None).await?;
+    Ok(create(world, &[], false).await)
+}
+
+/// Each batch must be acknowledged.
+async fn produce(world: &World, to: &Partition, batches: usize) {
+    let mut producer = Producer::new('y', Client::new(Vec::new()), world.model.clone());
+    for key in 0..batches {
+        producer.send(to, &[(key, Some(1000))]).await.unwrap();
+    }
+}
+
+async fn trim(world: &World, client: &mut Client, partition: &Partition, left: i64) {
+    let offset = client.offset(partition, -1).await.unwrap() - left;
+    world.model.borrow_mut().trim(partition, offset, true);
+    client.trim(partition, offset).await.unwrap();
+}
+
+async fn restore_newest(world: &mut World) -> Verdict {
+    let Some((cluster, _, last)) = spans(world).await?.pop().filter(|span| span.2 + 10_000 > world.clock()())
+    else {
+        return violation(10, "no recent moment can be restored".to_string());
+    };
+    restore(world, &cluster, last).await
+}
+
+fn bytes_in_bucket(world: &World) -> usize {
+    world.archive.bucket.0.lock().unwrap().objects.values().map(|(bytes, _)| bytes.len()).sum()
+}
+
+#[test]
+fn what_is_deleted_during_an_outage_of_an_hour_can_be_restored() {
+    async fn story(world: &mut World) -> Verdict {
+        let (mut client, partition) = begin(world, 3, 2 * HOUR_MILLIS).await?;
+        world.archive.set(Condition::Down);
+        produce(world, &partition, 20).await;
+        sleep(seconds(3)).await;
+        let time = world.clock()();
+        sleep(seconds(1)).await;
+        trim(world, &mut client, &partition, 0).await;
+        sleep(seconds(2)).await;
+        produce(world, &partition, 3).await;
+        world.model.borrow_mut().delete(partition.id, true);
+        client.delete(partition.id).await.unwrap();
+        world.pass_time_of_day(Duration::from_millis(HOUR_MILLIS));
+        sleep(seconds(15)).await;
+        let status = world.status(1).await;
+        assert!(status.code == 1 && status.output.contains("503"), "{}", status.output);
+        world.archive.set(Condition::Fine);
+        sleep(seconds(5)).await;
+        let (cluster, ..) = spans(world).await?.remove(0);
+        restore(world, &cluster, time).await?;
+        world.run(0, &format!("stonelogd restore-topic a old --server {}", address(1)), seconds(60)).await;
+        let copy = client.metadata().await.unwrap().partitions.remove(0);
+        client.delete(copy.id).await.unwrap();
+        Ok(())
+    }
+    check_rule(Rule::DeletionsWaitForArchive, "Topic old has the 3 records", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn a_small_disk_makes_a_gap_and_stops_no_producer() {
+    async fn story(world: &mut World) -> Verdict {
+        let (mut client, partition) = begin(world, 1, HOUR_MILLIS).await?;
+        world.archive.steps.push(Step::Fault(Fault::FullDisk));
+        world.archive.set(Condition::Down);
+        world.disk(1).set_capacity(Some(world.disk(1).used_bytes() + (500 << 10)));
+        let time = world.clock()() + 5000;
+        for _ in 0..20 {
+            produce(world, &partition, 40).await;
+            trim(world, &mut client, &partition, 2).await;
+            sleep(seconds(2)).await;
+        }
+        world.archive.set(Condition::Fine);
+        sleep(seconds(5)).await;
+        let ended = world
+            .run(SPARE, &format!("stonelogd restore --data /data {URL} --time {time}"), seconds(60))
+            .await;
+        assert_eq!((ended.code, ended.output.matches("--time").count()), (1, 2), "{}", ended.output);
+        restore_newest(world).await
+    }
+    check("the archive lacks records of a-0", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn a_pruning_frees_what_has_expired_and_keeps_the_rest() {
+    async fn story(world: &mut World) -> Verdict {
+        let (mut client, partition) = begin(world, 3, 10_000).await?;
+        produce(world, &partition, 100).await;
+        sleep(seconds(3)).await;
+        // The three replicas have uploaded one copy.
+        assert!((100_000..150_000).contains(&bytes_in_bucket(world)), "{}", bytes_in_bucket(world));
+        trim(world, &mut client, &partition, 10).await;
+        for _ in 0..12 {
+            produce(world, &partition, 1).await;
+            sleep(seconds(4)).await;
+        }
+        assert!(bytes_in_bucket(world) < 60_000, "{}", bytes_in_bucket(world));
+        restore_newest(world).await
+    }
+    check_rule(Rule::PruningKeepsNeeded, "The moment is", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn a_repaired_log_is_uploaded_again() {
+    async fn story(world: &mut World) -> Verdict {
+        let (_, partition) = begin(world, 1, HOUR_MILLIS).await?;
+        produce(world, &partition, 30).await;
+        sleep(seconds(3)).await;
+        world.archive.steps.push(Step::Fault(Fault::Damage));
+        spoil(world, vec![1], "a-0", Damage::RecentEntry);
+        take(world, Step::Heal).await?;
+        write(world).await;
+        restore_newest(world).await
+    }
+    check_rule(Rule::StreamsKeepOneHistory, "Repaired.", |world| Box::pin(story(world)));
+}
+
+/// Two producers run transactions without a pause, while polls are late.
+async fn transact(world: &mut World) -> Verdict {
+    turn_on(world, 300, HOUR_MILLIS);
+    found(world, 3, None).await?;
+    let mut client = world.client();
+    world.model.borrow_mut().allow("a", Default::default());
+    client.metadata().await.unwrap();
+    client.create("a", (3, -1), Vec::new(), Default::default()).await.unwrap();
+    world.network.set_loss(10);
+    let (first, clock) = (world.clock()(), world.clock());
+    let work = async |name| {
+        let mut transactor = Transactor::new(name, world.client(), world.model.clone());
+        while clock() < first + 60_000 {
+            let _ = transactor.work().await;
+        }
+    };
+    futures_util::future::join_all(NAMES.map(work)).await;
+    world.network.heal();
+    sleep(seconds(5)).await;
+    let (cluster, ..) = spans(world).await?.remove(0);
+    for time in (first + 2000..first + 60_000).step_by(600) {
+        world.wipe(SPARE, State::Stopped);
+        let line = format!("stonelogd restore --data /data {URL} --time {time}");
+        let ended = world.run_quietly(SPARE, &line, seconds(60)).await;
+        if ended.code != 0 || unwrapped(&ended.output).contains("may be partial") {
+            return violation(10, ended.output);
+        }
+    }
+    restore(world, &cluster, first + 30_000).await
+}
+
+#[test]
+fn each_moment_has_whole_transactions() {
+    check_rule(Rule::MomentsEndBeforeLaterCommits, "Topic copy", |world| Box::pin(transact(world)));
+}
+
+#[test]
+fn each_damaged_or_missing_object_is_named_and_never_restored() {
+    async fn story(world: &mut World) -> Verdict {
+        let (_, partition) = begin(world, 1, 10_000).await?;
+        for _ in 0..7 {
+            produce(world, &partition, 5).await;
+            sleep(seconds(4)).await;
+        }
+        world.stop(&[1]).await;
+        sleep(seconds(1)).await;
+        let (bucket, mut named) = (world.archive.bucket.0.clone(), String::new());
+        let intact = bucket.lock().unwrap().objects.clone();
+        let restore = async |world: &mut World, flags: &str| {
+            world.wipe(SPARE, State::Stopped);
+            let ended =
+                world.run(SPARE, &format!("stonelogd restore --data /data {URL} {flags}"), seconds(60)).await;
+            (ended.output, crate::tests::disks::intact(&world.disk(SPARE), "/data"))
+        };
+        let (_, all) = restore(world, "").await;
+        for (number, (path, (bytes, millis))) in intact.iter().chain(&intact).enumerate() {
+            let flipped = bytes.iter().enumerate().map(|(at, byte)| byte ^ u8::from(at == bytes.len() / 2));
+            bucket.lock().unwrap().objects = intact.clone();
+            match number < intact.len() {
+                true => bucket.lock().unwrap().objects.insert(path.clone(), (flipped.collect(), *millis)),
+                false => bucket.lock().unwrap().objects.remove(path),
+            };
+            let verified = world.run(0, &format!("stonelogd verify {URL}"), seconds(60)).await;
+            named.extend((verified.code == 1 && verified.output.contains(path)).then_some(&path[32..]));
+            let (said, records) = restore(world, "").await;
+            assert!(records == all || records.is_empty() && verified.code == 1, "{path}: {said}");
+            if let Some(nearest) = said.lines().find(|line| line.starts_with("  --time")) {
+                assert!(restore(world, nearest).await.0.contains("only member"), "{path}: {said}");
+            }
+        }
+        assert!(
+            ["/checkpoints/", "/journal/", "/bundles/", "/kept/"].iter().all(|it| named.contains(it)),
+            "{named}"
+        );
+        world.wipe(SPARE, State::Unused);
+        // A node that cannot read the end of the journal uploads everything again.
+        bucket.lock().unwrap().objects = intact.clone();
+        let last = intact.keys().rfind(|path| path.contains("/journal/")).unwrap();
+        bucket.lock().unwrap().objects.get_mut(last).unwrap().0.clear();
+        world.start(1);
+        sleep(seconds(4)).await;
+        assert!(restore(world, "").await.1 == all && !all.is_empty());
+        bucket.lock().unwrap().objects.insert(last.clone(), intact[last].clone());
+        Ok(())
+    }
+    check("The nearest moments that work", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn an_idle_cluster_sends_one_request_a_minute() {
+    async fn story(world: &mut World) -> Verdict {
+        turn_on(world, 10_000, 100 * HOUR_MILLIS);
+        found(world, 3, None).await?;
+        create(world, &[], false).await;
+        sleep(seconds(70)).await;
+        world.archive.bucket.0.lock().unwrap().requests = 0;
+        sleep(seconds(140)).await;
+        assert!((2..=3).contains(&world.archive.bucket.0.lock().unwrap().requests));
+        assert_eq!(world.status(1).await.code, 0);
+        Ok(())
+    }
+    check("the end", |world| Box::pin(story(world)));
+}
