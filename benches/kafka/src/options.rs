@@ -10,7 +10,7 @@ use crate::plan::{DEFAULT_ROWS, Row, positive};
 use crate::system::output;
 
 pub const HELP: &str = "\
-Compares stonelogd with Apache Kafka. Kafka needs java and mvn.
+Compares stonelogd with Apache Kafka. Kafka needs java and mvn, and the archive weed and curl.
 
 kafka-bench [run] [FLAGS]    measures, and prints the tables
 kafka-bench report [FLAGS]   prints the tables of an earlier run, from --results
@@ -45,7 +45,9 @@ wide               the cost of one record, with 500 idle partitions in the fetch
 tools              Kafka's own kafka-producer-perf-test and kafka-consumer-perf-test
 pass, keys, updates
                    compaction: time and p99 of a pass; memory for many keys; disk space
+archive            stonelogd at 50 MB/s with and without an archive; a restore against a download
 On three nodes of stonelogd only:
+requests           the requests and the size of an archive with 1,000 slowly written partitions
 catch-up           a follower copies what it has missed, against one consumer that reads it from the disk
 busy               refused appends and elections, with 1,000 new partitions beside busy threads
 ";

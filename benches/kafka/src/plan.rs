@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-16k-1-cold, 1k-16k-10, \
     1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
-    txn-1, txn-64, pass, keys, updates, catch-up, busy";
+    txn-1, txn-64, pass, keys, updates, catch-up, busy, archive, requests";
 
 #[derive(Clone)]
 pub struct Row {
@@ -27,6 +27,8 @@ pub enum Kind {
     Updates,
     CatchUp,
     Busy,
+    Archive,
+    Requests,
 }
 
 impl Row {
@@ -43,6 +45,8 @@ impl Row {
             "keys" => Kind::Keys,
             "updates" => Kind::Updates,
             "catch-up" => Kind::CatchUp,
+            "archive" => Kind::Archive,
+            "requests" => Kind::Requests,
             "busy" => Kind::Busy,
             _ => Kind::Throughput(Shape::parse(name)?),
         };
@@ -54,7 +58,8 @@ impl Row {
             Kind::Disk => false,
             Kind::Throughput(_) | Kind::Latency | Kind::Transactions(_) => true,
             Kind::Tools => nodes == 1,
-            Kind::CatchUp | Kind::Busy => nodes == 3 && server == "stonelogd",
+            Kind::Archive => nodes == 1 && server == "stonelogd",
+            Kind::CatchUp | Kind::Busy | Kind::Requests => nodes == 3 && server == "stonelogd",
             Kind::Idle | Kind::Wide | Kind::Pass | Kind::Keys | Kind::Updates => {
                 nodes == 1 && server != "kafka-sync"
             }

@@ -84,7 +84,16 @@ impl Run<'_> {
             // An allocator keeps memory, so a row about memory gets a stonelogd of its own. So does a
             // row that disturbs the nodes.
             let alone = !kafka
-                && matches!(row.kind, Kind::Idle | Kind::Wide | Kind::Keys | Kind::CatchUp | Kind::Busy);
+                && matches!(
+                    row.kind,
+                    Kind::Idle
+                        | Kind::Wide
+                        | Kind::Keys
+                        | Kind::CatchUp
+                        | Kind::Busy
+                        | Kind::Archive
+                        | Kind::Requests
+                );
             running.take_if(|cluster: &mut Cluster| alone || !cluster.runs());
             let cluster = match &mut running {
                 Some(cluster) => cluster,

@@ -11,6 +11,7 @@ pub fn all(results: &Results) -> Vec<(&'static str, String)> {
         ("other", other(results)),
         ("transactions", transactions(results)),
         ("replicas", replicas(results)),
+        ("archive", archive(results)),
         ("bounds", bounds(results)),
     ]
 }
@@ -200,6 +201,23 @@ fn replicas(results: &Results) -> String {
         ),
     ];
     table("figure | three nodes of stonelogd", lines.into_iter().flatten())
+}
+
+fn archive(results: &Results) -> String {
+    let line = |title: &str, nodes, row, names: &[&str]| {
+        let cells = names.iter().map(|name| results.get(OWN, nodes, row, name).map(number));
+        Some(format!("{title} | {}", cells.collect::<Option<Vec<_>>>()?.join(" / ")))
+    };
+    let lines = [
+        line("without / with the archive: s/GB", 1, "archive", &["plain s/GB", "archived s/GB"]),
+        line("the same: private MiB", 1, "archive", &["plain MiB", "archived MiB"]),
+        line("the same: a producer's p99, ms", 1, "archive", &["plain p99 ms", "archived p99 ms"]),
+        line("a plain download / a restore, MB/s", 1, "archive", &["download MB/s", "restore MB/s"]),
+        line("a restore: private MiB", 1, "archive", &["restore MiB"]),
+        line("1,000 partitions: requests of a node in a minute", 3, "requests", &["requests /min"]),
+        line("the same: bytes in the bucket ÷ bytes produced", 3, "requests", &["copies"]),
+    ];
+    table("figure | stonelogd", lines.into_iter().flatten())
 }
 
 fn bounds(results: &Results) -> String {

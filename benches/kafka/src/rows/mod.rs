@@ -2,6 +2,7 @@
 //!
 //! A row's figures count only if the whole row succeeds, and that includes verifying its records.
 
+mod archive;
 mod busy;
 mod compaction;
 pub mod disk;
@@ -79,6 +80,8 @@ impl<'a> Turn<'a> {
             Kind::Updates => compaction::updates(&mut self),
             Kind::CatchUp => throughput::catch_up(&mut self),
             Kind::Busy => busy::measure(&mut self),
+            Kind::Archive => archive::cost(&mut self),
+            Kind::Requests => archive::requests(&mut self),
             Kind::Disk => Ok(()),
         };
         outcome.and(self.delete())?;
