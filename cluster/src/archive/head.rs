@@ -14,11 +14,7 @@ impl Tail {
 impl Head {
     /// Whether the newest moment can be restored.
     pub(super) fn is_whole(&self) -> bool {
-        self.lacking().next().is_none()
-    }
-
-    pub(super) fn lacking(&self) -> impl Iterator<Item = (&String, &Mark)> {
-        self.marks.iter().filter(|(key, mark)| !self.tails.get(*key).is_some_and(|tail| tail.covers(**mark)))
+        self.marks.iter().all(|(key, mark)| self.tails.get(key).is_some_and(|tail| tail.covers(*mark)))
     }
 
     /// Whether the piece begins a stream that replaces another one.

@@ -90,9 +90,11 @@ pub async fn point(archive: &Archive, choice: Choice<'_>) -> Result<(Point, Vec<
                 None if gap.after == Some(point.millis) => true,
                 _ => gap.after < Some(point.millis) && !gap.missing.is_empty(),
             };
-            let notes =
-                [text::point(&point)].into_iter().chain(timeline.gaps.iter().filter(matters).map(text::gap));
-            let notes = notes.collect();
+            let mut notes = vec![text::point(&point)];
+            notes.extend(timeline.gaps.iter().filter(matters).map(text::gap));
+            if !choice.undeletes && timeline.gaps.iter().filter(matters).any(|gap| gap.until.is_none()) {
+                notes.push("For a later moment, name those partitions with --lost.".to_string());
+            }
             Ok((point, notes))
         }
         (why, _) => Err(Vec::from_iter(why.into_iter().chain(damage)).join("\n")),

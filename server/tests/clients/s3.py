@@ -12,19 +12,27 @@ import time
 from harness import PATIENCE, address, run, until
 
 KEYS = {"AWS_ACCESS_KEY_ID": "stonelog-key", "AWS_SECRET_ACCESS_KEY": "stonelog-secret"}
+CODES = {
+    "404": b"NoSuchBucket",
+    "409": b"ConditionalRequestConflict",
+    "503": b"SlowDown",
+}
 
 
 class Forwarding(http.server.BaseHTTPRequestHandler):
     protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
 
     def forward(self):
-        s3, body = self.server.s3, self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        s3, body = (
+            self.server.s3,
+            self.rfile.read(int(self.headers.get("Content-Length", 0))),
+        )
         s3.requests.append((self.command, self.path, len(body)))
         fault = s3.fault(self.command, self.path)
-        if fault == "503":
-            return self.answer(503, [], b"<Error><Code>SlowDown</Code></Error>")
-        if fault == "409":
-            return self.answer(409, [], b"<Error><Code>ConditionalRequestConflict</Code></Error>")
+        if fault in CODES:
+            return self.answer(
+                int(fault), [], b"<Error><Code>%s</Code></Error>" % CODES[fault]
+            )
         upstream = http.client.HTTPConnection(s3.direct, timeout=PATIENCE)
         upstream.request(self.command, self.path, body, dict(self.headers))
         answer = upstream.getresponse()
@@ -55,16 +63,40 @@ class Proxy(http.server.ThreadingHTTPServer):
 
 class S3:
     def __init__(self):
-        self.home, self.requests, self.fault = tempfile.mkdtemp(prefix="s3-"), [], lambda *_: None
+        self.home, self.requests, self.fault = (
+            tempfile.mkdtemp(prefix="s3-"),
+            [],
+            lambda *_: None,
+        )
         services = ("master", "volume", "filer", "s3")
-        ports = {f"{it}.port{kind}": address().split(":")[1] for it in services for kind in ("", ".grpc")}
+        ports = {
+            f"{it}.port{kind}": address().split(":")[1]
+            for it in services
+            for kind in ("", ".grpc")
+        }
         flags = [f"-{name}={port}" for name, port in ports.items()]
         flags += [f"-{it}.localSocket={self.home}/{it}.sock" for it in ("filer", "s3")]
-        flags += ["-ip=127.0.0.1", "-master.telemetry=false", "-master.peers=none", "-s3.port.iceberg=0"]
+        flags += [
+            "-ip=127.0.0.1",
+            "-master.telemetry=false",
+            "-master.peers=none",
+            "-s3.port.iceberg=0",
+        ]
         self.direct = "127.0.0.1:" + ports["s3.port"]
         self.process = subprocess.Popen(
-            ["weed", f"-logdir={self.home}", "server", "-s3", "-volume.max=100", f"-dir={self.home}", *flags],
-            env=os.environ | KEYS, cwd=self.home, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
+            [
+                "weed",
+                f"-logdir={self.home}",
+                "server",
+                "-s3",
+                "-volume.max=100",
+                f"-dir={self.home}",
+                *flags,
+            ],
+            env=os.environ | KEYS,
+            cwd=self.home,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
         )
         self.proxy = Proxy(("127.0.0.1", 0), Forwarding)
         self.proxy.s3 = self
@@ -73,13 +105,31 @@ class S3:
         self.environment = KEYS | {"AWS_ENDPOINT": endpoint, "AWS_ALLOW_HTTP": "true"}
 
     def curl(self, path, *flags):
-        signing = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", ":".join(KEYS.values())]
+        signing = [
+            "--aws-sigv4",
+            "aws:amz:us-east-1:s3",
+            "--user",
+            ":".join(KEYS.values()),
+        ]
         signing += ["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "--noproxy", "*"]
-        return run("curl", "--silent", "--fail", *signing, *flags, f"http://{self.direct}/{path}")
+        return run(
+            "curl",
+            "--silent",
+            "--fail",
+            *signing,
+            *flags,
+            f"http://{self.direct}/{path}",
+        )
 
     def wait(self):
-        until("S3 takes a bucket", lambda: self.curl("bucket", "-X", "PUT").returncode == 0)
-        until("S3 takes an object", lambda: self.curl("bucket/first", "-T", __file__).returncode == 0)
+        until(
+            "S3 takes a bucket",
+            lambda: self.curl("bucket", "-X", "PUT").returncode == 0,
+        )
+        until(
+            "S3 takes an object",
+            lambda: self.curl("bucket/first", "-T", __file__).returncode == 0,
+        )
 
     def close(self):
         self.proxy.shutdown()

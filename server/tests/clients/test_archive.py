@@ -1,5 +1,6 @@
 """The archive with real processes: in a directory, and in a real S3 server."""
 
+import ast
 import collections
 import itertools
 import os
@@ -13,6 +14,7 @@ from pathlib import Path
 from unittest import mock
 
 from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AclBinding
 
 import test_exactly_once
 from harness import PATIENCE, STONELOGD, Case, Cluster, refusal, run, until
@@ -24,8 +26,14 @@ QUICK = {"STONELOGD_ARCHIVE_INTERVAL_MS": "300"}
 
 
 def lag(node):
-    found = re.search(r"^stonelogd_archive_lag_seconds (\S+)", node.get("/metrics"), re.MULTILINE)
-    return float(found[1]) if found and "the archive works" in node.messages() else float("inf")
+    found = re.search(
+        r"^stonelogd_archive_lag_seconds (\S+)", node.get("/metrics"), re.MULTILINE
+    )
+    return (
+        float(found[1])
+        if found and "the archive works" in node.messages()
+        else float("inf")
+    )
 
 
 def catch_up(node):
@@ -36,13 +44,18 @@ def catch_up(node):
 
 
 def content(cluster, topic, partition):
-    return [(it.key(), it.value(), it.headers(), it.timestamp()) for it in cluster.read(topic, partition)]
+    return [
+        (it.key(), it.value(), it.headers(), it.timestamp())
+        for it in cluster.read(topic, partition)
+    ]
 
 
 class Archiving(Case):
     def use(self, url, **more):
         self.url = url
-        self.enterContext(mock.patch.dict(os.environ, QUICK | {"STONELOGD_ARCHIVE": url} | more))
+        self.enterContext(
+            mock.patch.dict(os.environ, QUICK | {"STONELOGD_ARCHIVE": url} | more)
+        )
 
     def says(self, code, words, *arguments):
         ended = run(STONELOGD, *arguments)
@@ -55,7 +68,15 @@ class Archiving(Case):
     def restored(self, *flags):
         cluster = Cluster()
         self.addCleanup(cluster.close)
-        text = self.says(0, "has the id 1", "restore", "--data", f"{cluster.home}/n1", self.url, *flags)
+        text = self.says(
+            0,
+            "has the id 1",
+            "restore",
+            "--data",
+            f"{cluster.home}/n1",
+            self.url,
+            *flags,
+        )
         self.assertNotIn("may be partial", text)
         cluster.start(1)
         return cluster
@@ -67,40 +88,91 @@ class Directory(Archiving):
         self.use(f"{self.cluster.home}/archive")
 
     def fill(self, word):
-        self.cluster.create("orders", 2, **{"retention.ms": "88888888", "max.message.bytes": "777777"})
+        self.cluster.create(
+            "orders", 2, **{"retention.ms": "88888888", "max.message.bytes": "777777"}
+        )
         catch_up(self.cluster.nodes[0])
-        producer = Producer(self.cluster.config({"transactional.id": "t", "compression.type": "zstd"}))
+        producer = Producer(
+            self.cluster.config({"transactional.id": "t", "compression.type": "zstd"})
+        )
         producer.init_transactions(PATIENCE)
         for number in range(6):
             producer.begin_transaction()
-            for partition, value in itertools.product((0, 1), (f"{word}{number}", "", None)):
+            for partition, value in itertools.product(
+                (0, 1), (f"{word}{number}", "", None)
+            ):
                 headers = [("h", b"\0"), ("h", None)]
-                producer.produce("orders", value, value, partition, timestamp=1000 - number, headers=headers)
+                producer.produce(
+                    "orders",
+                    value,
+                    value,
+                    partition,
+                    timestamp=1000 - number,
+                    headers=headers,
+                )
             producer.flush(PATIENCE)
-            (producer.commit_transaction if number % 2 else producer.abort_transaction)(PATIENCE)
-        until("all are stable", lambda: all(len(self.cluster.read("orders", it)) == 9 for it in (0, 1)))
+            (producer.commit_transaction if number % 2 else producer.abort_transaction)(
+                PATIENCE
+            )
+        until(
+            "all are stable",
+            lambda: all(len(self.cluster.read("orders", it)) == 9 for it in (0, 1)),
+        )
         return [content(self.cluster, "orders", it) for it in (0, 1)]
 
     def test_both_topics_of_one_name_come_back(self):
         self.cluster.start(3)
-        admin, server, saved = self.cluster.admin(), ["--server", self.cluster.nodes[1].address], {}
+        admin, server, saved = (
+            self.cluster.admin(),
+            ["--server", self.cluster.nodes[1].address],
+            {},
+        )
         for word in "first", "second":
             saved[word] = self.fill(word)
             self.assertIsNone(refusal(admin.delete_topics(["orders"])["orders"]))
         self.says(0, "has the 18 records", "restore-topic", "orders", "second", *server)
-        moments = re.findall(r"last moment is (\S+)\.", self.says(0, "orders was deleted", "history", self.url))
-        self.says(0, "has the 18 records", "restore-topic", "orders", "first", "--time", moments[0], *server)
-        self.assertEqual({it: [content(self.cluster, it, 0), content(self.cluster, it, 1)] for it in saved}, saved)
-        configs = str(data(self.cluster.nodes[0], "topic", name="first"))
+        moments = re.findall(
+            r"last moment is (\S+)\.",
+            self.says(0, "orders was deleted", "history", self.url),
+        )
+        self.says(
+            0,
+            "has the 18 records",
+            "restore-topic",
+            "orders",
+            "first",
+            "--time",
+            moments[0],
+            *server,
+        )
+        self.assertEqual(
+            {
+                it: [content(self.cluster, it, 0), content(self.cluster, it, 1)]
+                for it in saved
+            },
+            saved,
+        )
+        configs = str(data(self.cluster.nodes[0], "topic", topic="first"))
         self.assertEqual(("777777" in configs, "88888888" in configs), (True, False))
 
         self.says(0, "restored already", "restore-topic", "orders", "second", *server)
         self.says(1, "another restore", "restore-topic", "orders", "first", *server)
         self.says(1, "no such topic", "restore-topic", "new", "orders", *server)
-        self.says(1, "begins after", "restore-topic", "orders", "new", "--time", "yesterday", *server)
+        self.says(
+            1,
+            "begins after",
+            "restore-topic",
+            "orders",
+            "new",
+            "--time",
+            "yesterday",
+            *server,
+        )
         self.cluster.create("live", 2)
         self.says(1, "exists already", "restore-topic", "orders", "live", *server)
-        self.assertEqual(set(admin.list_topics(timeout=PATIENCE).topics), {"first", "second", "live"})
+        self.assertEqual(
+            set(admin.list_topics(timeout=PATIENCE).topics), {"first", "second", "live"}
+        )
 
     def test_a_trial_has_the_chosen_moment_and_leaves_the_original_alone(self):
         self.cluster.start(1)
@@ -115,12 +187,23 @@ class Directory(Archiving):
         (cluster,) = os.listdir(f"{self.url}/clusters")
 
         def original():
-            return {it: it.read_bytes() for it in Path(self.url, cluster).rglob("*") if it.is_file()}
+            return {
+                it: it.read_bytes()
+                for it in Path(self.url, cluster).rglob("*")
+                if it.is_file()
+            }
 
-        before, trial = original(), self.restored("--time", moment, "--topics", "orders")
+        before, trial = (
+            original(),
+            self.restored("--time", moment, "--topics", "orders"),
+        )
         self.assertEqual([content(trial, "orders", it) for it in (0, 1)], saved)
-        self.assertEqual(list(trial.admin().list_topics(timeout=PATIENCE).topics), ["orders"])
-        (offset,) = trial.consumer("billing").committed([TopicPartition("orders", 1)], PATIENCE)
+        self.assertEqual(
+            list(trial.admin().list_topics(timeout=PATIENCE).topics), ["orders"]
+        )
+        (offset,) = trial.consumer("billing").committed(
+            [TopicPartition("orders", 1)], PATIENCE
+        )
         self.assertEqual(offset.offset, 8)
         catch_up(trial.nodes[0])
         self.says(0, "", "status", "--strict", "--server", trial.nodes[0].address)
@@ -129,11 +212,24 @@ class Directory(Archiving):
         new = ["restore", "--data", f"{self.cluster.home}/new", self.url]
         self.says(1, f"--cluster {cluster}", *new)
         self.says(1, "no topic typo", *new, "--cluster", cluster, "--topics", "typo")
-        self.says(1, "ends before", *new, "--cluster", cluster, "--time", "2199-01-01T00:00Z")
+        self.says(
+            1, "ends before", *new, "--cluster", cluster, "--time", "2199-01-01T00:00Z"
+        )
         self.says(0, "Nothing was written", *new, "--cluster", cluster, "--dry-run")
-        self.says(1, "Choose a new directory", "restore", "--data", node.data, self.url, "--cluster", cluster)
+        self.says(
+            1,
+            "Choose a new directory",
+            "restore",
+            "--data",
+            node.data,
+            self.url,
+            "--cluster",
+            cluster,
+        )
         self.assertFalse(os.path.exists(new[2]))
-        self.assertEqual(self.restored("--cluster", cluster[:8]).values("orders")[-1], b"late")
+        self.assertEqual(
+            self.restored("--cluster", cluster[:8]).values("orders")[-1], b"late"
+        )
 
     def test_damage_is_named_in_an_archive_and_in_a_backup(self):
         self.cluster.start(1)
@@ -145,33 +241,123 @@ class Directory(Archiving):
         node.stop()
         self.says(1, "data directory", "verify", node.data)
         self.says(1, "no backup and no archive", "verify", f"{backup}-typo")
-        for place, cost in (backup, "log a-0"), (self.url, "That costs records of a-0."):
+        for place, cost in (
+            (backup, "log a-0"),
+            (self.url, "That costs records of a-0."),
+        ):
             self.says(0, "Nothing is damaged", "verify", place)
-            hit = next(it for it in Path(place).rglob("*") if it.is_file() and b"victim" in it.read_bytes())
+            hit = next(
+                it
+                for it in Path(place).rglob("*")
+                if it.is_file() and b"victim" in it.read_bytes()
+            )
             hit.write_bytes(hit.read_bytes().replace(b"victim", b"vict1m"))
             self.says(1, cost, "verify", place)
-        text = self.says(1, hit.name, "restore", "--data", f"{self.cluster.home}/new", self.url)
+        text = self.says(
+            1, hit.name, "restore", "--data", f"{self.cluster.home}/new", self.url
+        )
         self.assertEqual(os.listdir(f"{self.cluster.home}/new"), [])
         cluster = ["--cluster", hit.parent.parent.name]
-        self.assertEqual(self.restored("--time", re.search(r"--time (\S+)", text)[1]).values("a"), [b"intact"])
+        self.assertEqual(
+            self.restored("--time", re.search(r"--time (\S+)", text)[1]).values("a"),
+            [b"intact"],
+        )
         rest = self.restored(*cluster, "--lost", "a-0")
-        self.assertEqual((rest.values("a"), rest.values("b")), ([b"intact"], [b"later"]))
+        self.assertEqual(
+            (rest.values("a"), rest.values("b")), ([b"intact"], [b"later"])
+        )
+
+    def test_the_golden_archive_restores(self):
+        golden = Path(__file__).parent.parent / "golden"
+        shutil.copytree(golden / "archive-1", self.url)
+        os.environ["STONELOGD_OFFSETS_RETENTION_DAYS"] = "1000000"
+        self.says(0, "Topic gone was deleted", "verify", self.url)
+        (cluster,) = os.listdir(f"{self.url}/clusters")
+        restored = self.restored()
+        self.says(
+            0,
+            "",
+            "restore-topic",
+            "gone",
+            "gone",
+            "--cluster",
+            cluster,
+            "--server",
+            restored.servers,
+        )
+        for line in (golden / "archive-1.txt").read_text().splitlines():
+            topic, partition, records = ast.literal_eval(line)
+            self.assertEqual(content(restored, topic, partition), records)
+        self.assertEqual(topic, "gone")
+        (offset,) = restored.consumer("billing").committed(
+            [TopicPartition("orders", 1)], PATIENCE
+        )
+        self.assertEqual(offset.offset, 8)
+
+    def test_only_an_administrator_restores_a_topic(self):
+        users = f"{self.cluster.home}/users"
+        for name in "root", "anna":
+            run(
+                STONELOGD,
+                "add-user",
+                name,
+                "--users",
+                users,
+                input="secret",
+                check=True,
+            )
+        self.cluster.start(1, "--users", users, "--admins", "root")
+        self.cluster.options = {
+            "security.protocol": "SASL_PLAINTEXT",
+            "sasl.mechanism": "PLAIN",
+        }
+        self.cluster.options |= {"sasl.username": "root", "sasl.password": "secret"}
+        rule = AclBinding(
+            "broker", "kafka-cluster", "literal", "User:anna", "*", "all", "allow"
+        )
+        admin, os.environ["STONELOGD_PASSWORD"] = self.cluster.admin(), "secret"
+        self.assertIsNone(refusal(admin.create_acls([rule])[rule]))
+        self.cluster.produce("a", [b"private"])
+        command = [
+            "restore-topic",
+            "a",
+            "b",
+            "--server",
+            self.cluster.servers,
+            "--user",
+        ]
+        self.says(1, "only a user of --admins", *command, "anna")
+        self.says(0, "Topic b has", *command, "root")
 
     def test_a_node_with_another_directory_is_named_and_leaves_no_hole(self):
-        peers = ",".join(self.cluster.add("--archive", f"{self.url}{it}").peer for it in (1, 2, 3))
+        peers = ",".join(
+            self.cluster.add("--archive", f"{self.url}{it}").peer for it in (1, 2, 3)
+        )
         for node in self.cluster.nodes:
             node.start("--peers", peers)
         self.cluster.create("a", 3)
         for partition in range(3):
             self.cluster.produce("a", [b"kept"], partition=partition)
-        until("the status says it", lambda: "it has another archive" in node.get("/status"))
-        self.url += str(next(it.id for it in self.cluster.nodes if "leads stonelogd:" in it.get("/status")))
+        until(
+            "the status says it",
+            lambda: "it has another archive" in node.get("/status"),
+        )
+        self.url += str(
+            next(
+                it.id
+                for it in self.cluster.nodes
+                if "leads stonelogd:" in it.get("/status")
+            )
+        )
         later = f"{time.time() + 2:.3f}"
 
         def newest():
             return run(STONELOGD, "history", self.url).stdout.split()[-1]
 
-        until("it has caught up", lambda: time.strftime("%FT%T", time.gmtime(float(later))) < newest() < "3")
+        until(
+            "it has caught up",
+            lambda: time.strftime("%FT%T", time.gmtime(float(later))) < newest() < "3",
+        )
         restored = self.restored()
         self.assertEqual([restored.values("a", it) for it in range(3)], [[b"kept"]] * 3)
 
@@ -195,23 +381,49 @@ class Bucket(InS3):
         (node,) = self.cluster.nodes
         self.assertEqual(self.cluster.produce("a", [b"served"]), [None])
         until("the strict check fails", lambda: not node.get("/health?strict"))
-        texts = [self.says(1, "Check the keys", "status", "--strict", "--server", node.address)]
-        texts += [self.says(1, "Check the keys", "history", self.url), str(data(node, "overview")), node.messages()]
-        self.assertEqual([it.count("Check the keys") for it in texts], [1] * 4)
-        self.assertEqual([it for it in texts if secret in it or KEYS["AWS_ACCESS_KEY_ID"] in it], [])
+        texts = [
+            self.says(
+                1, "Check the keys", "status", "--strict", "--server", node.address
+            )
+        ]
+        texts += [
+            self.says(1, "Check the keys", "history", self.url),
+            str(data(node, "overview")),
+            node.messages(),
+        ]
+        self.assertEqual(
+            [" ".join(it.split()).count("Check the keys") for it in texts], [1] * 4
+        )
+        self.assertEqual(
+            [it for it in texts if secret in it or KEYS["AWS_ACCESS_KEY_ID"] in it], []
+        )
         self.assertTrue(node.get("/health"))
         os.environ.update(KEYS)
-        self.says(1, "Check the name of the bucket", "history", "s3://bukket/some/prefix")
+        self.says(
+            1, "Check the name of the bucket", "history", "s3://bukket/some/prefix"
+        )
         self.says(1, "there is no archive", "history", "s3://bucket/some")
+        self.s3.fault = lambda *_: "404"
+        node.stop()
+        node.start()
+        until(
+            "the log says why",
+            lambda: "NoSuchBucket. Check the name of the bucket" in node.messages(),
+        )
 
     def test_faults_kills_and_prunings_lose_nothing(self):
         self.cluster.start(1, "--archive-days", "0.0001")
         (node,), dice, values = self.cluster.nodes, random.Random(1), []
         catch_up(node)
         # A listing has pages of 1,000 names. These objects are garbage, and come before the real ones.
-        folder = "bucket/some/prefix/" + re.search(r'cluster="(\w+)"', node.messages())[1]
+        folder = (
+            "bucket/some/prefix/" + re.search(r'cluster="(\w+)"', node.messages())[1]
+        )
         garbage = f"{folder}/bundles/000000000000-000000000000"
-        self.assertEqual(self.s3.curl(f"{garbage}[0000-1100]", "-X", "PUT", "--parallel").returncode, 0)
+        self.assertEqual(
+            self.s3.curl(f"{garbage}[0000-1100]", "-X", "PUT", "--parallel").returncode,
+            0,
+        )
         self.says(0, "Nothing is damaged", "verify", self.url)
 
         def write(count, size):
@@ -220,8 +432,13 @@ class Bucket(InS3):
 
         self.s3.fault = lambda *_: "503"
         write(40, 500_000)
-        until("the status says why", lambda: "503 Service Unavailable, SlowDown" in node.get("/status"))
-        self.s3.fault = lambda method, _: dice.choice(["503", "lost", "slow", "409" * (method == "PUT"), *[""] * 9])
+        until(
+            "the status says why",
+            lambda: "503 Service Unavailable, SlowDown" in node.get("/status"),
+        )
+        self.s3.fault = lambda method, _: dice.choice(
+            ["503", "lost", "slow", "409" * (method == "PUT"), *[""] * 9]
+        )
         for _ in range(4):
             write(2, 500_000)
             time.sleep(dice.random())
@@ -229,31 +446,50 @@ class Bucket(InS3):
             node.start()
             node.wait()
         self.s3.fault = lambda *_: None
-        until("the garbage is gone", lambda: write(1, 10) or self.s3.curl(f"{garbage}1100").returncode)
+        until(
+            "the garbage is gone",
+            lambda: write(1, 10) or self.s3.curl(f"{garbage}1100").returncode,
+        )
         catch_up(node)
         node.stop()
-        self.assertTrue(any("continuation-token" in path for _, path, _ in self.s3.requests))
+        self.assertTrue(
+            any("continuation-token" in path for _, path, _ in self.s3.requests)
+        )
         self.assertLess(max(size for *_, size in self.s3.requests), 20 << 20)
         self.says(0, "Nothing is damaged", "verify", self.url)
         self.assertTrue(self.restored().values("a") == values)
 
     def test_log_repair_reaches_s3(self):
         tool, home = str(Path(STONELOGD).with_name("log-repair")), self.cluster.home
-        subprocess.run([tool, "import", "log"], input=b"paid 42\n", cwd=home, check=True, capture_output=True)
+        subprocess.run(
+            [tool, "import", "log"],
+            input=b"paid 42\n",
+            cwd=home,
+            check=True,
+            capture_output=True,
+        )
         run(tool, "backup", "log", "s3://bucket/log", cwd=home, check=True)
         run(tool, "restore", "s3://bucket/log", "copy", cwd=home, check=True)
         self.assertIn("paid 42", run(tool, "dump", "copy", cwd=home).stdout)
 
 
 class Disaster(test_exactly_once.Killing, InS3, Processing):
-    topic, start, feed = "balances", test_exactly_once.Streams.start, test_exactly_once.Streams.feed
+    topic, start, feed = (
+        "balances",
+        test_exactly_once.Streams.start,
+        test_exactly_once.Streams.feed,
+    )
 
     def setUp(self):
         self.use_s3()
         super().setUp()
 
     def test_streams_goes_on_with_exact_balances_after_all_disks_are_lost(self):
-        self.dice, self.balances, self.bookings = random.Random(1), collections.Counter(), 0
+        self.dice, self.balances, self.bookings = (
+            random.Random(1),
+            collections.Counter(),
+            0,
+        )
         for topic in "transfers", "balances":
             self.cluster.create(topic, 2)
         self.producer = Producer(self.cluster.config({"enable.idempotence": True}))
@@ -261,7 +497,12 @@ class Disaster(test_exactly_once.Killing, InS3, Processing):
         self.progress()
         self.kill_node(0)
         safe, begun = len(self.records("balances")), time.monotonic()
-        until("the archive has them", lambda: self.feed() or time.monotonic() - begun > lag(self.cluster.nodes[0]))
+        until(
+            "the archive has them",
+            lambda: (
+                self.feed() or time.monotonic() - begun > lag(self.cluster.nodes[0])
+            ),
+        )
         self.kill_within_a_transaction()
         for node in self.cluster.nodes:
             node.stop()

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::member::Member;
 use super::messages::{Order, POLL, Poll, UPLOAD, Upload, Uploaded};
@@ -91,6 +91,8 @@ pub(super) struct Coordinator {
     known: Mutex<Known>,
     /// Keeps the moments in their order.
     polling: tokio::sync::Mutex<()>,
+    /// The next poll tells the nodes of a new journal, so it should not wait.
+    written: Notify,
 }
 
 impl Coordinator {
@@ -102,6 +104,7 @@ impl Coordinator {
             writer: random(),
             known: Mutex::default(),
             polling: ().into(),
+            written: Notify::new(),
         }
     }
 
@@ -111,7 +114,9 @@ impl Coordinator {
             loop {
                 self.take_moment().await;
                 let logs = lock(&self.known).logs.len() as u64;
-                sleep(Duration::from_millis((logs * 10).clamp(1000, 10_000))).await;
+                let _ =
+                    timeout(Duration::from_millis((logs * 10).clamp(1000, 10_000)), self.written.notified())
+                        .await;
             }
         };
         let journals = async {
@@ -355,6 +360,7 @@ impl Coordinator {
         lock(&self.known).archived =
             Some(position.head.tails.iter().map(|(key, tail)| (key.clone(), tail.end)).collect());
         position.head.whole_millis.into_iter().for_each(|millis| self.note_whole(millis));
+        self.written.notify_one();
         true
     }
 

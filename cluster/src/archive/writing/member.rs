@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::messages::{Leading, POLL, Poll, Report, Reports, UPLOAD, Upload, Uploaded};
 use super::packer::Packer;
@@ -24,6 +24,7 @@ use crate::replica::retention::holds::Responder;
 use crate::support::io::{Io, damaged};
 use crate::support::lock;
 use crate::support::runtime::random;
+use crate::support::seed::is_simulated;
 
 /// The number of bundles that are under way at once.
 const UPLOADS: usize = 3;
@@ -51,6 +52,10 @@ pub(super) struct Member {
 impl Responder for Member {
     fn answer(self: Arc<Self>, kind: u8, message: Bytes) -> BoxFuture<'static, io::Result<Bytes>> {
         Box::pin(async move {
+            // A real poll can be overtaken by whole transactions. The simulated network is too even for that.
+            if is_simulated() && random().is_multiple_of(4) {
+                sleep(Duration::from_millis(random() % 300)).await;
+            }
             match kind {
                 POLL => Ok(self.poll(Poll::decoded(message).map_err(damaged)?).encoded()),
                 UPLOAD => Ok(self.upload(Upload::decoded(message).map_err(damaged)?).await.encoded()),

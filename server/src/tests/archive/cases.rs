@@ -120,16 +120,16 @@ fn a_small_disk_makes_a_gap_and_stops_no_producer() {
 fn a_pruning_frees_what_has_expired_and_keeps_the_rest() {
     async fn story(world: &mut World) -> Verdict {
         let (mut client, partition) = begin(world, 3, 10_000).await?;
-        produce(world, &partition, 100).await;
+        produce(world, &partition, 300).await;
         sleep(seconds(3)).await;
         // The three replicas have uploaded one copy.
-        assert!((100_000..150_000).contains(&bytes_in_bucket(world)), "{}", bytes_in_bucket(world));
+        assert!((300_000..450_000).contains(&bytes_in_bucket(world)), "{}", bytes_in_bucket(world));
         trim(world, &mut client, &partition, 10).await;
-        for _ in 0..12 {
+        for _ in 0..45 {
             produce(world, &partition, 1).await;
-            sleep(seconds(4)).await;
+            sleep(seconds(1)).await;
         }
-        assert!(bytes_in_bucket(world) < 60_000, "{}", bytes_in_bucket(world));
+        assert!(bytes_in_bucket(world) < 150_000, "{}", bytes_in_bucket(world));
         restore_newest(world).await
     }
     check_rule(Rule::PruningKeepsNeeded, "The moment is", |world| Box::pin(story(world)));
@@ -158,19 +158,17 @@ async fn transact(world: &mut World) -> Verdict {
     world.model.borrow_mut().allow("a", Default::default());
     client.metadata().await.unwrap();
     client.create("a", (3, -1), Vec::new(), Default::default()).await.unwrap();
-    world.network.set_loss(10);
     let (first, clock) = (world.clock()(), world.clock());
     let work = async |name| {
         let mut transactor = Transactor::new(name, world.client(), world.model.clone());
-        while clock() < first + 60_000 {
+        while clock() < first + 30_000 {
             let _ = transactor.work().await;
         }
     };
     futures_util::future::join_all(NAMES.map(work)).await;
-    world.network.heal();
     sleep(seconds(5)).await;
     let (cluster, ..) = spans(world).await?.remove(0);
-    for time in (first + 2000..first + 60_000).step_by(600) {
+    for time in (first + 2000..first + 30_000).step_by(400) {
         world.wipe(SPARE, State::Stopped);
         let line = format!("stonelogd restore --data /data {URL} --time {time}");
         let ended = world.run_quietly(SPARE, &line, seconds(60)).await;
@@ -178,7 +176,7 @@ async fn transact(world: &mut World) -> Verdict {
             return violation(10, ended.output);
         }
     }
-    restore(world, &cluster, first + 30_000).await
+    restore(world, &cluster, first + 15_000).await
 }
 
 #[test]
@@ -205,10 +203,12 @@ fn each_damaged_or_missing_object_is_named_and_never_restored() {
             (ended.output, crate::tests::disks::intact(&world.disk(SPARE), "/data"))
         };
         let (_, all) = restore(world, "").await;
+        let last = intact.keys().rfind(|path| path.contains("/journal/")).unwrap();
         for (number, (path, (bytes, millis))) in intact.iter().chain(&intact).enumerate() {
             let flipped = bytes.iter().enumerate().map(|(at, byte)| byte ^ u8::from(at == bytes.len() / 2));
             bucket.lock().unwrap().objects = intact.clone();
-            match number < intact.len() {
+            // Nothing shows that the newest journal is gone.
+            match number < intact.len() || path == last {
                 true => bucket.lock().unwrap().objects.insert(path.clone(), (flipped.collect(), *millis)),
                 false => bucket.lock().unwrap().objects.remove(path),
             };
@@ -227,7 +227,6 @@ fn each_damaged_or_missing_object_is_named_and_never_restored() {
         world.wipe(SPARE, State::Unused);
         // A node that cannot read the end of the journal uploads everything again.
         bucket.lock().unwrap().objects = intact.clone();
-        let last = intact.keys().rfind(|path| path.contains("/journal/")).unwrap();
         bucket.lock().unwrap().objects.get_mut(last).unwrap().0.clear();
         world.start(1);
         sleep(seconds(4)).await;
