@@ -80,17 +80,14 @@ impl Coverage {
     /// The stream that the moments of a journal mean.
     pub(super) fn stream(&self, key: &str, journal: u64) -> Option<&Stream> {
         let streams = self.0.get(key)?;
-        streams.range(..journal).next_back().or(streams.first_key_value()).map(|(_, stream)| stream)
+        streams.range(..=journal).next_back().or(streams.first_key_value()).map(|(_, stream)| stream)
     }
 
     /// For each journal, the logs that mean another stream from there on.
     pub(super) fn restarts(&self) -> BTreeMap<u64, Vec<&String>> {
         let mut all = BTreeMap::<_, Vec<_>>::new();
         for (key, streams) in &self.0 {
-            streams
-                .keys()
-                .skip(1)
-                .for_each(|number| all.entry(number.saturating_add(1)).or_default().push(key));
+            streams.keys().skip(1).for_each(|number| all.entry(*number).or_default().push(key));
         }
         all
     }

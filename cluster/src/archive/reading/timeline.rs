@@ -218,16 +218,19 @@ impl<'a> Walk<'a> {
         };
         moment.apply_to(&mut self.marks);
         let mut logs = BTreeMap::new();
-        let mut add = |key: &str, journal, end| {
-            let recipe = self.coverage.stream(key, journal).and_then(|stream| stream.recipe(end));
+        let mut add = |key: &str, end| {
+            // In a gap, the stream before it has what is left of a lost log.
+            let journals = [journal, journal.saturating_sub(1)];
+            let recipe =
+                journals.into_iter().find_map(|number| self.coverage.stream(key, number)?.recipe(end));
             logs.extend(recipe.map(|recipe| (split(key).0.to_string(), recipe)));
         };
         // The logs of a topic go one by one, so some may be gone already.
         let (earlier, later) = self.deleted.split_at(deletions);
-        earlier.iter().filter(|_| self.choice.undeletes).for_each(|key| add(key, journal, u64::MAX));
+        earlier.iter().filter(|_| self.choice.undeletes).for_each(|key| add(key, u64::MAX));
         let ends = self.choice.undeletes && is_last.unwrap_or(true);
         for (key, mark) in &self.marks {
-            add(key, journal, if ends && later.contains(key) { u64::MAX } else { mark.end });
+            add(key, if ends && later.contains(key) { u64::MAX } else { mark.end });
         }
         let point = Point { begun_millis: moment.begun_millis, millis: moment.millis, lost, logs };
         Timeline { point: Some(point), ..self.timeline }

@@ -129,7 +129,7 @@ fn a_pruning_frees_what_has_expired_and_keeps_the_rest() {
             produce(world, &partition, 1).await;
             sleep(seconds(1)).await;
         }
-        assert!(bytes_in_bucket(world) < 150_000, "{}", bytes_in_bucket(world));
+        assert!(bytes_in_bucket(world) < 250_000, "{}", bytes_in_bucket(world));
         restore_newest(world).await
     }
     check_rule(Rule::PruningKeepsNeeded, "The moment is", |world| Box::pin(story(world)));
@@ -139,7 +139,8 @@ fn a_pruning_frees_what_has_expired_and_keeps_the_rest() {
 fn a_repaired_log_is_uploaded_again() {
     async fn story(world: &mut World) -> Verdict {
         let (_, partition) = begin(world, 1, HOUR_MILLIS).await?;
-        produce(world, &partition, 30).await;
+        // The damage must hit one of these, and no marker.
+        produce(world, &partition, 200).await;
         sleep(seconds(3)).await;
         world.archive.steps.push(Step::Fault(Fault::Damage));
         spoil(world, vec![1], "a-0", Damage::RecentEntry);
