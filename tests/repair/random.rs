@@ -270,7 +270,7 @@ fn one(seed: u64) -> &'static str {
     let is_expected = |offset: &u64| !hit.contains(offset) && !unsure.contains(offset);
     let left_out: Vec<u64> =
         (0..world.end).filter(|offset| !records.contains_key(offset) && is_expected(offset)).collect();
-    assert_eq!(left_out, [], "{name}: intact records that are not served");
+    assert_eq!(left_out, [0; 0], "{name}: intact records that are not served");
     if blows.iter().any(|blow| matches!(blow, Blow::Copy | Blow::Swap)) {
         // `Blow::Copy` and `Blow::Swap` can copy frames to other places. So the repair may restore
         // more records than expected.
