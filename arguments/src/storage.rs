@@ -27,9 +27,33 @@ pub fn connect(address: &str, defaults: &[(&str, &str)]) -> Result<(Box<dyn Obje
     let variables = std::env::vars_os();
     let variables =
         variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let settings: Vec<_> = settings(&scheme, variables)
+        .into_iter()
+        .filter(|(_, value)| !value.trim().is_empty())
+        .map(checked)
+        .collect::<Result<_, _>>()?;
     let defaults = defaults.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-    object_store::parse_url_opts(&url, defaults.chain(settings(&scheme, variables)))
-        .map_err(|error| error.to_string())
+    object_store::parse_url_opts(&url, defaults.chain(settings)).map_err(|error| error.to_string())
+}
+
+/// The client panics at a value that does not fit into a URL or a header. A key from a file often ends with a
+/// line feed.
+fn checked((name, value): (String, String)) -> Result<(String, String), String> {
+    let (upper, value) = (name.to_ascii_uppercase(), value.trim());
+    let ends_with = |ends: &[&str]| ends.iter().any(|end| upper.ends_with(end));
+    let is_word = value.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_url = is_word && value.contains("://") && Url::parse(value).is_ok();
+    // Variables such as AWS_USE_FIPS_ENDPOINT are flags.
+    if ends_with(&["_ENDPOINT", "_ENDPOINT_URL", "_ENDPOINT_URL_S3", "_BASE_URL"])
+        && !upper.contains("_USE_")
+        && !is_url
+    {
+        return Err(format!("{name} must be a URL, such as https://HOST:PORT"));
+    }
+    if ends_with(&["_REGION", "_KEY_ID", "_SESSION_TOKEN"]) && (!is_word || value.contains('"')) {
+        return Err(format!("{name} has a blank, a quote or a special character"));
+    }
+    Ok((name, value.to_string()))
 }
 
 /// Returns the client's settings.
@@ -50,6 +74,16 @@ fn settings(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_is_trimmed_or_refused_before_the_client_sees_it() {
+        let value =
+            |name: &str, value: &str| checked((name.into(), value.into())).ok().map(|(_, value)| value);
+        assert_eq!(value("AWS_ACCESS_KEY_ID", "key\r\n").unwrap(), "key");
+        assert_eq!(value("AWS_USE_FIPS_ENDPOINT", "true").unwrap(), "true");
+        assert_eq!(value("AWS_ENDPOINT", "http://localhost:9000").unwrap(), "http://localhost:9000");
+        assert_eq!([value("AWS_ENDPOINT", "localhost:9000"), value("AWS_REGION", "eu west")], [None, None]);
+    }
 
     #[test]
     fn only_the_variables_of_the_service_are_used() {

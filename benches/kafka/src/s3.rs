@@ -2,7 +2,7 @@
 //!
 //! Each client gets the endpoint and the keys, so none looks for them elsewhere.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -26,9 +26,8 @@ pub struct S3 {
 impl S3 {
     pub fn start(directory: &Path) -> Result<S3> {
         let (home, mut free) = (tempfile::tempdir_in(directory.canonicalize()?)?, Vec::new());
-        // A real bucket would not take the nodes' processors.
-        let mut command = Command::new("chrt");
-        command.args("--idle 0 weed -logdir=. server -s3 -dir=. -volume.max=100 -ip=127.0.0.1".split(' '));
+        let mut command = Command::new("weed");
+        command.args("-logdir=. server -s3 -dir=. -volume.max=100 -ip=127.0.0.1".split(' '));
         command.args(["-master.telemetry=false", "-master.peers=none", "-s3.port.iceberg=0"]);
         command.args(["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]);
         for flag in ["s3", "master", "volume", "filer"]
@@ -45,7 +44,7 @@ impl S3 {
         let s3 = S3 { _process: Process::start(&mut command)?, home, address };
         for (path, body) in [("", ""), ("/first", "object")] {
             eventually("starting SeaweedFS", || {
-                output(curl().args(["-X", "PUT", "-d", body]).arg(s3.url(path)))
+                output(curl().args(["-X", "PUT", "-H", "If-None-Match: *", "-d", body]).arg(s3.url(path)))
             })?;
         }
         Ok(s3)
@@ -80,15 +79,16 @@ impl S3 {
         output(command.args(self.list()?.iter().map(|(name, _)| self.url(&format!("/{name}"))))).map(drop)
     }
 
-    /// Counts the requests of all later clients.
-    pub fn count_requests(&mut self) -> Result<Arc<AtomicUsize>> {
+    /// Puts a relay before the server, and returns its count of requests. It can discard the bundles, because
+    /// SeaweedFS needs more processor time for them than the node, and a real bucket is elsewhere.
+    pub fn relay(&mut self, drops_bundles: bool) -> Result<Arc<AtomicUsize>> {
         let (listener, count) = (TcpListener::bind("127.0.0.1:0")?, Arc::<AtomicUsize>::default());
         let (real, counted) =
             (std::mem::replace(&mut self.address, listener.local_addr()?.to_string()), count.clone());
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let (real, counted) = (real.clone(), counted.clone());
-                std::thread::spawn(move || relay(client, TcpStream::connect(real)?, &counted));
+                std::thread::spawn(move || relay(client, TcpStream::connect(real)?, &counted, drops_bundles));
             }
         });
         Ok(count)
@@ -102,16 +102,32 @@ fn curl() -> Command {
     command
 }
 
-/// A client sends a request only after the last answer, so each one begins a read.
-fn relay(mut client: TcpStream, mut server: TcpStream, count: &AtomicUsize) -> io::Result<()> {
-    let (mut answers, mut back, mut buffer) = (server.try_clone()?, client.try_clone()?, vec![0; 1 << 16]);
+/// A client sends a request only after the last answer, so the two writers never meet.
+fn relay(
+    client: TcpStream,
+    mut server: TcpStream,
+    count: &AtomicUsize,
+    drops_bundles: bool,
+) -> io::Result<()> {
+    let (mut answers, mut back) = (server.try_clone()?, client.try_clone()?);
     std::thread::spawn(move || {
         io::copy(&mut answers, &mut back).and(back.shutdown(std::net::Shutdown::Both))
     });
-    while let length @ 1.. = client.read(&mut buffer)? {
-        let is_request = buffer[..length.min(16)].windows(8).any(|part| part == b" /bucket");
-        count.fetch_add(is_request.into(), Relaxed);
-        server.write_all(&buffer[..length])?;
+    let (mut requests, mut head) = (BufReader::with_capacity(256 << 10, &client), String::new());
+    while requests.read_line(&mut head)? > 0 {
+        if !head.ends_with("\r\n\r\n") {
+            continue;
+        }
+        count.fetch_add(1, Relaxed);
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let mut body = requests.by_ref().take(length.unwrap_or(0));
+        if drops_bundles && head.starts_with("PUT") && head.contains("/bundles/") {
+            io::copy(&mut body, &mut io::sink())?;
+            (&client).write_all(b"HTTP/1.1 200 OK\r\netag: \"0\"\r\ncontent-length: 0\r\n\r\n")?;
+        } else {
+            io::copy(&mut head.as_bytes().chain(body), &mut server)?;
+        }
+        head.clear();
     }
     Ok(())
 }

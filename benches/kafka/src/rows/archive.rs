@@ -1,21 +1,21 @@
 //! What the archive costs a node, how many requests it sends, and how fast it restores.
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::latency::{paced, percentile};
+use super::latency::percentile;
 use super::{Turn, peak};
 use crate::client::batch::{Body, Builder};
-use crate::client::producer::{IN_FLIGHT, Identity, Producer};
+use crate::client::producer::{Identity, Producer};
 use crate::client::topic::{self, Topic};
 use crate::payload::event;
 use crate::s3::{S3, URL};
 use crate::servers::Cluster;
-use crate::system::{joined, proc_number, sync_filesystem};
+use crate::system::{eventually, in_threads, output, proc_number, sync_filesystem};
 
 const RATE: f64 = 50e6;
 const PARTITIONS: usize = 10;
@@ -30,46 +30,71 @@ fn batch(records: usize) -> Result<Body> {
 fn restart_with(turn: &mut Turn, s3: &S3) -> Result<()> {
     let (options, nodes) = (turn.options, turn.cluster.addresses.len());
     *turn.cluster = Cluster::stonelogd(&options.directory, nodes, || s3.client(&options.stonelogd))?;
-    sync_filesystem(&options.directory)
+    eventually("starting the archive", || {
+        ensure!(turn.cluster.last_messages().contains("the archive works"), "it does not work");
+        sync_filesystem(&options.directory)
+    })
 }
 
 pub fn cost(turn: &mut Turn) -> Result<()> {
-    load(turn, "plain", Duration::ZERO)?;
+    load(turn, "plain")?;
+    let mut s3 = S3::start(&turn.options.directory)?;
+    s3.relay(true)?;
+    restart_with(turn, &s3)?;
+    load(turn, "archived")?;
     let s3 = S3::start(&turn.options.directory)?;
     restart_with(turn, &s3)?;
-    // The time includes the last upload.
-    let sent = load(turn, "archived", INTERVAL * 3 / 2)?;
+    let topic = turn.create(PARTITIONS, &[])?;
+    let (end, _) = send_steadily(&topic, INTERVAL.mul_f64(turn.seconds))?;
+    catch_up(turn.cluster)?;
     turn.cluster.processes[0].terminate()?;
-    restore(turn, &s3, sent)
+    restore(turn, &s3, end)
 }
 
-/// Returns the number of records in partition 1.
-fn load(turn: &mut Turn, phase: &str, rest: Duration) -> Result<usize> {
-    let (topic, time) = (turn.create(PARTITIONS + 1, &[])?, INTERVAL.mul_f64(turn.seconds));
-    let ((sent, mut delays), cost) = turn.meter(phase, || {
-        std::thread::scope(|scope| {
-            let (begun, topic) = (Instant::now(), &topic);
-            let probe = scope.spawn(move || paced(topic, begun, |_| begun.elapsed() > time));
-            Ok((send_steadily(topic, time)?, joined(probe).inspect(|_| sleep(rest))?))
-        })
+/// Waits until the archive has all earlier records, if there is one.
+fn catch_up(cluster: &Cluster) -> Result<()> {
+    let (begun, url) = (Instant::now(), format!("http://{}/metrics", cluster.addresses[0]));
+    eventually("waiting for the archive", || {
+        sleep(Duration::from_secs(1));
+        let (waited, page) =
+            (begun.elapsed(), output(Command::new("curl").args(["-sf", "--noproxy", "*", &url]))?);
+        let lag =
+            page.lines().find_map(|line| line.strip_prefix("stonelogd_archive_lag_seconds ")?.parse().ok());
+        ensure!(lag < Some(waited.as_secs_f64()), "it is behind");
+        Ok(())
+    })
+}
+
+fn load(turn: &mut Turn, phase: &str) -> Result<()> {
+    let (topic, time) = (turn.create(PARTITIONS, &[])?, INTERVAL.mul_f64(turn.seconds));
+    let ((end, mut delays), cost) = turn.meter(phase, || {
+        let sent = send_steadily(&topic, time)?;
+        catch_up(turn.cluster).map(|()| sent)
     })?;
-    turn.put(&format!("{phase} s/GB"), cost.server_seconds / (sent * PARTITIONS * 1024) as f64 * 1e9);
+    turn.put(&format!("{phase} s/GB"), cost.server_seconds / (end * PARTITIONS * 1024) as f64 * 1e9);
     turn.put(&format!("{phase} MiB"), cost.memory);
     turn.put(&format!("{phase} p99 ms"), percentile(&mut delays, 99));
-    Ok(sent)
+    Ok(())
 }
 
-fn send_steadily(topic: &Topic, time: Duration) -> Result<usize> {
-    let mut producer =
-        Producer::open(topic.first_leader(), &topic.name, Identity::new(topic.first_leader())?)?;
-    let (body, begun) = (batch(128)?, Instant::now());
+/// Each partition has its own producer. Returns their last offset, and for each batch the milliseconds from
+/// when it was due to its answer.
+fn send_steadily(topic: &Topic, time: Duration) -> Result<(usize, Vec<f64>)> {
+    let (body, begun) = (batch(128)?, Instant::now() + Duration::from_millis(200));
     let pause = Duration::from_secs_f64((body.count * 1024) as f64 / RATE);
-    for number in 0..time.div_duration_f64(pause) as usize / PARTITIONS * PARTITIONS {
-        sleep((pause * number as u32).saturating_sub(begun.elapsed()));
-        producer.send([(1 + number % PARTITIONS, &body)].into_iter())?;
-        producer.drain_to(IN_FLIGHT - 1)?;
-    }
-    producer.drain_to(0).map(|()| producer.sent_to(1))
+    let batches = time.div_duration_f64(pause) as usize / PARTITIONS;
+    let delays = in_threads((0..PARTITIONS).collect(), |partition| {
+        let mut producer =
+            Producer::open(topic.first_leader(), &topic.name, Identity::new(topic.first_leader())?)?;
+        let send = |number| {
+            let due = begun + pause * (number * PARTITIONS + partition) as u32;
+            sleep(due.saturating_duration_since(Instant::now()));
+            producer.send([(partition, &body)].into_iter())?;
+            producer.drain_to(0).map(|()| due.elapsed().as_secs_f64() * 1e3)
+        };
+        (0..batches).map(send).collect::<Result<Vec<_>>>()
+    })?;
+    Ok((topic.starts[0] as usize + batches * body.count, delays.concat()))
 }
 
 fn restore(turn: &mut Turn, s3: &S3, sent: usize) -> Result<()> {
@@ -97,7 +122,7 @@ fn restore(turn: &mut Turn, s3: &S3, sent: usize) -> Result<()> {
 /// Each of 1,000 partitions gets a batch of 16 KiB every ten seconds.
 pub fn requests(turn: &mut Turn) -> Result<()> {
     let mut s3 = S3::start(&turn.options.directory)?;
-    let count = s3.count_requests()?;
+    let count = s3.relay(false)?;
     restart_with(turn, &s3)?;
     let (topic, body, nodes) = (turn.create(1000, &[])?, batch(16)?, turn.cluster.addresses.len());
     let (begun, before, mut batches) = (Instant::now(), count.load(Relaxed), 0);
@@ -113,7 +138,7 @@ pub fn requests(turn: &mut Turn) -> Result<()> {
         "requests /min",
         (count.load(Relaxed) - before) as f64 / nodes as f64 * 60.0 / begun.elapsed().as_secs_f64(),
     );
-    sleep(INTERVAL);
+    catch_up(turn.cluster)?;
     let stored: f64 = s3.list()?.iter().map(|(_, bytes)| bytes).sum();
     turn.put("copies", stored / (batches * body.bytes.len()) as f64);
     Ok(())

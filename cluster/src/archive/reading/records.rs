@@ -161,11 +161,12 @@ impl Archive {
             let target = Target { log, producer, written, picked: 0, batch: Messages::default() };
             copies.insert(stream_of(base), (Picker::new(state, base.first, is_committed), target));
         }
-        let mut before = BTreeMap::new();
+        let mut before = None;
         while copies.values().any(|(picker, _)| !picker.due().is_empty()) {
             let due: BTreeMap<_, _> =
                 copies.iter().map(|(stream, (picker, _))| (stream.clone(), picker.due())).collect();
-            if std::mem::replace(&mut before, due.clone()) == due {
+            let survivors: usize = copies.values().map(|(picker, _)| picker.survivors.len()).sum();
+            if before.replace((survivors, due.clone())) == before {
                 return Err(damaged("the archive lacks entries of the topic"));
             }
             self.pass(due, &mut copies, copied).await?;

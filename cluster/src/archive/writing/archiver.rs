@@ -45,7 +45,7 @@ impl Archiver {
     /// Does nothing until it [runs](Archiver::run).
     pub fn new(node: &Node, bucket: Arc<dyn Bucket>, settings: Settings) -> Archiver {
         let objects = Objects { bucket, cluster: node.status().cluster.unwrap_or_default() };
-        let member = Arc::new(Member::new(node.host.clone(), objects));
+        let member = Arc::new(Member::new(node.host.clone(), objects, settings.interval));
         Archiver { member, settings, hurry: Notify::new(), unreached: Mutex::default() }
     }
 

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::messages::{Leading, POLL, Poll, Report, Reports, UPLOAD, Upload, Uploaded};
 use super::packer::Packer;
@@ -28,8 +28,12 @@ use crate::support::seed::is_simulated;
 
 /// The number of bundles that are under way at once.
 const UPLOADS: usize = 3;
+/// After packing a bundle, a node rests this many times as long.
+const REST: u32 = 4;
 /// A node that is far behind answers after this time, so that a failure costs little.
 const ROUND: Duration = Duration::from_secs(20);
+/// Each round waits for all nodes, so one that cannot reach the bucket must say that soon.
+const FIRST_READ: Duration = Duration::from_secs(15);
 
 /// What a node knows about the archive.
 #[derive(Debug, Clone)]
@@ -45,6 +49,7 @@ pub(super) struct Member {
     pub(super) host: Arc<Host>,
     pub(super) objects: Objects,
     pub(super) heard: Mutex<Heard>,
+    interval: Duration,
     /// The writer whose journal this node has found. An upload holds the lock, which bounds the memory.
     found: tokio::sync::Mutex<Option<u64>>,
 }
@@ -66,10 +71,10 @@ impl Responder for Member {
 }
 
 impl Member {
-    pub(super) fn new(host: Arc<Host>, objects: Objects) -> Member {
+    pub(super) fn new(host: Arc<Host>, objects: Objects, interval: Duration) -> Member {
         let now = Instant::now();
         let heard = Heard { lag: (now, Duration::ZERO), has_moment: false, polled: now, trouble: None };
-        Member { host, objects, heard: heard.into(), found: None.into() }
+        Member { host, objects, heard: heard.into(), interval, found: None.into() }
     }
 
     fn poll(&self, Poll { commits, archived, lag_millis, trouble }: Poll) -> Reports {
@@ -92,7 +97,8 @@ impl Member {
         let (mut found, mut uploaded, writer) = (self.found.lock().await, Uploaded::default(), upload.writer);
         let sent = async {
             if found.take() != Some(writer) {
-                self.find_journal(&upload).await?;
+                let late = |_| io::Error::other("the storage does not answer");
+                timeout(FIRST_READ, self.find_journal(&upload)).await.map_err(late)??;
             }
             self.send(upload, &mut uploaded).await
         };
@@ -121,16 +127,17 @@ impl Member {
     ) -> io::Result<()> {
         // The time may not suffice for all, and no log must always come last.
         orders.sort_by_cached_key(|_| random());
-        let (io, deadline) = (Io::of(&*self.host.shared.config.disk), Instant::now() + ROUND);
-        let packed = stream::try_unfold(
-            Packer::new(self.host.clone(), journal, orders),
-            move |mut packer| async move {
-                match packer.is_done() || Instant::now() >= deadline {
-                    true => Ok(None),
-                    false => io.run(move || Ok(Some((packer.next_bundle(), packer)))).await,
-                }
-            },
-        );
+        let (begun, packer) = (Instant::now(), Packer::new(self.host.clone(), journal, orders));
+        let packed = stream::try_unfold((packer, Duration::ZERO), move |(mut packer, last)| async move {
+            if packer.is_done() || begun.elapsed() >= ROUND {
+                return io::Result::Ok(None);
+            }
+            // A burst would take the processors from the clients. Only a node that falls behind hurries.
+            sleep((last * REST).min((self.interval / 2).saturating_sub(begun.elapsed()))).await;
+            let (io, start) = (Io::of(&*self.host.shared.config.disk), Instant::now());
+            let (bundle, packer) = io.run(move || Ok((packer.next_bundle(), packer))).await?;
+            Ok(Some((bundle, (packer, start.elapsed()))))
+        });
         let sending = packed.map_ok(|(pieces, content, failure)| async move {
             let name = Name { random: random(), ..Folder::Bundles.name(journal) };
             if !pieces.is_empty() {

@@ -21,6 +21,7 @@ use crate::offline::share::open_entries;
 use crate::replica::group::Group;
 use crate::replica::storage::machine::{Files, load};
 use crate::replica::storage::store::read;
+use crate::support::io::is_damage;
 use crate::support::rules::{Rule, broken};
 
 /// One read takes about this much.
@@ -77,11 +78,12 @@ impl Source {
         Ok(match tail.last_checksum {
             _ if held.start > tail.end || is_newest && held.end < tail.end => Some(false),
             _ if self.end().0 < tail.end => None,
-            Some(checksum) if held.start < tail.end && !broken(Rule::StreamsKeepOneHistory) => Some(
-                self.read(tail.end - 1..tail.end)?
-                    .iter()
-                    .all(|it| crc32fast::hash(&it.encoded()) == checksum),
-            ),
+            Some(checksum) if held.start < tail.end && !broken(Rule::StreamsKeepOneHistory) => {
+                match self.read(tail.end - 1..tail.end) {
+                    Err(error) if is_damage(&error) => Some(true),
+                    last => Some(last?.iter().all(|entry| crc32fast::hash(&entry.encoded()) == checksum)),
+                }
+            }
             _ => Some(true),
         })
     }
@@ -110,6 +112,8 @@ pub(super) struct Packer {
     journal: u64,
     orders: Vec<Order>,
     job: Option<Job>,
+    /// The last log of which entries were packed.
+    packed: String,
     pieces: Vec<Piece>,
     content: Vec<u8>,
 }
@@ -119,7 +123,15 @@ pub(super) type Packed = (Vec<Piece>, Bytes, Option<String>);
 
 impl Packer {
     pub(super) fn new(host: Arc<Host>, journal: u64, orders: Vec<Order>) -> Packer {
-        Packer { host, journal, orders, job: None, pieces: Vec::new(), content: Vec::new() }
+        Packer {
+            host,
+            journal,
+            orders,
+            job: None,
+            packed: String::new(),
+            pieces: Vec::new(),
+            content: Vec::new(),
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -136,7 +148,10 @@ impl Packer {
                     (order.key.clone(), self.begin(order))
                 }
             };
+            let is_stuck = next.as_ref().map_or_else(is_damage, Option::is_none);
             match next {
+                // Nothing heals a deleted log. Another copy may have the rest.
+                _ if is_stuck && self.packed != key && self.host.shared.holds.give_up(&key) => {}
                 Ok(job) => self.job = job.filter(|job| !job.left.is_empty()),
                 // A log can stop at any time. The next poll shows where it is then.
                 Err(_) if self.host.logs.running(&key).is_err() => {}
@@ -189,6 +204,7 @@ impl Packer {
         let (start, first, mut last) = (self.content.len(), job.left.start, None);
         let copied = self.copy(&mut job, &mut last);
         if let (Some(last), Some(added)) = (last, self.content.get(start..)) {
+            self.packed.clone_from(&job.key);
             self.pieces.push(Piece {
                 key: job.key.clone(),
                 stream: job.stream,

@@ -22,6 +22,13 @@ use crate::support::rules::{Rule, broken};
 /// Unless the disk is full, a deleted log of any size may wait this long. It does not grow.
 const GRACE: Duration = Duration::from_secs(120);
 
+const SHORT: &str = "the disk is short of space";
+const DAMAGED: &str = "this copy is damaged";
+
+fn warn_of_loss(log: &str, why: &str) {
+    tracing::warn!(log, why, "deleted records leave this node before the archive has them");
+}
+
 /// Answers `Inquiry::Archive`.
 pub(crate) trait Responder: Send + Sync {
     fn answer(self: Arc<Self>, kind: u8, message: Bytes) -> BoxFuture<'static, io::Result<Bytes>>;
@@ -78,6 +85,16 @@ impl Holds {
         lock(&self.known).deleted.iter().map(|(key, (entries, _))| (key.clone(), entries.clone())).collect()
     }
 
+    /// Lets the files of a deleted log go. Returns whether they were waiting.
+    pub(crate) fn give_up(&self, key: &str) -> bool {
+        let was_waiting =
+            lock(&self.known).deleted.get_mut(key).map(|(entries, _)| *entries = 0..0).is_some();
+        if was_waiting {
+            warn_of_loss(key, DAMAGED);
+        }
+        was_waiting
+    }
+
     /// Whether the files of a deleted log must stay. `measure` returns its committed entries and its size. Blocks.
     pub(crate) fn keeps(&self, key: &str, measure: impl FnOnce() -> io::Result<(Range<u64>, u64)>) -> bool {
         if !lock(&self.known).deleted.contains_key(key) {
@@ -90,7 +107,11 @@ impl Holds {
         let stays = known.deleted.get(key).is_some_and(|(entries, since)| {
             let is_wanted =
                 known.archived.get(key).map_or(known.learned <= Some(*since), |end| *end < entries.end);
-            is_wanted && (has_room || since.elapsed() < GRACE && !self.space.is_full())
+            let can_wait = has_room || since.elapsed() < GRACE && !self.space.is_full();
+            if is_wanted && !can_wait {
+                warn_of_loss(key, SHORT);
+            }
+            is_wanted && can_wait
         });
         if !stays {
             known.deleted.remove(key);
@@ -127,11 +148,11 @@ impl Hold {
         let freed = store.segments().into_iter().filter(|it| limit < it.end && it.end <= wanted);
         let bytes = freed.map(|segment| segment.length).sum();
         lock(&holds.known).held.insert(key.to_string(), bytes);
-        if limit.max(store.indexes().start) < wanted
-            && (bytes > 0 || holds.space.is_full())
-            && !holds.has_room()
-        {
-            tracing::warn!(log = &**key, "the disk is short of space, so entries go that the archive lacks");
+        let is_short = (bytes > 0 || holds.space.is_full()) && !holds.has_room();
+        // The archive cannot get a damaged entry from here, and its deletion cures the log.
+        let is_damaged = store.holes.wanted_from(limit).is_some_and(|index| index < wanted);
+        if limit.max(store.indexes().start) < wanted && (is_short || is_damaged) {
+            warn_of_loss(key, if is_short { SHORT } else { DAMAGED });
             lock(&holds.known).held.remove(&**key);
             limit = wanted;
         }

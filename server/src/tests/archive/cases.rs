@@ -253,3 +253,24 @@ fn an_idle_cluster_sends_one_request_a_minute() {
     }
     check("the end", |world| Box::pin(story(world)));
 }
+
+#[test]
+fn damage_keeps_no_deleted_log_on_the_disk() {
+    async fn story(world: &mut World) -> Verdict {
+        let (mut client, partition) = begin(world, 1, HOUR_MILLIS).await?;
+        world.archive.set(Condition::Down);
+        produce(world, &partition, 100).await;
+        world.model.borrow_mut().delete(partition.id, true);
+        client.delete(partition.id).await.unwrap();
+        sleep(seconds(3)).await;
+        spoil(world, vec![1], "a-0", Damage::AnyEntry);
+        world.archive.steps.push(Step::Fault(Fault::Damage));
+        take(world, Step::Heal).await?;
+        world.run(0, &format!("stonelogd restore-topic a a --server {}", address(1)), seconds(60)).await;
+        let mut client = world.client();
+        let copy = client.metadata().await.unwrap().partitions.remove(0);
+        client.delete(copy.id).await.unwrap();
+        Ok(())
+    }
+    check("Topic a has the", |world| Box::pin(story(world)));
+}

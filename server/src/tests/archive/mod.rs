@@ -63,6 +63,7 @@ pub fn turn_on(world: &mut World, interval_millis: u64, keep_millis: u64) {
     let days = keep_millis as f64 / DAY_MILLIS;
     archive.flags = format!("--archive {URL} --archive-interval-ms {interval_millis} --archive-days {days}");
     archive.keep_millis = keep_millis;
+    archive.past.borrow_mut().insert(0, Rc::default());
     SIMULATED.set(Some(Arc::new(archive.bucket.clone())));
     let (bucket, past, real) = (archive.bucket.clone(), archive.past.clone(), archive.real.clone());
     spawn_local(async move {
