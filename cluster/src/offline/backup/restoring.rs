@@ -117,11 +117,17 @@ pub(crate) fn copy_back(
     progress: &Progress,
 ) -> Result<Restored> {
     let (failed, sources) = (Error::io(ACTION), load(disk, options)?);
+    let existed = retry_interrupted(|| disk.exists(&options.to)).map_err(&failed)?;
     let partial = sources.iter().map(Source::partial).chain(sources.iter().map(Source::moved_away));
     let partial: Vec<_> = partial.collect::<io::Result<_>>().map_err(&failed)?;
     let merge =
         Merge { disk, options, sources: sources.iter().chain(&partial).collect(), leaves_cluster, progress };
-    let plan = merge.plan().map_err(&failed)?;
+    let plan = merge.plan();
+    // A look at an earlier backup creates the target, for a scratch file.
+    if !existed {
+        let _ = disk.remove_dir(&options.to);
+    }
+    let plan = plan.map_err(&failed)?;
     if let Some(names) = unnamed(&plan.lost, &options.lost) {
         return Err(Error::Refused(format!(
             "cannot restore: the backups have no whole copy of these logs: {names}. Nothing was written. \
