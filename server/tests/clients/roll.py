@@ -17,6 +17,7 @@ from guarded import Guarded, call, topics_of
 from harness import run, until
 from placing import Mover, Placing, on_disk
 from test_admin import BROKER, SET, AdminCase, new
+from test_archive import Archiving, catch_up
 from test_chaos import PARTITIONS, TOPIC, History, thread
 from test_transactions import Transacting
 
@@ -269,8 +270,24 @@ class Transactions(Transacting):
         self.assertEqual(self.committed(), 1)
 
 
+class Archive(Archiving):
+    def test_it_waits_for_the_last_upgrade_and_then_has_old_topics(self):
+        self.use(f"{self.cluster.home}/archive")
+        harness.STONELOGD = OLD
+        self.cluster.start(3), self.cluster.produce("a", [b"old"])
+        harness.STONELOGD, (first, second, third) = NEW, self.cluster.nodes
+        for node in first, second:
+            node.stop(signal.SIGTERM), node.start(), node.wait()
+        until("the status says why", lambda: "runs without --archive" in first.get("/status"))
+        self.assertEqual(self.cluster.produce("a", [b"mixed"]), [None])
+        third.stop(signal.SIGTERM), third.start(), third.wait()
+        catch_up(third)
+        self.assertEqual(self.restored().values("a"), [b"old", b"mixed"])
+
+
 if __name__ == "__main__":
     # Release f9fe43e2 has no compaction, no placement and no ACLs.
     more = ["Features"] if "--admins" in run(OLD, "--help").stdout else ["Compaction", "Placement"]
     more = [] if "level 8" in run(OLD, "--version").stdout else more
-    unittest.main(defaultTest=["Roll.test_roll", "Transactions", *more])
+    more = [] if "level 9" in run(OLD, "--version").stdout else ["Transactions", *more]
+    unittest.main(defaultTest=["Roll.test_roll", "Archive", *more])
