@@ -101,6 +101,7 @@ fn build(cargo: &Path) -> Outcome<PathBuf> {
         "--quiet",
         "--package",
         "log-repair",
+        "--no-default-features",
         "--message-format",
         "json-render-diagnostics",
     ]);

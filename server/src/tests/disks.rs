@@ -66,7 +66,7 @@ pub fn logs(disk: &SimDisk) -> Vec<String> {
 
 fn logs_in(disk: &SimDisk, top: &str) -> Vec<String> {
     let all = disk.list(&Path::new(top).join("logs")).unwrap_or_default().into_iter().map(|log| log.name);
-    all.filter(|log| !disk.file_names(format!("{top}/logs/{log}")).is_empty()).collect()
+    all.filter(|log| !files(disk, &Path::new(top).join("logs").join(log)).is_empty()).collect()
 }
 
 pub fn is_partition(log: &str) -> bool {

@@ -102,9 +102,25 @@ struct Job {
     key: String,
     source: Source,
     stream: u64,
-    /// See [`Tail::begun`].
-    begun: u64,
+    /// The stream knows each repair below this index.
+    checked: u64,
     left: Range<u64>,
+}
+
+impl Job {
+    /// Whether a repair has written this entry since the stream began. A placeholder comes before the entry
+    /// that shows when that was.
+    fn is_repaired_at(&mut self, entry: &Entry) -> io::Result<bool> {
+        while entry.is_lost() && self.checked.max(self.left.start) < self.left.end {
+            for later in self.source.read(self.checked.max(self.left.start)..self.left.end)? {
+                if is_repair(&later) {
+                    return Ok(true);
+                }
+                self.checked = later.log_id.index() + 1;
+            }
+        }
+        Ok(self.left.start >= self.checked && is_repair(entry))
+    }
 }
 
 pub(super) struct Packer {
@@ -170,12 +186,18 @@ impl Packer {
         if wants_base {
             self.add_base(&key, &source, tail.stream, tail.base.0.saturating_add(1)..tail.end)?;
         }
-        Ok(Some(Job { key, stream: tail.stream, begun: tail.begun, left: tail.end..source.end().0, source }))
+        Ok(Some(Job {
+            key,
+            stream: tail.stream,
+            checked: tail.begun,
+            left: tail.end..source.end().0,
+            source,
+        }))
     }
 
     fn begin_stream(&mut self, key: String, source: Source) -> io::Result<Option<Job>> {
         let left = self.add_base(&key, &source, self.journal, source.indexes().start..u64::MAX)?;
-        Ok(left.map(|left| Job { key, source, stream: self.journal, begun: left.end, left }))
+        Ok(left.map(|left| Job { key, source, stream: self.journal, checked: left.end, left }))
     }
 
     /// Adds the snapshot if its index is `useful`. Returns the committed entries after it.
@@ -226,7 +248,7 @@ impl Packer {
                 self.content.reserve_exact(bundle_bytes() + bundle_bytes() / 4 - self.content.len());
             }
             for entry in job.source.read(job.left.clone())? {
-                if job.left.start >= job.begun && is_repair(&entry) && !broken(Rule::StreamsKeepOneHistory) {
+                if job.is_repaired_at(&entry)? && !broken(Rule::StreamsKeepOneHistory) {
                     return Ok(false);
                 }
                 entry.put(&mut self.content);

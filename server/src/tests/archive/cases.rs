@@ -274,3 +274,24 @@ fn damage_keeps_no_deleted_log_on_the_disk() {
     }
     check("Topic a has the", |world| Box::pin(story(world)));
 }
+
+#[test]
+fn the_placeholders_of_a_repair_complete_no_earlier_moment() {
+    async fn story(world: &mut World) -> Verdict {
+        let (_, partition) = begin(world, 1, HOUR_MILLIS).await?;
+        world.archive.set(Condition::Down);
+        produce(world, &partition, 200).await;
+        world.stop(&[1]).await;
+        spoil(world, vec![1], "a-0", Damage::AnyEntry);
+        world.archive.set(Condition::Fine);
+        sleep(seconds(5)).await;
+        let line = format!("stonelogd restore --data /data {URL} --time {}", world.clock()());
+        take(world, Step::Heal).await?;
+        write(world).await;
+        match world.run(SPARE, &line, seconds(60)).await.code {
+            0 => violation(10, "a moment is restored without its damaged record".to_string()),
+            _ => Ok(()),
+        }
+    }
+    check_rule(Rule::StreamsKeepOneHistory, "lacks records of a-0", |world| Box::pin(story(world)));
+}
