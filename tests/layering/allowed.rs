@@ -35,7 +35,6 @@ pub(super) const CLUSTER_LAYERS: &[&[&str]] = &[
 
 /// The layers inside a folder of `cluster/src`.
 pub(super) const CLUSTER_FOLDERS: &[(&str, &[&[&str]])] = &[
-    ("archive", &[&["writing"], &["reading"], &["head"], &["journal"], &["bucket"]]),
     (
         "replica",
         &[
@@ -64,6 +63,7 @@ pub(super) const CLUSTER_FOLDERS: &[(&str, &[&[&str]])] = &[
             &["tasks"],
         ],
     ),
+    ("archive", &[&["writing"], &["reading"], &["head"], &["journal"], &["bucket"]]),
 ];
 
 /// The layers of `server/src`.
