@@ -462,7 +462,7 @@ class Bucket(InS3):
     def test_log_repair_reaches_s3(self):
         tool, home = str(Path(STONELOGD).with_name("log-repair")), self.cluster.home
         subprocess.run(
-            [tool, "import", "log"],
+            [tool, "import", "--format", "lines", "-", "log"],
             input=b"paid 42\n",
             cwd=home,
             check=True,

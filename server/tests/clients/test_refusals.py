@@ -50,6 +50,7 @@ ROUTES = {
     "DELETE /members/*": 403,
     "DELETE /members/*/removal": 403,
     "PUT /topics/*/factor/*": 403,
+    "PUT /topics/*/from/*": 403,
 }
 PAGES = [route.split()[1] for route in ROUTES if route.startswith("GET")]
 FACTORS = ["PUT /topics/hush.topic/factor/3", "PUT /topics/hush.other/factor/3"]
