@@ -2,7 +2,7 @@
 
 from harness import until
 
-from .logs import by_topic, fetch, list_offsets, produce_request, some_records
+from .logs import LARGE, by_topic, fetch, list_offsets, produce_request, some_records
 from .records import TRANSACTIONAL, batch
 from .session import codes
 
@@ -22,6 +22,7 @@ class Producer:
     def __init__(self, s, name, topic, is_classic):
         self.s, self.name, self.topic, self.is_classic = s, s.name(name), topic, is_classic
         self.id, self.epoch, self.sequences = -1, -1, {}
+        self.limit = LARGE - is_classic
 
     def version(self, api):
         return (
@@ -97,7 +98,9 @@ class Producer:
     def look(self, _age=0):
         s, isolation = self.s, {"IsolationLevel": int(self.s.chance(0.7))}
         self.state()
-        fetch(s, [(self.topic, s.randrange(2), 0)], s.version("Fetch", 10), **isolation)
+        # With the same limit, a fetch may share a recent read, and end where that one ended.
+        self.limit -= 2
+        fetch(s, [(self.topic, s.randrange(2), 0)], s.version("Fetch", 10), each=self.limit, **isolation)
         list_offsets(s, [(self.topic, 0, -1), (self.topic, 1, -1)], s.version("ListOffsets", 2), **isolation)
         topics = s.choice([None, [{"Name": self.topic, "PartitionIndexes": [0, 1]}]])
         s.ask("OffsetFetch", 7, GroupId=self.name, Topics=topics, RequireStable=s.chance(0.7))
