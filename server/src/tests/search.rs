@@ -40,7 +40,7 @@ const RULES: [(Rule, u8, u64); 22] = [
     (AbortDropsOffsets, 9, 0),
     (TimeoutsAbort, 5, 0),
     (TornTransactionsNamed, 9, 17),
-    (CopiesSkipAborted, 10, 10_001),
+    (CopiesSkipAborted, 10, 10_007),
 ];
 
 /// The odd seeds above this one have an archive.
