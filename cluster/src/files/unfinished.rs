@@ -38,6 +38,10 @@ pub(crate) fn refuse_repair(disk: &dyn Disk, directory: &Path) -> io::Result<()>
 pub(crate) fn refuse_start(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<()> {
     refuse_repair(&**disk, directory)?;
     if retry_interrupted(|| disk.exists(&start_alone(disk, directory).path()))? {
+        // A restore writes this file last.
+        if !retry_interrupted(|| disk.exists(&directory.join("node")))? {
+            return Err(io::Error::other("a restore was interrupted. Run it again, with a new directory"));
+        }
         let run = commands("start-alone", directory, "");
         return Err(io::Error::other(format!("start-alone is unfinished. To finish it, run {run}")));
     }

@@ -173,6 +173,12 @@ pub async fn restore(
             }
             // Damage in a bundle shows only now. The next choice refuses, or avoids it because of --lost.
             Err(_) if archive.damage() != damage => {}
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                return Err(format!(
+                    "the disk of {} is full, so nothing was restored. Use a larger one, or choose --topics",
+                    options.to.display()
+                ));
+            }
             Err(error) => return Err(error.to_string()),
         }
     }

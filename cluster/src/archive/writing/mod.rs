@@ -8,4 +8,4 @@ mod messages;
 mod moments;
 mod packer;
 mod planning;
-mod pruning;
+pub(super) mod pruning;

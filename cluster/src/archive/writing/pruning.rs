@@ -55,6 +55,15 @@ pub(super) async fn prune(objects: &Objects, keep: Duration, pause: Duration) ->
     objects.create(name, seal(&objects.path(name), &Checkpoint { journal, pages })).await.map(drop)
 }
 
+/// Prunes as a deposed coordinator does, which has not noticed that yet.
+///
+/// # Errors
+/// Fails if the bucket does, or if another pruning has deleted what this one reads.
+#[cfg(feature = "_sim")]
+pub async fn prune_as_rival(archive: &Archive, keep: Duration) -> io::Result<()> {
+    prune(&archive.objects, keep, Duration::ZERO).await
+}
+
 async fn delete_garbage(archive: &Archive, checkpoint: u64) -> io::Result<()> {
     let (objects, first) = (&archive.objects, archive.checkpoint.journal);
     let mut needed: BTreeSet<Name> =

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::files::space::Space;
 use crate::format::messages::inquiry::ByLog;
 use crate::replica::storage::store::Store;
+use crate::support::io::is_damage;
 use crate::support::lock;
 use crate::support::rules::{Rule, broken};
 
@@ -42,6 +43,8 @@ struct Known {
     held: ByLog,
     /// The committed entries of each deleted log that waits, and since when.
     deleted: BTreeMap<String, (Range<u64>, Instant)>,
+    /// Since when each deleted log has failed to open.
+    unreadable: BTreeMap<String, Instant>,
     responder: Option<Weak<dyn Responder>>,
 }
 
@@ -95,10 +98,27 @@ impl Holds {
         was_waiting
     }
 
+    /// Whether a deleted log that cannot be read gets another try. A lack of handles, for example, passes.
+    fn retries(&self, key: &str, error: &io::Error, since: Instant) -> bool {
+        if error.kind() == io::ErrorKind::NotFound {
+            return false;
+        }
+        if is_damage(error) || self.space.is_full() || since.elapsed() >= GRACE {
+            warn_of_loss(key, &error.to_string());
+            return false;
+        }
+        lock(&self.known).unreadable.insert(key.to_string(), since);
+        true
+    }
+
     /// Whether the files of a deleted log must stay. `measure` returns its committed entries and its size. Blocks.
     pub(crate) fn keeps(&self, key: &str, measure: impl FnOnce() -> io::Result<(Range<u64>, u64)>) -> bool {
         if !lock(&self.known).deleted.contains_key(key) {
-            let Ok((entries, bytes)) = measure() else { return false };
+            let unreadable = lock(&self.known).unreadable.remove(key);
+            let (entries, bytes) = match measure() {
+                Ok(measured) => measured,
+                Err(error) => return self.retries(key, &error, unreadable.unwrap_or_else(Instant::now)),
+            };
             let mut known = lock(&self.known);
             known.deleted.insert(key.to_string(), (entries, Instant::now()));
             known.held.insert(key.to_string(), bytes);
@@ -166,5 +186,26 @@ impl Drop for Hold {
         if !known.deleted.contains_key(&*self.key) {
             known.held.remove(&*self.key);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use io::ErrorKind::{NotFound, OutOfMemory};
+    use stonelog::disk::sim::SimDisk;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deleted_log_outlasts_a_passing_error_but_no_lasting_one() {
+        let holds = Holds::new(true, Arc::new(Space::new(Arc::new(SimDisk::new(0)), "/".as_ref(), 0)));
+        let keeps = |key, kind: io::ErrorKind| holds.keeps(key, || Err(kind.into()));
+        assert!(!keeps("absent", NotFound) && !holds.keeps("damaged", || Err(crate::support::io::damaged("x"))));
+        assert!(keeps("passing", OutOfMemory) && keeps("lasting", OutOfMemory));
+        tokio::time::sleep(GRACE / 2).await;
+        assert!(holds.keeps("passing", || Ok((0..7, 0))) && keeps("lasting", OutOfMemory));
+        tokio::time::sleep(GRACE / 2).await;
+        assert!(!keeps("lasting", OutOfMemory));
+        assert_eq!(holds.deleted(), BTreeMap::from([("passing".to_string(), 0..7)]));
     }
 }

@@ -2,8 +2,10 @@
 //!
 //! Invariant: a story that names a rule must fail without it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use stonelog_cluster::archive::{Archive, clusters, prune_as_rival};
 use tokio::time::sleep;
 
 use super::bucket::Condition;
@@ -133,6 +135,58 @@ fn a_pruning_frees_what_has_expired_and_keeps_the_rest() {
         restore_newest(world).await
     }
     check_rule(Rule::PruningKeepsNeeded, "The moment is", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn prunings_at_once_lose_nothing() {
+    async fn story(world: &mut World) -> Verdict {
+        let (mut client, partition) = begin(world, 1, 10_000).await?;
+        sleep(seconds(2)).await;
+        let bucket = Arc::new(world.archive.bucket.clone());
+        let archive = Archive::open(bucket.clone(), clusters(&*bucket).await.unwrap()[0].0).await.unwrap();
+        // They keep different spans, so their checkpoints differ.
+        let rival = async |keep| {
+            for _ in 0..100 {
+                let _ = prune_as_rival(&archive, seconds(keep)).await;
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let writer = async {
+            for round in 0..25 {
+                produce(world, &partition, 4).await;
+                trim(world, &mut client, &partition, 3 * round).await;
+                sleep(seconds(1)).await;
+            }
+        };
+        tokio::join!(rival(10), rival(10), rival(12), writer);
+        sleep(seconds(3)).await;
+        assert!(
+            bucket.0.lock().unwrap().objects.keys().any(|path| path.ends_with("checkpoints/000000000002"))
+        );
+        restore_newest(world).await
+    }
+    check("The moment is", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn a_restore_that_fails_halfway_says_what_helps() {
+    async fn story(world: &mut World) -> Verdict {
+        let (_, partition) = begin(world, 1, HOUR_MILLIS).await?;
+        produce(world, &partition, 200).await;
+        sleep(seconds(3)).await;
+        let line = format!("stonelogd restore --data /data {URL}");
+        world.disk(SPARE).set_capacity(Some(150 << 10));
+        let full = world.run(SPARE, &line, seconds(60)).await;
+        assert!(full.code == 1 && full.output.contains("the disk of /data is full"), "{}", full.output);
+        world.disk(SPARE).set_capacity(None);
+        world.disk(SPARE).crash_at_mutation(80);
+        world.run(SPARE, &line, seconds(60)).await;
+        world.disk(SPARE).process_crash();
+        world.run(SPARE, "stonelogd --data /data", seconds(10)).await;
+        world.wipe(SPARE, State::Unused);
+        Ok(())
+    }
+    check("a restore was interrupted. Run it again", |world| Box::pin(story(world)));
 }
 
 #[test]
