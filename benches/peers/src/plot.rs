@@ -146,15 +146,15 @@ fn row_of(report: &Report, panel: &Panel) -> Option<&'static Row> {
 }
 
 fn head(report: &Report) -> Vec<Group> {
-    let best = format!(
-        "Best of {} rounds, interleaved, each in a process of its own and verified by a reopen and a full read.",
+    let method = format!(
+        "Median of {} rounds, interleaved, each in a process of its own and verified by a reopen and a full read.",
         report.rounds
     );
     let quick = if report.quick { " A QUICK run: the numbers are rough." } else { "" };
     let title =
         text(MARGIN, 38.0, "Stonelog beside its peers", INK).set("font-size", 22).set("font-weight", "bold");
     let facts = text(MARGIN, 60.0, &report.machine.to_string(), QUIET).set("font-size", 12);
-    let how = text(MARGIN, 77.0, &format!("{best}{quick}"), QUIET).set("font-size", 12);
+    let how = text(MARGIN, 77.0, &format!("{method}{quick}"), QUIET).set("font-size", 12);
     let mut legend = Group::new();
     let mut x = MARGIN;
     let pale = "url(#pale)";
@@ -179,7 +179,7 @@ fn chart(report: &Report, panel: &Panel, row: &Row) -> Group {
     let better = row.unit.better();
     let bars = bars(report, panel, row);
     let limit =
-        panel.limit.and_then(|limit| Some((limit, report.best(row.workload, limit, row.metric, better)?)));
+        panel.limit.and_then(|limit| Some((limit, report.median(row.workload, limit, row.metric, better)?)));
     let scale = scale(&bars, limit.map(|(_, value)| value));
     let direction = match (row.unit, better) {
         (Unit::Rate, _) => "records/s, more is better",
@@ -232,8 +232,8 @@ fn bars<'a>(report: &'a Report, panel: &Panel, row: &Row) -> Vec<Bar<'a>> {
         })
         .collect();
     bars.sort_by(|a, b| match (a.found, b.found) {
-        (Some(a), Some(b)) if row.unit.better() == Better::More => b.best.total_cmp(&a.best),
-        (Some(a), Some(b)) => a.best.total_cmp(&b.best),
+        (Some(a), Some(b)) if row.unit.better() == Better::More => b.median.total_cmp(&a.median),
+        (Some(a), Some(b)) => a.median.total_cmp(&b.median),
         (a, b) => a.is_none().cmp(&b.is_none()),
     });
     bars
@@ -244,7 +244,7 @@ fn bars<'a>(report: &'a Report, panel: &Panel, row: &Row) -> Vec<Bar<'a>> {
 fn scale(bars: &[Bar<'_>], limit: Option<f64>) -> f64 {
     let greatest = |pale: bool| {
         let counted = bars.iter().filter(|bar| pale || !bar.is_pale);
-        counted.filter_map(|bar| bar.found).map(|found| found.best).fold(0.0, f64::max)
+        counted.filter_map(|bar| bar.found).map(|found| found.median).fold(0.0, f64::max)
     };
     let most = if greatest(false) > 0.0 { greatest(false) } else { greatest(true) };
     match limit {
@@ -262,14 +262,14 @@ fn draw_bar(bar: &Bar<'_>, unit: Unit, scale: f64, y: f64) -> Group {
     let group = Group::new().add(name);
     let Some(found) = bar.found else { return group };
     let told = format!(
-        "{}: {}, median {}, spread {:.0} %",
+        "{}: {}, best {}, spread {:.0} %",
         bar.name,
-        unit.show(found.best),
         unit.show(found.median),
+        unit.show(found.best),
         found.spread * 100.0
     );
-    let is_cut = found.best > scale * 1.001;
-    let width = (found.best / scale).min(1.0) * BAR_WIDTH;
+    let is_cut = found.median > scale * 1.001;
+    let width = (found.median / scale).min(1.0) * BAR_WIDTH;
     let fill = match (is_own, bar.is_pale) {
         (true, _) => OWN,
         (_, true) => "url(#pale)",
@@ -284,9 +284,9 @@ fn draw_number(bar: &Bar<'_>, unit: Unit, scale: f64, y: f64) -> Text {
     let Some(found) = bar.found else {
         return text(NAME_WIDTH + 6.0, y + 10.5, &bar.instead, QUIET).set("font-style", "italic");
     };
-    let x = NAME_WIDTH + (found.best / scale).min(1.0) * BAR_WIDTH + 5.0;
+    let x = NAME_WIDTH + (found.median / scale).min(1.0) * BAR_WIDTH + 5.0;
     let (ink, weight) = if bar.name.starts_with(SUBJECT) { (OWN, "bold") } else { (INK, "normal") };
-    text(x, y + 10.5, &unit.show(found.best), ink)
+    text(x, y + 10.5, &unit.show(found.median), ink)
         .set("font-weight", weight)
         .set("stroke", "#ffffff")
         .set("stroke-width", 3)

@@ -112,9 +112,9 @@ impl Report {
         Statistic::of(&values, better)
     }
 
-    /// The best round.
-    pub fn best(&self, workload: &str, subject: &str, metric: &str, better: Better) -> Option<f64> {
-        Some(self.statistic(workload, subject, metric, better)?.best)
+    /// The median of the rounds.
+    pub fn median(&self, workload: &str, subject: &str, metric: &str, better: Better) -> Option<f64> {
+        Some(self.statistic(workload, subject, metric, better)?.median)
     }
 
     /// The names of the machine limits that were measured for `workload`.

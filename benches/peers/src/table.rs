@@ -267,11 +267,11 @@ impl Row {
 /// The text of a cell: the number, or the reason why there is no number.
 fn text(report: &Report, row: &Row, subject: &str) -> String {
     if let Some(found) = row.statistic(report, subject) {
-        let best = row.unit.show(found.best);
+        let median = row.unit.show(found.median);
         let rounds = report.cell(row.workload, subject).map_or(0, |cell| cell.rounds.len());
         return match rounds {
-            0 | 1 => best,
-            _ => format!("{best} ({}, {:.0} %)", row.unit.show(found.median), found.spread * 100.0),
+            0 | 1 => median,
+            _ => format!("{median} ({}, {:.0} %)", row.unit.show(found.best), found.spread * 100.0),
         };
     }
     match report.cell(row.workload, subject).map(|cell| &cell.failure) {
@@ -312,7 +312,7 @@ pub fn render_audits(subjects: &[About]) -> String {
 pub fn render(report: &Report) -> String {
     let mut out = format!("{}\n\n{}\n", report.command, report.machine);
     out += &format!(
-        "\nBest of {} rounds (in brackets: the median, and the distance from the least to the greatest as a share of it). \
+        "\nMedian of {} rounds (in brackets: the best, and the distance from the least to the greatest as a share of it). \
          Every number is of a run that was reopened and read whole.{}\n",
         report.rounds,
         if report.quick { " QUICK: small sizes and short times; the numbers are rough." } else { "" }

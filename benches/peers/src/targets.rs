@@ -1,5 +1,5 @@
 //! The performance targets of Stonelog. Each row shows a measured number, the required ratio, the
-//! actual ratio, and whether the target is met. The ratios compare the best rounds.
+//! actual ratio, and whether the target is met. The ratios compare the medians.
 
 use crate::report::{About, Better, Report};
 use crate::table::{Unit, markdown};
@@ -180,7 +180,7 @@ struct Look<'a> {
 
 impl Look<'_> {
     fn own(&self, workload: &str, metric: &str, unit: Unit) -> Option<f64> {
-        self.report.best(workload, SUBJECT, metric, unit.better())
+        self.report.median(workload, SUBJECT, metric, unit.better())
     }
 
     fn found(number: f64, unit: Unit, beside: f64, whose: &str) -> Found {
@@ -203,7 +203,7 @@ impl Look<'_> {
         let peers =
             self.report.subjects.iter().filter(|about| !about.name.starts_with(SUBJECT) && which(about));
         let numbers = peers.filter_map(|about| {
-            Some((about.name.as_str(), self.report.best(workload, &about.name, metric, unit.better())?))
+            Some((about.name.as_str(), self.report.median(workload, &about.name, metric, unit.better())?))
         });
         let by_number = |a: &(&str, f64), b: &(&str, f64)| a.1.total_cmp(&b.1);
         let (name, best) = match unit.better() {
@@ -218,12 +218,12 @@ impl Look<'_> {
     }
 
     fn rate_of_limit(&self, workload: &str, limit: &str) -> Option<Found> {
-        let best = self.report.best(workload, limit, "rate", Better::More)?;
+        let best = self.report.median(workload, limit, "rate", Better::More)?;
         Some(Look::found(self.own(workload, "rate", Unit::Rate)?, Unit::Rate, best, limit))
     }
 
     fn p50_of(&self, workload: &str, limit: &str) -> Option<Found> {
-        let best = self.report.best(workload, limit, "p50", Better::Less)?;
+        let best = self.report.median(workload, limit, "p50", Better::Less)?;
         Some(Look::found(self.own(workload, "p50", Unit::Seconds)?, Unit::Seconds, best, limit))
     }
 
@@ -249,7 +249,7 @@ impl Look<'_> {
         let scanned = self.own("killed-4g", "scanned_bytes", Unit::Bytes)?;
         let copied = self.own("killed-4g", "copied_records", Unit::Bytes)? * KIB as f64;
         let scan_rate = self.own("scan-1k", "rate", Unit::Rate)? * KIB as f64;
-        let copy = self.report.best("killed-256m", "copy + fsync of 16 MiB", "seconds", Better::Less)?;
+        let copy = self.report.median("killed-256m", "copy + fsync of 16 MiB", "seconds", Better::Less)?;
         let bound = scanned / (scan_rate / 2.0) + copy * (copied / (16 * MIB) as f64);
         let whose = format!("for {} scanned, {} copied", Unit::Bytes.show(scanned), Unit::Bytes.show(copied));
         Some(Look::found(seconds, Unit::Seconds, bound, &whose))
