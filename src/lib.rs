@@ -143,5 +143,5 @@ pub use recovery::{CutTail, Recovery};
 struct Readme;
 
 #[cfg(doctest)]
-#[doc = include_str!("../docs/GUIDE.md")]
+#[doc = include_str!("../docs/library/GUIDE.md")]
 struct Guide;

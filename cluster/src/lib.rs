@@ -14,7 +14,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! `docs/CLUSTER.md` lists what the cluster promises for each kind of failure. It also explains how
+//! `docs/library/CLUSTER.md` lists what the cluster promises for each kind of failure. It also explains how
 //! to run a cluster on three machines.
 //!
 //! # The path of an append

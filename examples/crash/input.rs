@@ -26,8 +26,8 @@ impl Input {
     pub(crate) fn of_repository() -> Outcome<Input> {
         let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
         let mut files = vec![root.join("README.md")];
-        collect(&root.join("src"), "rs", true, &mut files)?;
-        collect(&root.join("docs"), "md", false, &mut files)?;
+        collect(&root.join("src"), "rs", &mut files)?;
+        collect(&root.join("docs"), "md", &mut files)?;
         let mut lines = Vec::new();
         for file in &files {
             let bytes =
@@ -48,16 +48,16 @@ pub(crate) fn split(text: &[u8]) -> Vec<Vec<u8>> {
     if text.is_empty() { Vec::new() } else { text.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect() }
 }
 
-/// The files in `directory` with this extension, sorted by name.
-fn collect(directory: &Path, extension: &str, deep: bool, files: &mut Vec<PathBuf>) -> Outcome<()> {
+/// The files below `directory` with this extension, sorted by name.
+fn collect(directory: &Path, extension: &str, files: &mut Vec<PathBuf>) -> Outcome<()> {
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         paths.push(entry?.path());
     }
     paths.sort();
     for path in paths {
-        if path.is_dir() && deep {
-            collect(&path, extension, deep, files)?;
+        if path.is_dir() {
+            collect(&path, extension, files)?;
         } else if path.is_file() && path.extension().is_some_and(|found| found == extension) {
             files.push(path);
         }

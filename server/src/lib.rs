@@ -1,4 +1,4 @@
-//! `stonelogd`: Stonelog's replicated log, over the Kafka protocol. `docs/SERVER.md` is the manual.
+//! `stonelogd`: Stonelog's replicated log, over the Kafka protocol. `docs/server/GUIDE.md` is the manual.
 //!
 //! **This library promises no Rust API.** It exists for the program and its tests.
 //!

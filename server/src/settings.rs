@@ -3,6 +3,8 @@
 //! Invariant: a node listens beyond loopback only with TLS and authentication, or with `--insecure`.
 
 pub mod archive;
+mod id;
+mod topics;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -22,6 +24,7 @@ use crate::support::limits::{NODE_PARTITIONS, PARTITIONS, RECENT_BYTES};
 use crate::support::listeners::{Listeners, advertised, resolve, security_protocol, split};
 use crate::support::system::disk;
 use crate::topics::configs::Kept;
+use crate::topics::declared::Declared;
 
 /// By default, the port for peers is this much above the port for clients.
 const PEER_PORT_ABOVE: u16 = 1000;
@@ -32,16 +35,19 @@ macro_rules! flags {
         #[derive(Debug, Default, clap::Args, serde::Deserialize)]
         #[serde(deny_unknown_fields, rename_all = "kebab-case")]
         pub struct Flags {
-            /// A TOML file whose keys are the names of these flags
+            /// A TOML file whose keys are the names of these flags. It can also declare topics
             #[arg(long, env = "STONELOGD_CONFIG", value_name = "FILE")]
             #[serde(skip)]
             config: Option<PathBuf>,
+            #[arg(skip)]
+            #[serde(default)]
+            topics: Vec<topics::Entry>,
             $($(#[$more])* #[arg(long, env = $variable, value_name = $value)] $name: Option<$type>,)*
         }
 
         impl Flags {
             fn or(self, other: Flags) -> Flags {
-                Flags { config: self.config, $($name: self.$name.or(other.$name),)* }
+                Flags { config: self.config, topics: other.topics, $($name: self.$name.or(other.$name),)* }
             }
         }
     };
@@ -73,6 +79,9 @@ flags! {
     advertised_listeners: Addresses = "STONELOGD_ADVERTISED_LISTENERS", "LIST";
     /// This node's number in its cluster [default: 1]
     id: u32 = "STONELOGD_ID", "NUMBER";
+    /// Without --id, takes the number at the end of the host name, such as 2 for stonelogd-2
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    id_from_hostname: bool = "STONELOGD_ID_FROM_HOSTNAME", "BOOL";
     /// This node's zone. The copies of a partition go to different zones
     rack: String = "STONELOGD_RACK", "NAME";
     /// The addresses for peers of the other nodes, with commas. The list may include this node
@@ -131,6 +140,8 @@ flags! {
     max_connections: u32 = "STONELOGD_MAX_CONNECTIONS", "NUMBER";
     /// One of error, warn, info and debug [default: info]
     log_level: String = "STONELOGD_LOG_LEVEL", "LEVEL";
+    /// Either text, or json for one object on each line [default: text]
+    log_format: String = "STONELOGD_LOG_FORMAT", "FORMAT";
 }
 
 /// Checked settings.
@@ -153,6 +164,8 @@ pub struct Settings {
     pub initial_rebalance_delay: Duration,
     pub max_connections: Option<u32>,
     pub log_level: tracing::Level,
+    pub logs_json: bool,
+    pub topics: Vec<Declared>,
 }
 
 /// Replaces the names of the library's options in one of its messages.
@@ -229,7 +242,7 @@ impl Flags {
     /// Like [`Flags::check`], for a node that takes the place of a member.
     pub fn check_replacement(self) -> Result<Settings, String> {
         let flags = self.with_file()?;
-        if flags.id.is_none() || flags.peers.iter().flatten().all(String::is_empty) {
+        if flags.own_id()?.is_none() || flags.peers.iter().flatten().all(String::is_empty) {
             return Err("replace needs the --id of the member, and --peers".to_string());
         }
         let settings = flags.check()?;
@@ -251,7 +264,7 @@ impl Flags {
         listeners.check_advertised()?;
         let users = flags.users.as_deref().map(UsersFile::open).transpose()?.map(Arc::new);
         let limit = |flag, value: Option<i64>| within(flag, value.unwrap_or(-1), -1, i64::MAX);
-        let id = within("id", flags.id.unwrap_or(1), 0, i32::MAX.cast_unsigned())?.into();
+        let id = within("id", flags.own_id()?.unwrap_or(1), 0, i32::MAX.cast_unsigned())?.into();
         let days =
             within("offsets-retention-days", flags.offsets_retention_days.unwrap_or(30), 1, 1_000_000)?;
         let most = if flags.default_replication_factor.is_some() { PARTITIONS } else { NODE_PARTITIONS };
@@ -288,8 +301,18 @@ impl Flags {
             log_level: level
                 .parse()
                 .map_err(|_| format!("--log-level {level:?}: use error, warn, info or debug"))?,
+            logs_json: flags.logs_json()?,
+            topics: flags.declared()?,
             users,
         })
+    }
+
+    fn logs_json(&self) -> Result<bool, String> {
+        match self.log_format.as_deref().unwrap_or("text").to_ascii_lowercase().as_str() {
+            "text" => Ok(false),
+            "json" => Ok(true),
+            other => Err(format!("--log-format {other:?}: use text or json")),
+        }
     }
 
     fn transaction_max_timeout(&self) -> Result<Duration, String> {

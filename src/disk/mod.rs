@@ -150,7 +150,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Checks whether the completed syncs really made their data durable.
     ///
     /// On ext4, if one sync fails, a concurrent sync can lose data but report success (see
-    /// docs/GUARANTEES.md, A1). To detect this case, [`sync_file`] and [`sync_dir`] call this
+    /// docs/library/GUARANTEES.md, A1). To detect this case, [`sync_file`] and [`sync_dir`] call this
     /// method after every sync. If this method returns an error, the sync counts as failed. A disk
     /// that does not support the check returns `Ok`.
     ///

@@ -68,7 +68,7 @@ pub enum Rest {
     Unreadable,
 }
 
-/// The decision table for the `Verdict`. The same table is in docs/RECOVERY.md, and a test checks
+/// The decision table for the `Verdict`. The same table is in docs/internals/RECOVERY.md, and a test checks
 /// every row.
 pub const fn judge(store: StoreFile, reach: Reach, rest: Rest) -> Verdict {
     match (store, reach, rest) {
@@ -475,7 +475,7 @@ fn most_records(length: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Checks every row of the table in docs/RECOVERY.md (guarantee G5).
+    /// Checks every row of the table in docs/internals/RECOVERY.md (guarantee G5).
     #[test]
     fn the_decision_table_row_by_row() {
         use Reach::{Beyond, Exact, Short};

@@ -1,6 +1,6 @@
 //! Reports the metrics of a log through the crate `metrics`, if the feature `metrics` is on.
 //!
-//! The names of the metrics never change. The names are listed in docs/OPERATIONS.md. Invariant:
+//! The names of the metrics never change. The names are listed in docs/library/OPERATIONS.md. Invariant:
 //! the log reports metrics for each write and each commit, but not for each record.
 
 #![expect(

@@ -12,7 +12,7 @@
 //! If no frame follows the last acknowledged group, this group can be lost. If nothing depends on
 //! the last edit of the manifest, this edit can be lost. Then the log forgets a truncation or a
 //! named value. If a write goes to a wrong position, the write can also damage the records that
-//! were written just before. docs/GUARANTEES.md lists these limits.
+//! were written just before. docs/library/GUARANTEES.md lists these limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Tests the promises of docs/GUARANTEES.md. If the name of a module begins with `g01`, the module
+//! Tests the promises of docs/library/GUARANTEES.md. If the name of a module begins with `g01`, the module
 //! tests promise G1, and so on. The first comment of the module contains the promise.
 
 mod advice;

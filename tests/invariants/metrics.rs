@@ -1,4 +1,4 @@
-//! Tests the metrics. docs/OPERATIONS.md lists their names. The value of each metric must match
+//! Tests the metrics. docs/library/OPERATIONS.md lists their names. The value of each metric must match
 //! what the log really did.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,8 +163,8 @@ fn metric_names_match_the_documentation() {
     let reported = board.0.lock().unwrap().clone();
     let reported = reported.keys().filter(|name| !name.ends_with(['#', '?']));
     let reported: BTreeSet<&str> = reported.map(|name| name.trim_end_matches("billing")).collect();
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/OPERATIONS.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/library/OPERATIONS.md"))
+        .unwrap();
     let (_, page) = page.split_once("\n## Metrics\n").unwrap();
     let (table, _) = page.split_once("\n## ").unwrap();
     let rows = table.lines().filter_map(|line| line.strip_prefix("| `")?.split_once(" |"));

@@ -1,4 +1,4 @@
-//! Compares `stonelogd` with Apache Kafka. `--help` lists the flags, and docs/PERFORMANCE.md has the
+//! Compares `stonelogd` with Apache Kafka. `--help` lists the flags, and docs/internals/PERFORMANCE.md has the
 //! results.
 
 mod client;

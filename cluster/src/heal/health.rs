@@ -59,7 +59,8 @@ impl LogHealth {
     /// Reports a finished repair.
     pub(crate) fn healed(&self, log: &str, what: &str) {
         self.repairs().healed += 1;
-        metrics::counter!("stonelog_cluster_healed_total", "log" => log.to_string()).increment(1);
+        let name = crate::format::names::split(log).0.to_string();
+        metrics::counter!("stonelog_cluster_healed_total", "log" => name).increment(1);
         tracing::info!(name: "stonelog.cluster.healed", log, what, "the log was healed on this node");
     }
 }

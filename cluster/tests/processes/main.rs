@@ -7,7 +7,7 @@
 //! At the end, the test reads the data directories of the stopped nodes. All three directories must
 //! contain the same records. Every acknowledged record must exist once, at its offset.
 //!
-//! Each test causes faults for four seconds. docs/TESTING.md shows the command for a long run.
+//! Each test causes faults for four seconds. docs/internals/TESTING.md shows the command for a long run.
 
 #![cfg(unix)]
 #![allow(

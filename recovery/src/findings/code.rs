@@ -219,7 +219,7 @@ mod tests {
     }
 
     /// `check` cannot be certain that a write was interrupted. Damage to the last acknowledged
-    /// records would look exactly the same. See docs/GUARANTEES.md.
+    /// records would look exactly the same. See docs/library/GUARANTEES.md.
     #[test]
     fn a_torn_write_is_never_certain() {
         for code in [Code::TailTorn, Code::ManifestTorn] {

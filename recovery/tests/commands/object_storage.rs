@@ -63,7 +63,7 @@ fn shipping_survives_kills() {
 
 #[cfg(feature = "s3")]
 #[test]
-#[ignore = "needs an S3 server on loopback: see docs/TESTING.md"]
+#[ignore = "needs an S3 server on loopback: see docs/internals/TESTING.md"]
 fn backups_work_against_an_s3_server() {
     let socket = "127.0.0.1:8333";
     let prefix = format!("s3://bucket/{}", std::process::id());

@@ -17,8 +17,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-const OPERATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/OPERATIONS.md");
-const WALKTHROUGHS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/WALKTHROUGHS.md");
+const OPERATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/library/OPERATIONS.md");
+const WALKTHROUGHS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/library/WALKTHROUGHS.md");
 const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
 
 const BLESS: &str = "STONELOG_BLESS=1 cargo test -p log-repair walkthroughs";

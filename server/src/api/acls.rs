@@ -112,7 +112,7 @@ pub async fn create(caller: &Caller<'_>, request: CreateAclsRequest) -> CreateAc
         request.creations.into_iter().map(|it| access.clone().and_then(|()| rule_of(it))).collect();
     let add = |rules: &Rules| Ok(rules.all().iter().chain(new.iter().flatten()).cloned().collect());
     let stored = match new.iter().any(Result::is_ok) {
-        true => caller.broker.permissions.change(add).await.map(drop),
+        true => caller.broker.permissions.change(caller.author(), add).await.map(drop),
         false => Ok(()),
     };
     let result = |rule: Answer<Rule>| {
@@ -141,7 +141,7 @@ pub async fn delete(caller: &Caller<'_>, request: DeleteAclsRequest) -> DeleteAc
     let filters: Vec<_> =
         request.filters.into_iter().map(|it| access.clone().and_then(|()| filter_of(it))).collect();
     let before = match filters.iter().any(Result::is_ok) {
-        true => caller.broker.permissions.change(|rules| without(rules, &filters)).await,
+        true => caller.broker.permissions.change(caller.author(), |rules| without(rules, &filters)).await,
         false => Ok(Default::default()),
     };
     let result = |filter: Answer<Filter>| {

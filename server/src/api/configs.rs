@@ -290,7 +290,8 @@ async fn change(
             edits => edits.map(|edits| topics.push((wish.name.as_str(), edits))),
         });
     }
-    let mut changed = caller.broker.topics.configure(&topics, is_incremental, is_trial).await.into_iter();
+    let mut changed =
+        caller.broker.topics.configure(&topics, is_incremental, is_trial, caller.author()).await.into_iter();
     let responses = wishes.iter().zip(checked).map(|(wish, checked)| {
         let done = checked.and_then(|()| (wish.kind == TOPIC).then(|| changed.next()).flatten().transpose());
         AlterConfigsResourceResponse {

@@ -48,7 +48,8 @@ struct Fetch<'a> {
 
 pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse {
     let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0)).min(SLOW_CLIENT);
-    let (broker, version, deadline) = (caller.broker, caller.header.version, Instant::now() + wait);
+    let (broker, version, begun) = (caller.broker, caller.header.version, Instant::now());
+    let (deadline, mut idle) = (begun + wait, Duration::ZERO);
     let (mut session, all) = match caller.sessions.begin(broker, &request, version) {
         Ok(begun) => begun,
         Err(error_code) => return FetchResponse { error_code, ..Default::default() },
@@ -60,7 +61,7 @@ pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse 
         fetch.look(key).await;
     }
     if !fetch.reads.is_enough() && fetch.partitions.len() > 0 && Instant::now() < deadline {
-        fetch.wait_for_more(deadline).await;
+        idle = fetch.wait_for_more(deadline).await;
     }
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     for (Key { index, name }, found) in fetch.finish(all, is_quick) {
@@ -77,6 +78,7 @@ pub async fn fetch(caller: &Caller<'_>, request: FetchRequest) -> FetchResponse 
     let session_id = session.id;
     session.answered = Some(Instant::now());
     caller.sessions.keep(session);
+    broker.fetch_seconds.record(begun.elapsed().saturating_sub(idle));
     FetchResponse { responses, session_id, ..Default::default() }
 }
 
@@ -101,8 +103,11 @@ impl Fetch<'_> {
         self.sources.insert(key, source);
     }
 
-    async fn wait_for_more(&mut self, end: Instant) {
+    /// Returns the time in which no partition had news.
+    async fn wait_for_more(&mut self, end: Instant) -> Duration {
+        let mut idle = Duration::ZERO;
         loop {
+            let since = Instant::now();
             let changed = match self.reads.is_enough() {
                 // Partitions often grow together.
                 true => self.partitions.changed().now_or_never(),
@@ -113,7 +118,8 @@ impl Fetch<'_> {
                     key = self.partitions.changed() => Some(key),
                 },
             };
-            let Some(key) = changed else { return };
+            idle += since.elapsed();
+            let Some(key) = changed else { return idle };
             self.look(key).await;
         }
     }

@@ -12,7 +12,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::cluster::Nodes;
 use super::{Caller, distinct};
-use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer, Code, Refusal};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
@@ -159,7 +158,7 @@ async fn find_names(
         with(codes::UNKNOWN_TOPIC_OR_PARTITION).filter(|name| may_create && !is_reserved(name)).collect();
     let mut refused: HashMap<String, Code> =
         begun.iter().chain(&new).map(|name| (name.to_string(), codes::LEADER_NOT_AVAILABLE)).collect();
-    refused.extend(timeout_at(deadline, make(broker, &begun, &new)).await.unwrap_or_default());
+    refused.extend(timeout_at(deadline, make(caller, &begun, &new)).await.unwrap_or_default());
     for (name, topic) in &mut found {
         if let Some(code) = refused.get(name) {
             *topic = look(name).map_err(|_| *code);
@@ -169,23 +168,28 @@ async fn find_names(
 }
 
 /// Finishes the topics that are `begun`, and creates the `new` ones. Returns the final errors.
-async fn make(broker: &Broker, begun: &[&str], new: &[&str]) -> Vec<(String, Code)> {
+async fn make(caller: &Caller<'_>, begun: &[&str], new: &[&str]) -> Vec<(String, Code)> {
+    let broker = caller.broker;
     let shape =
         Shape { partitions: broker.settings.partitions, layout: Layout::of_factor(broker.settings.factor) };
     if !new.is_empty() && !shape.layout.is_everywhere() {
         broker.topics.learn_level().await;
     }
-    let mut wishes = Vec::new();
+    // A client can be quicker than the start of the node. The topic must still get its declared configs.
+    let declared = Vec::from_iter(broker.settings.topics.iter().filter(|topic| new.contains(&&*topic.name)));
+    let Ok(mut wishes) = broker.topics.wishes(&declared).await else { return Vec::new() };
     for name in new {
-        wishes.push(NewTopic { name, configs: Ok(Configs::default()), shape: Ok(shape.clone()) });
+        if declared.iter().all(|topic| topic.name != *name) {
+            wishes.push(NewTopic { name, configs: Ok(Configs::default()), shape: Ok(shape.clone()) });
+        }
     }
     let (settled, created) =
-        tokio::join!(broker.topics.settle(begun), broker.topics.create(&wishes, false, 0));
+        tokio::join!(broker.topics.settle(begun), broker.topics.create(&wishes, false, 0, caller.author()));
     let failures = settled.into_iter().map(Result::err).chain(created.into_iter().map(Result::err));
     let is_final =
         [codes::INVALID_PARTITIONS, codes::INVALID_TOPIC, codes::POLICY_VIOLATION, codes::STORAGE_ERROR];
     let mut refused = Vec::new();
-    for (name, failure) in begun.iter().chain(new).zip(failures) {
+    for (name, failure) in begun.iter().chain(wishes.iter().map(|wish| &wish.name)).zip(failures) {
         if let Some(Refusal { code, message }) = failure.filter(|it| is_final.contains(&it.code)) {
             // One request can name thousands of topics.
             if refused.is_empty() {

@@ -29,6 +29,7 @@ use crate::broker::Broker;
 use crate::protocol::codes::{Answer, Code};
 use crate::protocol::requests::{Header, Request};
 use crate::registry::Address;
+use crate::security::audit::Author;
 use crate::security::rights::{Operation, Resource, Rights};
 
 /// The client behind one request.
@@ -47,6 +48,10 @@ impl Caller<'_> {
     /// A request can wait long for its turn, and the client may have lost a right since it was read.
     pub fn renewed(self) -> Self {
         Caller { rights: self.broker.permissions.rights(&self.rights.client), ..self }
+    }
+
+    fn author(&self) -> Author<'_> {
+        Author::Client(&self.rights.client)
     }
 
     fn on_topic(&self, operation: Operation, name: &str) -> Answer<()> {

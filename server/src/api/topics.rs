@@ -10,6 +10,7 @@ use super::{Caller, distinct};
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
+use crate::security::audit::audit;
 use crate::security::rights::{Operation, Resource};
 use crate::settings::Settings;
 use crate::topics::allowed_time;
@@ -111,7 +112,7 @@ pub async fn create(caller: &Caller<'_>, request: CreateTopicsRequest) -> Create
         let configs = configs_of(topic, Defaults { nodes: layout.count(0, defaults.nodes), ..defaults });
         new.push(NewTopic { name: &topic.name, configs, shape });
     }
-    let made = broker.topics.create(&new, request.validate_only, request.timeout_ms).await;
+    let made = broker.topics.create(&new, request.validate_only, request.timeout_ms, caller.author()).await;
     if !request.validate_only {
         tell_of_raised(&unique, &made, defaults.nodes);
     }
@@ -196,7 +197,8 @@ pub async fn create_partitions(
         }
         _ => Ok(Vec::new()),
     };
-    let grown = caller.broker.topics.grow(&wanted, check, request.validate_only, request.timeout_ms).await;
+    let (topics, author) = (&caller.broker.topics, caller.author());
+    let grown = topics.grow(&wanted, check, request.validate_only, request.timeout_ms, author).await;
     let all = repeated.into_iter().map(|topic| (topic, named_twice())).chain(refused);
     let all = all.chain(unique.into_iter().zip(grown));
     let results = all.map(|(topic, grown)| CreatePartitionsTopicResult {
@@ -256,7 +258,7 @@ pub async fn delete(caller: &Caller<'_>, request: DeleteTopicsRequest) -> Delete
         responses.push(deleted(Some(name), id, &named_twice::<()>()));
     }
     let doomed: Vec<_> = unique.iter().map(|(name, topic)| (name.as_str(), topic.map(|it| it.id))).collect();
-    let done = topics.delete(&doomed, request.timeout_ms).await;
+    let done = topics.delete(&doomed, request.timeout_ms, caller.author()).await;
     for ((name, topic), done) in unique.into_iter().zip(done) {
         let topic = done.as_ref().ok().map(|stored| stored.topic).or(topic);
         responses.push(deleted(Some(name), topic.map_or(none, |topic| topic.uuid()), &done));
@@ -301,6 +303,10 @@ async fn trim(caller: &Caller<'_>, name: &str, partition: i32, offset: i64, time
     if offset > offsets.end {
         return Err(Refusal::new(codes::OFFSET_OUT_OF_RANGE, ""));
     }
-    log.truncate_front(offset).await?;
+    let trimmed = log.truncate_front(offset).await;
+    if offset > offsets.start {
+        audit!(caller.author(), trimmed.is_ok(), topic = name, partition, offset, "a topic is trimmed");
+    }
+    trimmed?;
     Ok(offset.max(offsets.start))
 }

@@ -18,6 +18,8 @@ use crate::groups::stored::versioned;
 use crate::protocol::codec::{Decoded, Writer};
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, Refusal};
 use crate::registry::{self, Registry, unreadable};
+use crate::security::acl::Client;
+use crate::security::audit::Author;
 use crate::support::system::{spawn_in, watch};
 use crate::topics::changes::{NewTopic, Shape};
 use crate::topics::configs::{Configs, Edit};
@@ -85,6 +87,7 @@ pub struct Job {
     registry: Registry,
     topics: Arc<Topics>,
     request: Request,
+    client: Arc<Client>,
     copied: AtomicU64,
     outcome: watch::Sender<Option<Answer<Vec<String>>>>,
 }
@@ -125,8 +128,22 @@ impl Jobs {
 }
 
 impl Job {
-    pub fn new(archiving: Arc<Archiving>, registry: Registry, topics: Arc<Topics>, request: Request) -> Job {
-        Job { archiving, registry, topics, request, copied: 0.into(), outcome: watch::Sender::default() }
+    pub fn new(
+        archiving: Arc<Archiving>,
+        registry: Registry,
+        topics: Arc<Topics>,
+        request: Request,
+        client: Arc<Client>,
+    ) -> Job {
+        Job {
+            archiving,
+            registry,
+            topics,
+            request,
+            client,
+            copied: 0.into(),
+            outcome: watch::Sender::default(),
+        }
     }
 
     async fn run(&self) -> Answer<Vec<String>> {
@@ -279,7 +296,8 @@ impl Job {
                 old.layout.factor.filter(|factor| *factor as usize <= self.topics.nodes().len()),
             );
             let new = [NewTopic { name, configs, shape: Ok(Shape { partitions, layout }) }];
-            self.topics.create(&new, false, 0).await.into_iter().try_for_each(|created| created.map(drop))?;
+            let answers = self.topics.create(&new, false, 0, Author::Client(&self.client)).await;
+            answers.into_iter().try_for_each(|created| created.map(drop))?;
         }
         let exists = || refused(format!("topic {name} exists already. Choose another name"));
         // An empty topic without cleanup can be from a run that ended before it was stored.
@@ -307,7 +325,10 @@ impl Job {
         // The cluster may have other nodes by now.
         configs.retain(|name, _| !LIMITS.contains(&name.as_str()) && !name.ends_with(".replicas"));
         let edits: Vec<_> = configs.into_iter().map(|(name, value)| (name, Edit::Set(value))).collect();
-        let answers = self.topics.configure(&[(&self.request.target, &edits)], true, false).await;
+        let answers = self
+            .topics
+            .configure(&[(&self.request.target, &edits)], true, false, Author::Client(&self.client))
+            .await;
         answers.into_iter().try_for_each(|configured| configured.map(drop))
     }
 }

@@ -9,6 +9,7 @@ pub mod removal;
 use std::sync::Arc;
 use std::time::Duration;
 
+use metrics::{Histogram, histogram};
 use stonelog_cluster::Node;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
@@ -79,6 +80,8 @@ pub struct Broker {
     pub permissions: Permissions,
     pub salt_secret: SaltSecret,
     pub metrics: Recorder,
+    pub produce_seconds: Histogram,
+    pub fetch_seconds: Histogram,
     pub requests: Budget,
     pub inflated: Budget,
     pub fetched: Memory,
@@ -120,6 +123,8 @@ impl Broker {
             topics,
             groups,
             metrics,
+            produce_seconds: histogram!("stonelogd_produce_seconds"),
+            fetch_seconds: histogram!("stonelogd_fetch_seconds"),
             requests,
             inflated,
             fetched: Memory::new(ANSWERS_BYTES),
@@ -176,6 +181,7 @@ impl Broker {
                 sleep(Duration::from_secs(1)).await;
             }
         };
-        tokio::join!(groups, transactions, leftovers, others);
+        let declared = self.topics.create_declared(&self.settings.topics);
+        tokio::join!(groups, transactions, leftovers, others, declared, self.groups.publish_rebalances());
     }
 }

@@ -116,8 +116,8 @@ fn password() -> Result<String, String> {
 
 async fn run(arguments: Arguments) -> Result<u8, String> {
     let done = match arguments.command {
-        None => serve::run(arguments.flags.check()?).await,
-        Some(Command::Replace(flags)) => serve::run(flags.check_replacement()?).await,
+        None => return serve::run(arguments.flags.check()?).await,
+        Some(Command::Replace(flags)) => return serve::run(flags.check_replacement()?).await,
         Some(Command::Status(remote)) => remote.status().await,
         Some(Command::Remove { id, cancel: false, remote }) => remote.remove(id).await,
         Some(Command::Remove { id, cancel: true, remote }) => remote.cancel_removal(id).await,

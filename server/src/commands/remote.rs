@@ -36,6 +36,9 @@ pub struct Remote {
     /// Lists every log and every group, each on one line
     #[arg(long)]
     all: bool,
+    /// Prints the nodes, problems, topics and groups as one JSON object
+    #[arg(long)]
+    json: bool,
 }
 
 /// A running node, and how to log in there.
@@ -79,8 +82,32 @@ fn names_trouble(status: &str) -> bool {
 }
 
 impl Remote {
-    /// Shows each node. Fails if one of them does not answer.
+    /// The exit code means the same with and without `--json`.
     pub async fn status(&self) -> Result<(), String> {
+        if !self.json {
+            return self.examine(print).await;
+        }
+        let server = &self.target.server;
+        let (verdict, answer) =
+            tokio::join!(self.examine(|_| Ok(())), self.target.call(server, "GET /status?json", 10));
+        // An older release ignores the query.
+        let old = |_| format!("{server} does not answer in JSON. Upgrade it");
+        let (mut fields, verdict) = match answer.and_then(|text| serde_json::from_str(&text).map_err(old)) {
+            Ok(fields) => (fields, verdict),
+            Err(why) => (serde_json::Map::new(), Err(why)),
+        };
+        fields.insert("error".to_string(), verdict.clone().err().into());
+        // JSON allows the controls above ASCII, which `print` would replace.
+        let escape = |letter: char| match letter {
+            '\x7f'..='\u{9f}' => format!("\\u{:04x}", u32::from(letter)),
+            _ => letter.to_string(),
+        };
+        print(&String::from_iter(format!("{:#}\n", serde_json::Value::from(fields)).chars().map(escape)))?;
+        verdict
+    }
+
+    /// Shows each node. Fails if one of them does not answer.
+    async fn examine(&self, print: fn(&str) -> Result<(), String>) -> Result<(), String> {
         let (target, query) = (&self.target, if self.all { "" } else { "?brief" });
         let page = format!("GET /status{query}");
         let members = match target.call(&target.server, "GET /members", 5).await {
@@ -229,7 +256,7 @@ impl Target {
         request: &str,
     ) -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> {
         let stream = TcpStream::connect(address).await?;
-        let mut head = format!("{request} HTTP/1.1\r\nHost: {address}\r\n");
+        let mut head = format!("{request} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
         if let Some(user) = &self.user {
             if self.ca.is_none() && !self.insecure && !stream.peer_addr()?.ip().is_loopback() {
                 return Err("the password would travel without TLS. Set --ca, or --insecure".into());

@@ -34,12 +34,25 @@ const RELOAD: Duration = Duration::from_secs(1);
 /// One dead node causes these events for each partition. Another event names that node, once.
 const FOR_EACH_LOG: [&str; 2] = ["stonelog.cluster.leader", "stonelog.cluster.no_redundancy"];
 
-pub async fn run(settings: Settings) -> Result<(), String> {
-    print_events(settings.log_level);
+/// Returns the exit code.
+pub async fn run(settings: Settings) -> Result<u8, String> {
+    let is_json = settings.logs_json;
+    print_events(settings.log_level, is_json);
+    match run_process(settings).await {
+        Err(why) if is_json => {
+            tracing::error!(why, "stonelogd fails");
+            Ok(1)
+        }
+        ended => ended.map(|()| 0),
+    }
+}
+
+async fn run_process(settings: Settings) -> Result<(), String> {
     // A thread waits for one sync at a time, and the disk merges those of many partitions.
     stonelog::disk::OsDisk::set_max_workers(64);
     let metrics = Recorder::default();
     metrics::set_global_recorder(metrics.clone()).map_err(|error| error.to_string())?;
+    crate::status::metrics::start();
     let signals = stop_signal().and_then(|stop| Ok((stop, Hangups::new()?)));
     let (stop, hangups) = signals.map_err(|error| format!("cannot wait for signals: {error}"))?;
     serve(settings, metrics, share_handles, stop, |port| drop(spawn(reload(port.clone(), hangups)))).await
@@ -153,12 +166,13 @@ fn warn_of_missing_admins(settings: &Settings) {
     }
 }
 
-fn print_events(level: Level) {
+fn print_events(level: Level, is_json: bool) {
     let targets = [("stonelog", level.min(Level::WARN)), ("stonelog_cluster", level), ("stonelogd", level)];
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(std::io::stderr)
         .with_target(false)
         .log_internal_errors(false);
+    let lines = if is_json { lines.json().flatten_event(true).boxed() } else { lines.boxed() };
     let is_wanted = filter_fn(move |event| level >= Level::DEBUG || !FOR_EACH_LOG.contains(&event.name()));
     let targets = Targets::new().with_targets(targets);
     tracing_subscriber::registry().with(lines).with(is_wanted).with(targets).init();

@@ -9,6 +9,7 @@ pub mod consumers;
 pub mod group;
 mod offsets;
 pub mod pending;
+pub mod rebalances;
 pub mod stored;
 #[cfg(test)]
 mod tests;

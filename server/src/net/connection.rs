@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::io::{AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::frames::{self, Socket};
 use super::line::{Line, Pending, Replying, Work};
@@ -102,7 +103,8 @@ async fn read_requests<'a>(
         let is_waiting = matches!(request, Request::Fetch(_) | Request::JoinGroup(_) | Request::SyncGroup(_));
         let work = match request {
             Request::Produce(request) => {
-                let answer = produce::begin(&caller, &retries, request).await;
+                let (begun, answer) = (Instant::now(), produce::begin(&caller, &retries, request).await);
+                let answer = answer.inspect(move |_| broker.produce_seconds.record(begun.elapsed()));
                 Work::Produce(
                     async move { Ok(answer.await?.map(|answer| caller.header.frame(&answer))) }.boxed(),
                 )

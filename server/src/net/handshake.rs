@@ -12,9 +12,9 @@ use base64::engine::general_purpose::URL_SAFE;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::access::{Access, NO_CERTIFICATE};
 use super::connection::Origin;
 use super::frames::{self, Socket};
-use super::http::{Access, NO_CERTIFICATE};
 use super::shared::Port;
 use super::{connection, http};
 use crate::api::{Hangup, Reply, session};
@@ -45,7 +45,7 @@ async fn admit_and_serve(
     port: &Port,
     stream: TcpStream,
     from: SocketAddr,
-    stopping: watch::Receiver<()>,
+    mut stopping: watch::Receiver<()>,
 ) -> Result<(), Hangup> {
     let deadline = Instant::now() + STRANGER_TIME;
     let late = |_| Hangup("the client did not authenticate in time".to_string());
@@ -56,7 +56,8 @@ async fn admit_and_serve(
         _ => timeout_at(deadline, first).await.map_err(late)??,
     };
     if http::begins_with(start) {
-        return http::serve(port, socket, start, from, access).await;
+        let end = async { stopping.changed().await.unwrap_or(()) };
+        return http::serve(port, socket, start, from, access, end).await;
     }
     if frames::is_from_node(start) {
         return http::turn_node_away(socket).await;
@@ -111,7 +112,7 @@ pub async fn serve_health(port: Arc<Port>, stream: TcpStream, from: SocketAddr) 
         let (mut socket, _) = secure(&port, stream, from).await?;
         match frames::read_start(&mut socket).await? {
             start if http::begins_with(start) => {
-                http::serve(&port, socket, start, from, Access::AboveLimit).await
+                http::serve(&port, socket, start, from, Access::AboveLimit, std::future::pending()).await
             }
             _ => Ok(()),
         }

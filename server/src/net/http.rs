@@ -1,106 +1,46 @@
-//! Speaks HTTP on the port for clients. No Kafka request begins with four capital letters.
+//! Serves HTTP on the port for clients, with hyper. No Kafka request begins with four capital letters.
 //!
-//! Invariant: only `/health` is open to a stranger, or to another site in a browser. With users, all else
-//! needs a password, and with `--client-ca` a certificate.
+//! Invariant: a connection stays open only for a caller who has logged in, and who expects that.
 
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::OnceLock;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::header::{ACCEPT_ENCODING, CONNECTION, HeaderMap, HeaderValue};
+use hyper::http::Extensions;
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper::{Request, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
+use super::access::{self, Access};
 use super::frames::{self, Socket};
-use super::routes::{self, Call, FORBIDDEN, HEALTH, UNAVAILABLE, text};
 use super::shared::Port;
 use crate::api::Hangup;
 use crate::page::Response;
-use crate::security::acl::Client;
-use crate::security::users::Users;
-use crate::support::limits::{HTTP_BYTES, STRANGER_BYTES, STRANGER_TIME};
+use crate::support::limits::{HTTP_BYTES, SLOW_CLIENT, STRANGER_BYTES, STRANGER_TIME};
+use crate::support::system::watch;
+
+const MOST_HEADERS: usize = 64;
 
 /// Each answer has these. The page loads only its own files, and no other site can embed anything.
-const HEADERS: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \
-    connect-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n\
-    Cross-Origin-Resource-Policy: same-origin\r\nReferrer-Policy: no-referrer\r\nCache-Control: no-store\r\n\
-    X-Content-Type-Options: nosniff\r\nConnection: close\r\n";
-
-pub const NO_CERTIFICATE: &str = "the client has shown no certificate, but needs one from --client-ca";
-
-/// How far a connection gets before any password is checked. All but the first get only `/health`.
-pub enum Access {
-    As(Client),
-    NoCertificate,
-    AboveLimit,
-}
-
-/// The parts of a request that matter.
-struct Asked {
-    call: Call,
-    authorization: Option<String>,
-    /// The name under which the caller knows this machine.
-    host: Option<String>,
-    is_from_other_site: bool,
-    /// Browsers name their languages. Over plain HTTP, they send `Sec-Fetch-Mode` only to loopback names.
-    /// A script on a site can change neither.
-    is_from_browser: bool,
-}
-
-impl Asked {
-    fn of(request: &httparse::Request<'_, '_>) -> Option<Asked> {
-        let header = |name: &str| {
-            request.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.value)
-        };
-        let text = |name| header(name).map(|value| String::from_utf8_lossy(value).into_owned());
-        let (host, path, query) = split_target(request.path?);
-        let is_foreign = header("sec-fetch-site").is_some_and(|it| it == b"cross-site" || it == b"same-site");
-        let is_link = header("sec-fetch-mode") == Some(b"navigate") && !path.starts_with("/page/");
-        Some(Asked {
-            call: Call { method: request.method?.into(), path: path.into(), query: query.into() },
-            authorization: text("authorization"),
-            host: host.map(String::from).or_else(|| text("host")),
-            is_from_other_site: header("origin").is_some() || (is_foreign && !is_link),
-            is_from_browser: header("accept-language").is_some() && header("sec-fetch-mode").is_none(),
-        })
-    }
-
-    /// Any site can point its name at this machine, and then counts as the same origin. With TLS or users,
-    /// that site gets no further. Programs may use any name, as they could in earlier releases.
-    fn may_be_rebound(&self, port: &Port) -> bool {
-        (port.tls.is_none() && port.users.is_none())
-            && (self.is_from_browser || self.call.is_for_page())
-            && self.host.as_ref().is_some_and(|host| !is_own(host, &port.hosts))
-    }
-}
-
-/// The host, the path and the query. A proxy sends a whole URL, whose host overrides the header.
-fn split_target(target: &str) -> (Option<&str>, &str, &str) {
-    let (place, query) = target.split_once('?').unwrap_or((target, ""));
-    match place.split_once("://") {
-        Some((scheme, rest)) if ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known)) => {
-            let (host, path) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
-            (Some(host), path, query)
-        }
-        _ => (None, place, query),
-    }
-}
-
-/// The user and the password in the header `Authorization`.
-fn basic_login(authorization: &str) -> Option<(String, String)> {
-    let (_, encoded) =
-        authorization.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
-    let login = String::from_utf8(BASE64.decode(encoded.trim()).ok()?).ok()?;
-    login.split_once(':').map(|(name, password)| (name.to_string(), password.to_string()))
-}
-
-/// Whether no stranger can own the name in this `Host` header.
-fn is_own(host: &str, advertised: &[String]) -> bool {
-    let with_port = host.rsplit_once(':').filter(|(_, port)| port.bytes().all(|it| it.is_ascii_digit()));
-    let name = with_port.map_or(host, |(name, _)| name);
-    name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || advertised.iter().map(String::as_str).chain(["localhost"]).any(|it| it.eq_ignore_ascii_case(name))
-}
+const HEADERS: [(&str, &str); 5] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    ),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("referrer-policy", "no-referrer"),
+    ("cache-control", "no-store"),
+    ("x-content-type-options", "nosniff"),
+];
 
 pub fn begins_with(start: [u8; 4]) -> bool {
     start.iter().all(|byte| byte.is_ascii_uppercase() || *byte == b' ')
@@ -114,100 +54,92 @@ pub async fn turn_node_away(mut socket: Socket) -> Result<(), Hangup> {
     Err(Hangup("this is a node. --peers takes the addresses for peers".to_string()))
 }
 
-/// Answers one request, which begins with `start`.
+fn builder() -> Builder {
+    let mut builder = Builder::new();
+    // This time also ends an idle connection.
+    builder.timer(TokioTimer::new()).header_read_timeout(STRANGER_TIME);
+    builder.max_header_size(HTTP_BYTES).max_buf_size(2 * HTTP_BYTES).max_headers(MOST_HEADERS);
+    // `printf ... | nc` ends its half before the answer. Without `writev`, hyper would copy a large body.
+    builder.half_close(true).writev(true).title_case_headers(true).auto_date_header(false);
+    builder
+}
+
+/// Answers requests until `end`. The first one begins with `start`.
 pub async fn serve(
     port: &Port,
-    mut socket: Socket,
+    socket: Socket,
     start: [u8; 4],
     from: SocketAddr,
     access: Access,
+    end: impl Future<Output = ()>,
 ) -> Result<(), Hangup> {
-    let Response { status, content_type, body } = match timeout(STRANGER_TIME, read(&mut socket, start)).await
-    {
-        Ok(Some(asked)) => answer(port, asked, from, access).await,
-        _ => text("400 Bad Request", "the request is malformed, too long or too slow"),
-    };
-    let challenge =
-        if status.starts_with("401") { "WWW-Authenticate: Basic realm=\"stonelogd\"\r\n" } else { "" };
-    let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n{HEADERS}{challenge}\r\n",
-        body.len()
-    );
-    frames::write(&mut socket, &[(head + if start == *b"HEAD" { "" } else { &body }).into()]).await?;
-    let _ = timeout(STRANGER_TIME, socket.shutdown()).await;
-    Ok(())
-}
-
-async fn read(socket: &mut Socket, start: [u8; 4]) -> Option<Asked> {
-    let (mut bytes, mut rest) = (start.to_vec(), socket.take(HTTP_BYTES as u64));
-    loop {
-        let count = rest.read_buf(&mut bytes).await.ok().filter(|count| *count > 0)?;
-        // Otherwise, a client that sends single bytes makes each of them cost the whole head.
-        if !bytes.iter().rev().take(count).any(|byte| *byte == b'\n') {
-            continue;
-        }
-        let mut headers = [httparse::EMPTY_HEADER; 64];
-        let mut request = httparse::Request::new(&mut headers);
-        if request.parse(&bytes).ok()?.is_complete() {
-            return Asked::of(&request);
-        }
-    }
-}
-
-/// As in Kafka, the user of a password counts, and not that of the certificate.
-async fn log_in(
-    port: &Port,
-    authorization: Option<String>,
-    from: SocketAddr,
-    client: Client,
-) -> Option<Client> {
-    let Some(users) = &port.users else { return Some(client) };
-    // A browser first asks without a password. That is no failure.
-    let login = basic_login(&authorization?);
-    let check = move |users: &Users| {
-        let (name, password) = login.ok_or("the header Authorization has no Basic login")?;
-        users.check_password(&name, password.as_bytes()).map(|()| Client::new(Some(&name), client.host))
-    };
-    users.check(check).await.inspect_err(|why| port.note_failed_login(from, "HTTP", why)).ok()
-}
-
-async fn answer(port: &Port, asked: Asked, from: SocketAddr, access: Access) -> Response {
-    if asked.call.is(HEALTH) {
-        return routes::health(port, &asked.call).await;
-    }
-    let client = match access {
-        Access::As(client) => client,
-        Access::AboveLimit => return text(UNAVAILABLE, "this node has too many connections"),
-        Access::NoCertificate => {
-            port.note_failed_login(from, "HTTP", NO_CERTIFICATE);
-            return text(FORBIDDEN, NO_CERTIFICATE);
+    let (is_sending, access) = (&watch::Sender::new(false), &access);
+    let service = service_fn(move |request: Request<Incoming>| {
+        is_sending.send_replace(false);
+        let answering = async move {
+            let (head, _) = request.into_parts();
+            let answer = access::answer(port, &head, from, access).await;
+            let stays_open = answer.is_ok() && expects_keep_alive(&head.headers);
+            let (Ok(answer) | Err(answer)) = answer;
+            is_sending.send_replace(true);
+            Ok::<_, Infallible>(with_headers(answer, stays_open).await)
+        };
+        answering.boxed()
+    });
+    let (reading, writing) = tokio::io::split(socket);
+    let socket = tokio::io::join(std::io::Cursor::new(start).chain(reading), writing);
+    let mut connection = Box::pin(builder().serve_connection(TokioIo::new(socket), service));
+    let ended = tokio::select! {
+        biased;
+        ended = &mut connection => ended,
+        () = too_slow(is_sending.subscribe()) => return Err(Hangup("writing an answer took too long".into())),
+        () = end => {
+            connection.as_mut().graceful_shutdown();
+            timeout(SLOW_CLIENT, connection).await.unwrap_or(Ok(()))
         }
     };
-    // A page in a browser can reach a server on loopback.
-    if asked.is_from_other_site {
-        return text(FORBIDDEN, "web pages may not call this server");
-    }
-    if asked.may_be_rebound(port) {
-        return text(
-            FORBIDDEN,
-            "this host name is unknown. Use localhost, an IP address, or that of --advertise",
-        );
-    }
-    match log_in(port, asked.authorization, from, client).await {
-        Some(client) => routes::answer(port, &asked.call, &Arc::new(client)).await,
-        None => text("401 Unauthorized", "wrong user or password"),
-    }
+    ended.map_err(|error| Hangup(format!("HTTP: {error}")))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Completes if the client takes too long for one answer. hyper has no limit for that.
+async fn too_slow(mut is_sending: watch::Receiver<bool>) {
+    while timeout(SLOW_CLIENT, is_sending.changed()).await.is_ok() || !*is_sending.borrow() {}
+}
 
-    #[test]
-    fn only_addresses_and_advertised_names_are_our_own() {
-        let is_own = |host| is_own(host, &["one.example".to_string()]);
-        let own = ["localhost", "LOCALHOST:1", "127.0.0.1:9092", "[::1]", "[::1]:9092", "one.example:80"];
-        let foreign = ["", "other.example", "localhost.example:1", "127.0.0.1.example", "x.one.example"];
-        assert_eq!((own.map(is_own), foreign.map(is_own)), ([true; 6], [false; 5]));
+/// Released commands, and scripts with raw sockets, read until the connection ends without asking for that.
+/// They send neither of these headers. Browsers send both, and Prometheus the first.
+fn expects_keep_alive(headers: &HeaderMap) -> bool {
+    headers.contains_key(ACCEPT_ENCODING)
+        || headers.get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"keep-alive"))
+}
+
+async fn with_headers(answer: Response, stays_open: bool) -> hyper::Response<Full<Bytes>> {
+    let mut response = hyper::Response::new(Full::new(answer.body));
+    let mut headers = Vec::from_iter([("content-type", answer.content_type)].into_iter().chain(HEADERS));
+    headers.extend((!stays_open).then_some(("connection", "close")));
+    if answer.status == StatusCode::UNAUTHORIZED {
+        headers.push(("www-authenticate", "Basic realm=\"stonelogd\""));
+        *response.extensions_mut() = released_spelling().await;
     }
+    for (name, value) in headers {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    *response.status_mut() = answer.status;
+    response
+}
+
+/// Scripts may look for `WWW-Authenticate`, but hyper would write `Www-Authenticate`. It takes another
+/// spelling only from the extensions of a request that it has parsed.
+async fn released_spelling() -> Extensions {
+    static SPELLING: OnceLock<Extensions> = OnceLock::new();
+    if SPELLING.get().is_none() {
+        let example = std::io::Cursor::new(*b"GET / HTTP/1.0\r\nWWW-Authenticate: -\r\n\r\n");
+        let remember = service_fn(|request: Request<Incoming>| {
+            let _ = SPELLING.set(request.extensions().clone());
+            std::future::ready(Ok::<_, Infallible>(hyper::Response::<Full<Bytes>>::default()))
+        });
+        let socket = TokioIo::new(tokio::io::join(example, tokio::io::sink()));
+        let _ = builder().preserve_header_case(true).serve_connection(socket, remember).await;
+    }
+    SPELLING.get().cloned().unwrap_or_default()
 }

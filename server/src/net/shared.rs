@@ -4,18 +4,25 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use stonelog::internals::names::shell;
 use stonelog_cluster::Node;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use crate::broker::Broker;
 use crate::page::Page;
+use crate::security::acl::Client;
 use crate::security::admins::Admins;
 use crate::security::log_limit::LogLimit;
 use crate::security::renewal::Certificates;
 use crate::security::users::live::UsersFile;
 use crate::support::recorder::Recorder;
 use crate::support::system::watch;
+
+/// An HTTP request waits this long for the node's start.
+const START_TIME: Duration = Duration::from_secs(3);
 
 /// What exists of the node at the moment.
 #[derive(Clone, Default)]
@@ -24,6 +31,17 @@ pub struct Stage {
     /// It exists while the node serves Kafka clients.
     pub broker: Option<Arc<Broker>>,
     pub is_stopping: bool,
+}
+
+impl Stage {
+    pub fn why_not_ready(&self) -> String {
+        match self {
+            Stage { is_stopping: true, .. } => "this node is stopping",
+            Stage { node: None, .. } => "this node is starting. A new node waits for its --peers",
+            Stage { .. } => "this node is starting, and waits for its registry. Run `stonelogd status`",
+        }
+        .to_string()
+    }
 }
 
 /// What the connections of one listener share, also before the node is ready.
@@ -53,6 +71,22 @@ impl Port {
             let skipped = Some(skipped).filter(|count| *count > 0);
             tracing::info!(%from, protocol, why, skipped, "a client was not let in");
         }
+    }
+
+    /// The flags that this client needs for a command with `--server`. Each begins with a blank.
+    pub fn login_flags(&self, client: &Client) -> String {
+        let tls = match &self.tls {
+            Some(tls) if tls.has_client_ca() => " --ca FILE --cert FILE --key FILE",
+            Some(_) => " --ca FILE",
+            None => "",
+        };
+        let user = self.users.as_ref().map(|_| format!(" --user {}", shell(client.user().as_ref())));
+        user.unwrap_or_default() + tls
+    }
+
+    pub async fn ready(&self) -> Result<Arc<Broker>, String> {
+        let broker = timeout(START_TIME, self.broker()).await.ok().flatten();
+        broker.ok_or_else(|| self.stage.borrow().why_not_ready())
     }
 
     /// Waits while the node starts. `None` if it has stopped.

@@ -1,11 +1,14 @@
-//! Turns a record into JSON of a limited size. All is pure.
+//! Turns a record into JSON, whole or cut to a limit. All is pure.
 //!
 //! Invariant: text is passed on exactly as it is stored, and never parsed. So no number loses a digit.
 
 use std::fmt::Write;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 use stonelog_cluster::Record;
+use stonelog_cluster::kafka::Fate;
 
 const VALUE_BYTES: usize = 16 << 10;
 /// The limit for a key, and for all binary data.
@@ -39,7 +42,25 @@ fn field(bytes: Option<&[u8]>, most: usize) -> Value {
     json!({ "bytes": bytes.len(), "shown": shown.len(), "hex": hex })
 }
 
-pub fn of(record: &Record) -> Value {
+pub fn size(record: &Record) -> usize {
+    let headers = record.headers().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
+    record.bytes.len() + record.key().map_or(0, <[u8]>::len) + headers.sum::<usize>()
+}
+
+/// All of the record, with its bytes in Base64.
+pub fn whole(record: &Record) -> Value {
+    let encoded = |bytes: Option<&[u8]>| bytes.map(|bytes| BASE64.encode(bytes));
+    json!({
+        "offset": record.offset.to_string(),
+        "timestamp": record.timestamp().map(|millis| millis.to_string()),
+        "encoding": "base64",
+        "key": encoded(record.key()),
+        "value": encoded(record.value()),
+        "headers": Vec::from_iter(record.headers().map(|(name, value)| [Some(name), value].map(encoded))),
+    })
+}
+
+pub fn of(record: &Record, fate: Fate) -> Value {
     let header = |(name, value)| json!([field(Some(name), HEADER_BYTES), field(value, HEADER_BYTES)]);
     json!({
         "offset": record.offset.to_string(),
@@ -47,6 +68,7 @@ pub fn of(record: &Record) -> Value {
         "key": field(record.key(), KEY_BYTES),
         "value": field(record.value(), VALUE_BYTES),
         "headers": Value::from_iter(record.headers().take(HEADERS).map(header)),
+        "transaction": fate.word(),
         "moreHeaders": record.headers().skip(HEADERS).count(),
     })
 }

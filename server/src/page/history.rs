@@ -50,10 +50,10 @@ impl History {
         for old in self.0.iter_mut().filter(|sample| now.taken - sample.taken > RATE_TIME) {
             old.ends = HashMap::new();
         }
-        let pairs = now.groups.iter().flat_map(|(name, it)| it.commits.iter().map(move |it| (name, it)));
-        let lags = pairs.filter_map(|(group, (place, commits))| {
+        let pairs = now.groups.iter().flat_map(|(name, it)| it.positions.iter().map(move |it| (name, it)));
+        let lags = pairs.filter_map(|(group, (place, positions))| {
             let topic = now.topics.get(*place)?;
-            let lag = commits.iter().try_fold(0, |sum: u64, it| Some(sum.saturating_add(topic.lag(it)?)));
+            let lag = positions.iter().try_fold(0, |sum: u64, it| Some(sum.saturating_add(topic.lag(it)?)));
             Some((series(group, topic), lag?))
         });
         let ends = now.topics.iter().filter_map(|topic| Some((topic.id, topic.end()?))).collect();

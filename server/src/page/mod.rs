@@ -1,8 +1,8 @@
 //! The web page that shows the cluster. It only reads.
 //!
 //! `status` gathers and judges the state of all nodes. Here, `history` keeps the last minutes, and `views`
-//! picks what one viewer may see. `records` and `content` show records. The browser's part is in
-//! `assets`, and is served as it is.
+//! picks what one viewer may see. `reading` answers the requests for records, with `records`, `search` and
+//! `content`. The browser's part is in `assets`, and is served as it is.
 //!
 //! Invariant: viewers share one snapshot and a few turns, so more viewers cost no more memory or
 //! messages. A forbidden name gets the same answer as a missing one.
@@ -10,12 +10,18 @@
 mod content;
 mod history;
 pub mod query;
+mod reading;
 mod records;
+mod search;
+mod table;
 mod views;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::FutureExt;
+use hyper::StatusCode;
 use serde_json::{Value, json};
 use stonelog_cluster::Node;
 use stonelog_cluster::kafka::survey;
@@ -24,20 +30,21 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::broker::Broker;
 use crate::groups::stored::GROUP;
-use crate::security::rights::{Operation, Resource, Rights};
+use crate::protocol::codes::Refusal;
+use crate::security::rights::Rights;
 use crate::status::snapshot::{Snapshot, Stores};
 use crate::support::system::spawn_blocking;
-use crate::topics::topic::log_prefix;
 use history::History;
 use query::Query;
-use records::Start;
 use views::{Filter, View};
 
 /// A snapshot serves all viewers for this long.
 const FRESH: Duration = Duration::from_secs(1);
 /// Without viewers, the history gets a sample this often.
 const SAMPLE: Duration = Duration::from_secs(10);
-const PATIENCE: Duration = Duration::from_secs(8);
+const PATIENCE: Duration = Duration::from_secs(15);
+const LATE: &str = "the node is busy, or the partition does not answer";
+const JSON: &str = "application/json";
 
 /// A script of modules would be fetched with an `Origin`, which the server refuses.
 const SCRIPT: &str = concat!(
@@ -47,6 +54,8 @@ const SCRIPT: &str = concat!(
     include_str!("assets/tables.js"),
     include_str!("assets/overview.js"),
     include_str!("assets/records.js"),
+    include_str!("assets/copying.js"),
+    include_str!("assets/search.js"),
     include_str!("assets/main.js"),
 );
 
@@ -57,12 +66,19 @@ pub struct Page {
     /// A read may hold a few decompressed batches.
     reads: Semaphore,
     views: Semaphore,
+    downloads: Arc<Semaphore>,
 }
 
 impl Page {
     pub fn new() -> Page {
-        let [reads, views] = [2; 2].map(Semaphore::new);
-        Page { latest: Arc::default(), history: Mutex::new(History::new()), reads, views }
+        let [reads, views, downloads] = [2; 3].map(Semaphore::new);
+        Page {
+            latest: Arc::default(),
+            history: Mutex::new(History::new()),
+            reads,
+            views,
+            downloads: downloads.into(),
+        }
     }
 
     fn history(&self) -> MutexGuard<'_, History> {
@@ -100,25 +116,33 @@ pub struct Visit<'a> {
     pub broker: Result<Arc<Broker>, String>,
     pub node: Option<Arc<Node>>,
     pub listener: &'a str,
+    /// The flags that the viewer needs for a command.
+    pub login: &'a str,
     pub rights: &'a Rights,
 }
 
+impl Visit<'_> {
+    fn broker(&self) -> Result<&Broker, Failure> {
+        self.broker.as_deref().map_err(|why| Failure::Unavailable(why.clone()))
+    }
+}
+
 pub struct Response {
-    pub status: &'static str,
+    pub status: StatusCode,
     pub content_type: &'static str,
-    pub body: String,
+    pub body: Bytes,
 }
 
 impl Response {
-    fn json(status: &'static str, value: &Value) -> Response {
-        Response { status, content_type: "application/json", body: value.to_string() }
+    pub fn json(status: StatusCode, value: &Value) -> Response {
+        Response { status, content_type: JSON, body: value.to_string().into() }
     }
 }
 
 /// Why a request gets no data.
 enum Failure {
     Malformed(String),
-    Forbidden,
+    Forbidden(&'static str),
     Missing(&'static str),
     Unavailable(String),
 }
@@ -129,15 +153,27 @@ impl From<String> for Failure {
     }
 }
 
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
+        Failure::Unavailable(refusal.message)
+    }
+}
+
+impl From<stonelog_cluster::Error> for Failure {
+    fn from(error: stonelog_cluster::Error) -> Failure {
+        Failure::Unavailable(crate::settings::in_flags(&error.to_string()))
+    }
+}
+
 impl Failure {
     fn response(self) -> Response {
         let (status, why) = match self {
-            Failure::Malformed(why) => ("400 Bad Request", why),
-            Failure::Forbidden => ("403 Forbidden", "you may not read this topic".to_string()),
+            Failure::Malformed(why) => (StatusCode::BAD_REQUEST, why),
+            Failure::Forbidden(why) => (StatusCode::FORBIDDEN, why.to_string()),
             Failure::Missing(what) => {
-                ("404 Not Found", format!("there is no such {what}, or you may not see it"))
+                (StatusCode::NOT_FOUND, format!("there is no such {what}, or you may not see it"))
             }
-            Failure::Unavailable(why) => ("503 Service Unavailable", why),
+            Failure::Unavailable(why) => (StatusCode::SERVICE_UNAVAILABLE, why),
         };
         Response::json(status, &json!({ "error": why }))
     }
@@ -145,19 +181,30 @@ impl Failure {
 
 /// `None` if the path is not one of the page.
 pub async fn answer(visit: Visit<'_>) -> Option<Response> {
-    let file =
-        |content_type, body: &str| Some(Response { status: "200 OK", content_type, body: body.into() });
-    let answered = match visit.path {
+    let file = |content_type, body: &'static str| {
+        Some(Response { status: StatusCode::OK, content_type, body: body.into() })
+    };
+    let small = |answer: Result<Value, Failure>| answer.map(|value| Bytes::from(value.to_string()));
+    let answering = match visit.path {
         "/" => return file("text/html; charset=utf-8", include_str!("assets/page.html")),
         "/page/page.css" => return file("text/css; charset=utf-8", include_str!("assets/page.css")),
         "/page/page.js" => return file("text/javascript; charset=utf-8", SCRIPT),
-        "/page/overview" | "/page/topic" | "/page/group" => timeout(PATIENCE, describe(&visit)).await,
-        "/page/records" => timeout(PATIENCE, read(&visit)).await,
+        "/page/overview" | "/page/topic" | "/page/group" | "/page/acls" => {
+            describe(&visit).map(small).boxed()
+        }
+        "/page/records" => reading::records(&visit).map(small).boxed(),
+        "/page/bounds" => reading::bounds(&visit).map(small).boxed(),
+        "/page/search" => reading::search(&visit).map(small).boxed(),
+        "/page/record" => reading::whole_record(&visit).boxed(),
         _ => return None,
     };
-    let late = || Failure::Unavailable("the node is busy, or the partition does not answer".to_string());
-    let answered = answered.unwrap_or_else(|_| Err(late()));
-    Some(answered.map_or_else(Failure::response, |value| Response::json("200 OK", &value)))
+    let answered =
+        timeout(PATIENCE, answering).await.unwrap_or_else(|_| Err(Failure::Unavailable(LATE.to_string())));
+    Some(answered.map_or_else(Failure::response, |body| Response {
+        status: StatusCode::OK,
+        content_type: JSON,
+        body,
+    }))
 }
 
 async fn latest(visit: &Visit<'_>) -> Result<Arc<Snapshot>, Failure> {
@@ -171,12 +218,16 @@ async fn describe(visit: &Visit<'_>) -> Result<Value, Failure> {
     let (query, _turn) = (Query(visit.query), visit.page.views.acquire().await);
     let now = latest(visit).await?;
     let (broker, history) = (visit.broker.as_deref().ok(), &visit.page.history());
-    let view = View { now: &now, history, rights: visit.rights, broker, listener: visit.listener };
+    let Visit { rights, listener, login, .. } = *visit;
+    let view = View { now: &now, history, rights, broker, listener, login, query: &query };
+    let filter = Filter {
+        text: query.get("find")?.unwrap_or_default(),
+        only_troubled: query.get("troubled")?.unwrap_or_default(),
+    };
     match visit.path {
-        "/page/overview" => Ok(view.overview(&Filter {
-            text: query.get("find")?.unwrap_or_default(),
-            only_troubled: query.get("troubled")?.unwrap_or_default(),
-        })),
+        "/page/overview" => Ok(view.overview(&filter)),
+        "/page/acls" if view.sees_cluster() => Ok(view.acls(visit.broker()?, &filter)?),
+        "/page/acls" => Err(Failure::Forbidden("the ACLs need the permission Describe on the cluster")),
         _ if now.unread.is_some() => {
             Err(Failure::Unavailable("this node cannot list the topics".to_string()))
         }
@@ -186,34 +237,6 @@ async fn describe(visit: &Visit<'_>) -> Result<Value, Failure> {
         }
         _ => view.group(&query.need::<String>("group")?).ok_or(Failure::Missing("group")),
     }
-}
-
-async fn read(visit: &Visit<'_>) -> Result<Value, Failure> {
-    let (query, rights) = (Query(visit.query), visit.rights);
-    let (name, partition): (String, i32) = (query.need("topic")?, query.need("partition")?);
-    let start = match (query.get("offset")?, query.get("time")?) {
-        (Some(offset), _) => Start::Offset(offset),
-        (None, Some(time)) => Start::Time(time),
-        (None, None) => {
-            Start::Last(query.get("since")?.unwrap_or(0)..query.get("before")?.unwrap_or(u64::MAX))
-        }
-    };
-    let broker = visit.broker.as_ref().map_err(|why| Failure::Unavailable(why.clone()))?;
-    let topic = if rights.sees(&name) { broker.topics.known(&name) } else { Ok(None) };
-    if !topic.map_err(|refusal| Failure::Unavailable(refusal.message))?.is_some_and(|it| it.has(partition)) {
-        return Err(Failure::Missing("partition"));
-    }
-    rights.require(Operation::Read, Resource::Topic(&name)).map_err(|_| Failure::Forbidden)?;
-    // `Topics::partition` needs a majority, and a cluster without one is worth a look.
-    let log = broker.node.existing_log(&format!("{}{partition}", log_prefix(&name))).await;
-    let read = async {
-        let log = log?;
-        // A partition that does not answer must not hold a turn.
-        log.offsets().await?;
-        let _turn = visit.page.reads.acquire().await;
-        records::read(&log, start).await
-    };
-    read.await.map_err(|error| Failure::Unavailable(crate::settings::in_flags(&error.to_string())))
 }
 
 /// Keeps the history while nobody looks, so that the plots show at once. This asks no other node, so it

@@ -74,15 +74,10 @@ impl Part {
     }
 
     fn add(&mut self, record: &Record, fate: Fate) {
-        let (mut json, room) = (content::of(record), &mut self.room);
-        if let Some((fields, word)) = json.as_object_mut().zip(fate.word()) {
-            fields.insert("transaction".to_string(), word.into());
-        }
-        let headers = record.headers().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
-        let read = record.bytes.len() + record.key().map_or(0, <[u8]>::len) + headers.sum::<usize>();
+        let (json, room) = (content::of(record, fate), &mut self.room);
         room.records = room.records.saturating_sub(1);
         room.json_bytes = room.json_bytes.saturating_sub(json.to_string().len());
-        room.read_bytes = room.read_bytes.saturating_sub(read);
+        room.read_bytes = room.read_bytes.saturating_sub(content::size(record));
         self.push(Item::Record(json));
         self.offsets.end = record.offset.saturating_add(1);
     }
@@ -105,6 +100,29 @@ async fn past_damage(log: &ReplicatedLog, offsets: Range<u64>) -> u64 {
     good
 }
 
+/// What one read has found.
+pub enum Read {
+    /// They can go beyond the wanted offsets.
+    Records(Vec<(Fate, Record)>),
+    /// There is no record below this offset, for this reason.
+    Gap(u64, &'static str),
+}
+
+pub async fn read_some(
+    log: &ReplicatedLog,
+    Range { start, end }: Range<u64>,
+    bytes: usize,
+) -> Result<Read, Error> {
+    Ok(match log.read_with_fates(start, bytes).await {
+        Ok(records) if records.is_empty() => Read::Gap(end, "compacted"),
+        Ok(records) => Read::Records(records),
+        Err(Error::Lost { offsets }) => Read::Gap(offsets.end.min(end), "lost"),
+        Err(Error::OutOfRange { first, .. }) if first > start => Read::Gap(first.min(end), "deleted"),
+        Err(error) if is_damage(&error) => Read::Gap(past_damage(log, start..end).await, "damaged"),
+        Err(error) => return Err(error),
+    })
+}
+
 async fn forward(log: &ReplicatedLog, offsets: Range<u64>, room: Room) -> Result<Part, Error> {
     let (mut part, end) = (Part::at(offsets.start, room), offsets.end);
     for _ in 0..MOST_STEPS {
@@ -112,9 +130,9 @@ async fn forward(log: &ReplicatedLog, offsets: Range<u64>, room: Room) -> Result
         if next >= end || part.room.percent() == 0 {
             break;
         }
-        match log.read_with_fates(next, READ_BYTES).await {
-            Ok(records) if records.is_empty() => part.skip_to(end, "compacted"),
-            Ok(records) => {
+        match read_some(log, next..end, READ_BYTES).await? {
+            Read::Gap(end, why) => part.skip_to(end, why),
+            Read::Records(records) => {
                 for (fate, record) in &records {
                     if part.room.percent() > 0 {
                         part.skip_to(record.offset.min(end), "compacted");
@@ -122,10 +140,6 @@ async fn forward(log: &ReplicatedLog, offsets: Range<u64>, room: Room) -> Result
                     }
                 }
             }
-            Err(Error::Lost { offsets }) => part.skip_to(offsets.end.min(end), "lost"),
-            Err(Error::OutOfRange { first, .. }) if first > next => part.skip_to(first.min(end), "deleted"),
-            Err(error) if is_damage(&error) => part.skip_to(past_damage(log, next..end).await, "damaged"),
-            Err(error) => return Err(error),
         }
     }
     Ok(part)

@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::history::History;
+use super::query::Query;
+use super::table::{ROWS, first_rows};
 use crate::api::configs::of_topic;
 use crate::broker::Broker;
 use crate::groups::consumers;
@@ -22,8 +24,6 @@ use crate::status::problems::{self, Viewer};
 use crate::status::snapshot::{Group, Member, Snapshot, Topic};
 use crate::topics::configs::Defaults;
 
-/// The rows of a table.
-const ROWS: usize = 100;
 /// The partitions in the map.
 const MAPPED: usize = 4000;
 /// What a client says about itself is cut after this many characters.
@@ -35,6 +35,8 @@ pub struct View<'a> {
     pub rights: &'a Rights,
     pub broker: Option<&'a Broker>,
     pub listener: &'a str,
+    pub login: &'a str,
+    pub query: &'a Query<'a>,
 }
 
 /// What the viewer has typed and ticked.
@@ -65,7 +67,16 @@ fn bytes(topic: &Topic) -> Option<u64> {
 }
 
 impl<'a> View<'a> {
-    fn sees_cluster(&self) -> bool {
+    /// The field by which the viewer sorts this table.
+    fn order(&self, table: &str) -> Option<String> {
+        self.query.get(&format!("sort-{table}")).ok().flatten()
+    }
+
+    fn rows(&self, table: &str, rows: impl IntoIterator<Item = Value>) -> Vec<Value> {
+        first_rows(rows.into_iter(), self.order(table).as_deref())
+    }
+
+    pub fn sees_cluster(&self) -> bool {
         self.rights.allows(Operation::Describe, Resource::Cluster)
     }
 
@@ -110,7 +121,7 @@ impl<'a> View<'a> {
             },
             "topics": {
                 "count": topics.len(),
-                "rows": Value::from_iter(topics.iter().take(ROWS).map(|topic| self.topic_row(topic))),
+                "rows": self.rows("topics", topics.iter().map(|topic| self.topic_row(topic))),
             },
             "groups": self.group_rows(groups.collect(), &visible),
         })
@@ -123,7 +134,7 @@ impl<'a> View<'a> {
             |id: u64| brokers.iter().find(|it| u64::try_from(it.id) == Ok(id)).map(ToString::to_string);
         let nodes = self.now.members.iter().map(|member| self.node_row(member, address(member.id), all));
         let own = address(self.now.status.id).unwrap_or("HOST:PORT".to_string());
-        let viewer = Viewer { rights: self.rights, address: &own, length: Length::Brief };
+        let viewer = Viewer { rights: self.rights, address: &own, login: self.login, length: Length::Brief };
         json!({
             "problems": problems::find(self.now, &viewer),
             "nodes": Value::from_iter(nodes),
@@ -135,16 +146,9 @@ impl<'a> View<'a> {
         let (Member { id, share, report }, partitions) =
             (member, || topics.iter().flat_map(|it| &it.partitions));
         let copies = || partitions().filter_map(|partition| partition.on(*id));
-        let state = match report {
-            _ if self.now.status.down.contains(id) => "down",
-            None => "unknown",
-            Some(report) if report.is_disk_full => "disk full",
-            Some(_) if share.as_ref().is_some_and(|share| share.is_leaving) => "leaving",
-            Some(_) => "up",
-        };
         json!({
             "id": id,
-            "state": state,
+            "state": self.now.state_of(member),
             "address": address,
             "rack": share.as_ref().and_then(|share| share.rack.as_deref()),
             "copies": copies().count(),
@@ -192,20 +196,23 @@ impl<'a> View<'a> {
         })
     }
 
-    /// The groups with the most lag in the `topics`, by name.
+    /// Unless the viewer sorts, the groups with the most lag in the `topics`, by name.
     fn group_rows(&self, mut groups: Vec<(&String, &Group)>, topics: &[Option<&Topic>]) -> Value {
         let count = groups.len();
-        groups.sort_by_cached_key(|(_, group)| Reverse(sum(lags(group, topics))));
-        groups.truncate(ROWS);
-        groups.sort_by_key(|(name, _)| *name);
+        if self.order("groups").is_none() {
+            groups.sort_by_cached_key(|(_, group)| Reverse(sum(lags(group, topics))));
+            groups.truncate(ROWS);
+            groups.sort_by_key(|(name, _)| *name);
+        }
         let rows = groups.into_iter().map(|(name, group)| self.group_row(name, group, topics));
-        json!({ "count": count, "rows": Value::from_iter(rows) })
+        json!({ "count": count, "rows": self.rows("groups", rows) })
     }
 
     fn group_row(&self, name: &str, group: &Group, topics: &[Option<&Topic>]) -> Value {
-        let read: Vec<&Topic> = group.commits.keys().filter_map(|place| *topics.get(*place)?).collect();
+        let read: Vec<&Topic> = group.positions.keys().filter_map(|place| *topics.get(*place)?).collect();
         json!({
             "name": name,
+            "state": group.state,
             "members": group.members,
             "lag": sum(lags(group, topics)),
             "silent": lags(group, topics).filter(Option::is_none).count(),
@@ -218,8 +225,9 @@ impl<'a> View<'a> {
         let place =
             self.now.topics.iter().position(|topic| topic.name == name).filter(|_| self.rights.sees(name))?;
         let (topic, sees_cluster) = (self.now.topics.get(place)?, self.sees_cluster());
+        let partition = if self.order("partitions").is_some() { 0 } else { partition };
         let first = partition.min(topic.partitions.len().saturating_sub(1)) / ROWS * ROWS;
-        let rows = topic.partitions.iter().enumerate().skip(first).take(ROWS).map(|(index, it)| {
+        let rows = topic.partitions.iter().enumerate().skip(first).map(|(index, it)| {
             json!({
                 "partition": index,
                 "leader": it.leader,
@@ -230,14 +238,14 @@ impl<'a> View<'a> {
             })
         });
         let only: Vec<_> = self.now.topics.iter().map(|it| (it.name == name).then_some(it)).collect();
-        let readers = self.groups().filter(|(_, group)| group.commits.contains_key(&place));
+        let readers = self.groups().filter(|(_, group)| group.positions.contains_key(&place));
         let may = |operation| self.rights.allows(operation, Resource::Topic(name));
         let configs = self.broker.filter(|_| may(Operation::DescribeConfigs));
         Some(json!({
             "topic": self.topic_row(topic),
-            "partitions": Value::from_iter(rows),
+            "partitions": self.rows("partitions", rows),
             "groups": self.group_rows(readers.collect(), &only),
-            "configs": configs.and_then(|broker| configs_of(broker, name).ok()),
+            "configs": configs.and_then(|broker| configs_of(broker, name).ok()).map(|rows| self.rows("configs", rows)),
             "mayRead": may(Operation::Read),
         }))
     }
@@ -245,40 +253,61 @@ impl<'a> View<'a> {
     /// `None` if there is no such group.
     pub fn group(&self, name: &str) -> Option<Value> {
         let ((_, group), topics) = (self.groups().find(|(it, _)| *it == name)?, self.visible());
-        let mut commits = Vec::new();
-        for (place, all) in &group.commits {
-            let topic = topics.get(*place).copied().flatten();
-            commits.extend(topic.into_iter().flat_map(|topic| all.iter().map(move |commit| (topic, commit))));
+        let mut positions = Vec::from_iter(self.now.positions(group, self.rights));
+        let count = positions.len();
+        if self.order("offsets").is_none() {
+            positions.sort_by_key(|(topic, position)| Reverse(topic.lag(position)));
+            positions.truncate(ROWS);
+            positions.sort_by_key(|(topic, position)| (&topic.name, position.partition));
         }
-        let count = commits.len();
-        commits.sort_by_key(|(topic, commit)| Reverse(topic.lag(commit)));
-        commits.truncate(ROWS);
-        commits.sort_by_key(|(topic, commit)| (&topic.name, commit.partition));
-        let rows = commits.into_iter().map(|(topic, commit)| {
+        let rows = positions.into_iter().map(|(topic, position)| {
             json!({
                 "topic": topic.name,
-                "partition": commit.partition,
-                "offset": commit.offset.to_string(),
-                "next": topic.next_offset(commit.partition).map(|next| next.to_string()),
-                "lag": topic.lag(commit),
+                "partition": position.partition,
+                "offset": position.committed.map(|offset| offset.to_string()),
+                "next": topic.next_offset(position.partition).map(|next| next.to_string()),
+                "lag": topic.lag(position),
             })
         });
         let names = topics.iter().flatten().map(|topic| topic.name.as_str()).collect();
+        let members = self.broker.and_then(|broker| members_of(broker, name, &names)).unwrap_or_default();
         Some(json!({
             "group": self.group_row(name, group, &topics),
-            "members": self.broker.and_then(|broker| members_of(broker, name, &names)).unwrap_or_default(),
-            "offsets": { "count": count, "rows": Value::from_iter(rows) },
+            "members": self.rows("members", members),
+            "offsets": { "count": count, "rows": self.rows("offsets", rows) },
         }))
+    }
+
+    /// Check [`View::sees_cluster`] first. As in Kafka, that shows all rules, whatever topics they name.
+    pub fn acls(&self, broker: &Broker, filter: &Filter) -> Answer<Value> {
+        let rules = broker.permissions.known_rules()?;
+        let wanted =
+            rules.all().iter().filter(|rule| filter.matches(&rule.principal) || filter.matches(&rule.name));
+        let rows = wanted.clone().map(|rule| {
+            let [permission, operation, kind, pattern] = rule.words();
+            json!({
+                "principal": cut(&rule.principal),
+                "permission": permission,
+                "operation": operation,
+                "kind": kind,
+                "pattern": pattern,
+                "name": cut(&rule.name),
+                "host": cut(&rule.host),
+            })
+        });
+        Ok(
+            json!({ "areOn": broker.permissions.are_on(), "count": wanted.count(), "rows": self.rows("acls", rows) }),
+        )
     }
 }
 
-/// The lag in each partition of the `topics` that the group has committed.
+/// The lag in each partition of the `topics` that the group reads.
 fn lags(group: &Group, topics: &[Option<&Topic>]) -> impl Iterator<Item = Option<u64>> {
-    let read = group.commits.iter().filter_map(|(place, commits)| Some(((*topics.get(*place)?)?, commits)));
-    read.flat_map(|(topic, commits)| commits.iter().map(|commit| topic.lag(commit)))
+    let read = group.positions.iter().filter_map(|(place, all)| Some(((*topics.get(*place)?)?, all)));
+    read.flat_map(|(topic, all)| all.iter().map(|position| topic.lag(position)))
 }
 
-fn configs_of(broker: &Broker, name: &str) -> Answer<Value> {
+fn configs_of(broker: &Broker, name: &str) -> Answer<Vec<Value>> {
     let (stored, defaults) = (broker.topics.stored(name)?, broker.topics.defaults());
     let stored = stored.ok_or_else(crate::topics::unknown)?;
     let nodes = broker.topics.placements().copies(name, &stored, defaults.nodes);
@@ -287,10 +316,10 @@ fn configs_of(broker: &Broker, name: &str) -> Answer<Value> {
     Ok(configs.map(|it| row(it.name, it.value.as_deref(), it.is_default)).collect())
 }
 
-/// The first members, each with the first of its partitions in the `topics`.
+/// The members, each with the first of its partitions in the `topics`.
 fn members_of(broker: &Broker, name: &str, topics: &HashSet<&str>) -> Option<Vec<Value>> {
     let group = decode_group(&broker.registry.log.value(&group_key(name)).ok()??, Instant::now()).ok()?;
-    let rows = group.members.iter().take(ROWS).map(|(id, member)| {
+    let rows = group.members.iter().map(|(id, member)| {
         let assigned = consumers::assignment(&member.assignment).filter(|_| group.kind == consumers::KIND);
         let mut assigned = assigned.unwrap_or_default();
         assigned.retain(|(topic, partitions)| topics.contains(topic.as_str()) && !partitions.is_empty());

@@ -13,6 +13,7 @@ use crate::protocol::codes::{self, Answer, Refusal};
 use crate::registry::{Registry, random_id, unreadable};
 use crate::security::acl::{Client, Rules};
 use crate::security::admins::Admins;
+use crate::security::audit::{Author, audit};
 use crate::security::rights::Rights;
 use crate::support::limits::{RULES, RULES_BYTES};
 
@@ -91,18 +92,28 @@ impl Permissions {
         })
     }
 
+    /// The rules as this node has them. That needs no majority.
+    pub fn known_rules(&self) -> Answer<Arc<Rules>> {
+        Ok(self.known()?.rules)
+    }
+
     /// The rules, never stale.
     pub async fn rules(&self) -> Answer<Arc<Rules>> {
         Ok(self.current().await?.rules)
     }
 
     /// Replaces the rules. `edit` may run several times. Returns the rules that it saw last.
-    pub async fn change(&self, edit: impl Fn(&Rules) -> Answer<Rules>) -> Answer<Arc<Rules>> {
+    pub async fn change(
+        &self,
+        author: Author<'_>,
+        edit: impl Fn(&Rules) -> Answer<Rules>,
+    ) -> Answer<Arc<Rules>> {
         let (_turn, mut sent) = (self.turn.lock().await, None::<Edition>);
         for _ in 0..ATTEMPTS {
             let old = self.current().await?;
             // A change that the cluster has repeated fails because of its own first attempt.
             if let Some(sent) = sent.take().filter(|sent| sent.number == old.number) {
+                log_changes(author, true, &sent.rules, &old.rules);
                 return Ok(sent.rules);
             }
             let new = edit(&old.rules)?;
@@ -111,7 +122,9 @@ impl Permissions {
             }
             let number = Some(random_id().to_be_bytes().to_vec());
             let change = Change::default().only_if(EDITION_KEY, old.number).set(EDITION_KEY, number.clone());
-            if Box::pin(self.registry.log.change(change.set(RULES_KEY, stored(&new)?))).await? {
+            let changed = Box::pin(self.registry.log.change(change.set(RULES_KEY, stored(&new)?))).await;
+            if changed.inspect_err(|_| log_changes(author, false, &old.rules, &new))? {
+                log_changes(author, true, &old.rules, &new);
                 // The client's next request here must see the change.
                 let _ = self.current().await;
                 return Ok(old.rules);
@@ -143,6 +156,25 @@ impl Permissions {
             *last = Edition { number, rules: Arc::new(rules.unwrap_or_default()) };
         }
         Ok(last.clone())
+    }
+}
+
+fn log_changes(author: Author<'_>, is_confirmed: bool, old: &Rules, new: &Rules) {
+    for (verb, with, without) in [("created", new, old), ("deleted", old, new)] {
+        for rule in with.all().iter().filter(|rule| without.all().binary_search(rule).is_err()) {
+            let ([permission, operation, kind, pattern], principal) = (rule.words(), &rule.principal);
+            let (resource, from) = (format!("{kind}:{pattern}:{}", rule.name), &rule.host);
+            audit!(
+                author,
+                is_confirmed,
+                permission,
+                principal,
+                operation,
+                resource,
+                from,
+                "an ACL is {verb}"
+            );
+        }
     }
 }
 

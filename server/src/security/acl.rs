@@ -118,6 +118,24 @@ pub struct Rule {
 }
 
 impl Rule {
+    /// Kafka's words for the permission, the operation, the type of resource, and the pattern.
+    pub fn words(&self) -> [&'static str; 4] {
+        let operations = "All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
+                          AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
+        let lists = [
+            (self.permission, "Deny Allow"),
+            (self.operation, operations),
+            (self.kind, "Topic Group Cluster TransactionalId DelegationToken User"),
+            (self.pattern, "Match Literal Prefixed"),
+        ];
+        lists.map(|(code, words)| {
+            (ANY + 1..)
+                .zip(words.split(' '))
+                .find(|(known, _)| *known == code)
+                .map_or("Unknown", |(_, word)| word)
+        })
+    }
+
     fn is_wildcard(&self) -> bool {
         self.pattern == LITERAL && self.name == WILDCARD
     }

@@ -6,6 +6,7 @@
 
 pub mod acl;
 pub mod admins;
+pub mod audit;
 pub mod authorities;
 pub mod log_limit;
 pub mod renewal;

@@ -8,7 +8,9 @@
 
 mod advice;
 mod groups;
+mod json;
 mod length;
+pub mod metrics;
 pub mod partitions;
 mod placement;
 pub mod problems;
@@ -27,7 +29,8 @@ use crate::registry;
 use crate::support::system::spawn_blocking;
 use crate::support::version::version;
 pub use advice::of_problems;
-pub use groups::of_groups;
+pub use groups::{lag_metrics, of_groups};
+pub use json::as_json;
 pub use length::Length;
 pub use placement::of_cluster;
 pub use shown::Shown;

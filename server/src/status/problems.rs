@@ -63,6 +63,8 @@ pub struct Viewer<'a> {
     pub rights: &'a Rights,
     /// The address for clients of this node.
     pub address: &'a str,
+    /// The flags with which it logs in there.
+    pub login: &'a str,
     pub length: Length,
 }
 
@@ -124,7 +126,8 @@ pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
     let others = now.others.iter().filter(|_| is_admin).map(log);
     let places = now.internal.iter().map(log).chain(partitions).chain(others.clone());
     let places = places.filter(|place| place.state.needs_a_look()).collect();
-    let examiner = Examiner { now, places, server: format!("--server {}", shell(Path::new(viewer.address))) };
+    let server = format!("--server {}{}", shell(Path::new(viewer.address)), viewer.login);
+    let examiner = Examiner { now, places, server };
     let mut all: Vec<Problem<'a>> = examiner.of_majority().into_iter().collect();
     all.extend(now.members.iter().flat_map(|member| examiner.of_copies(member)).flatten());
     all.extend(now.members.iter().filter_map(|member| examiner.of_member(member)));
@@ -186,6 +189,7 @@ fn of_transactions<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a
             return problem.say("It is decided. It ends when its partitions and the registry have leaders.");
         };
         let [server, id] = [viewer.address, &format!("={}", transaction.id)].map(|word| shell(Path::new(word)));
+        let server = format!("{server}{}", if viewer.login.is_empty() { "" } else { " --command-config FILE" });
         Problem { severity: Severity::Note, ..problem }.run(
             format!("Its timeout of {} s will abort it. To abort it now:", head.timeout_millis / 1000),
             format!("kafka-transactions --bootstrap-server {server} forceTerminateTransaction --transactionalId{id}"),

@@ -13,11 +13,12 @@ use tokio::time::Instant;
 use super::partitions::{Evidence, Partition};
 use crate::archive::{Archiving, Standing};
 use crate::broker::Broker;
-use crate::groups::stored::{GROUP, decode_group};
-use crate::groups::{Committed, OFFSET, parse_offset_key};
+use crate::groups::stored::{GROUP, decode_group, offsets_prefix, split_offset_key};
+use crate::groups::{Committed, consumers, rebalances};
 use crate::protocol::codes::Answer;
 use crate::registry::permissions::RULES_KEY;
 use crate::registry::{self, Registry};
+use crate::security::rights::Rights;
 use crate::support::system::now_millis;
 use crate::topics::Topics;
 use crate::topics::topic::log_prefix;
@@ -66,21 +67,25 @@ impl Topic {
         Some(self.partitions.get(partition)?.offsets?.1)
     }
 
-    pub fn lag(&self, commit: &Commit) -> Option<u64> {
-        Some(self.next_offset(commit.partition)?.saturating_sub(commit.offset))
+    /// Without a commit, all records count. Otherwise a consumer that hangs at its first one would look well.
+    pub fn lag(&self, position: &Position) -> Option<u64> {
+        let (first, next) = self.partitions.get(position.partition)?.offsets?;
+        Some(next.saturating_sub(position.committed.unwrap_or(first)))
     }
 }
 
-pub struct Commit {
+/// A partition that a group has committed, or has assigned to a member.
+pub struct Position {
     pub partition: usize,
-    pub offset: u64,
+    pub committed: Option<u64>,
 }
 
-#[derive(Default)]
 pub struct Group {
     pub members: usize,
-    /// By the position of their topic in [`Snapshot::topics`].
-    pub commits: BTreeMap<usize, Vec<Commit>>,
+    /// In Kafka's words.
+    pub state: &'static str,
+    /// By the index of their topic in [`Snapshot::topics`].
+    pub positions: BTreeMap<usize, Vec<Position>>,
 }
 
 pub struct Snapshot {
@@ -110,6 +115,33 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    pub fn state_of(&self, Member { id, share, report }: &Member) -> &'static str {
+        match report {
+            _ if self.status.down.contains(id) => "down",
+            None => "unknown",
+            Some(report) if report.is_disk_full => "disk full",
+            Some(_) if share.as_ref().is_some_and(|share| share.is_leaving) => "leaving",
+            Some(_) => "up",
+        }
+    }
+
+    /// Those in the topics that the viewer may see.
+    pub fn positions<'a>(
+        &'a self,
+        group: &'a Group,
+        rights: &'a Rights,
+    ) -> impl Iterator<Item = (&'a Topic, &'a Position)> {
+        let read = group.positions.iter().filter_map(|(place, all)| Some((self.topics.get(*place)?, all)));
+        read.filter(|(topic, _)| rights.sees(&topic.name))
+            .flat_map(|(topic, all)| std::iter::repeat(topic).zip(all))
+    }
+
+    /// The sum of the lags that are known, and the number of the others.
+    pub fn total_lag(&self, group: &Group, rights: &Rights) -> (u64, usize) {
+        let lags = || self.positions(group, rights).map(|(topic, position)| topic.lag(position));
+        (lags().flatten().fold(0, u64::saturating_add), lags().filter(Option::is_none).count())
+    }
+
     /// Without `reports`, only the copies of this node are known. This looks at every log.
     pub fn take(
         node: &Node,
@@ -199,21 +231,33 @@ fn topics(topics: &Topics, evidence: &Evidence<'_>) -> Answer<Vec<Topic>> {
 
 /// Every node has the groups as the coordinator last stored them, which it does after each rebalance.
 fn groups(registry: &Registry, topics: &[Topic]) -> Answer<BTreeMap<String, Group>> {
-    let mut groups = BTreeMap::new();
+    let (mut groups, rebalancing) = (BTreeMap::new(), rebalances::current(registry));
+    let named: HashMap<&str, _> =
+        topics.iter().map(|topic| topic.name.as_str()).zip(topics.iter().enumerate()).collect();
+    let locate = |name: &str, partition: i32, id: Option<i64>| {
+        let (place, topic) = named.get(name).filter(|(_, topic)| id.is_none_or(|id| id == topic.id))?;
+        Some((*place, usize::try_from(partition).ok().filter(|index| *index < topic.partitions.len())?))
+    };
     for (key, bytes) in registry.log.values(GROUP)? {
-        let members = decode_group(&bytes, Instant::now()).map_or(0, |group| group.members.len());
-        let name = key.strip_prefix(GROUP).unwrap_or_default().to_string();
-        groups.insert(name, Group { members, ..Group::default() });
-    }
-    let places: HashMap<(&str, i64), usize> =
-        topics.iter().enumerate().map(|(place, it)| ((it.name.as_str(), it.id), place)).collect();
-    for (key, bytes) in registry.log.values(OFFSET)? {
-        if let (Some((group, topic, partition)), Ok(it)) = (parse_offset_key(&key), Committed::decode(&bytes))
-            && let (Some(group), Some(place)) = (groups.get_mut(group), places.get(&(topic, it.topic)))
-            && let (Ok(partition), Ok(offset)) = (partition.try_into(), it.offset.try_into())
+        let (name, mut offsets) = (key.strip_prefix(GROUP).unwrap_or_default(), BTreeMap::new());
+        let stored = decode_group(&bytes, Instant::now()).unwrap_or_default();
+        let readers = stored.members.values().filter(|_| stored.kind == consumers::KIND);
+        for (topic, assigned) in
+            readers.filter_map(|member| consumers::assignment(&member.assignment)).flatten()
         {
-            group.commits.entry(*place).or_default().push(Commit { partition, offset });
+            offsets
+                .extend(assigned.into_iter().filter_map(|index| Some((locate(&topic, index, None)?, None))));
         }
+        offsets.extend(registry.log.values(&offsets_prefix(name))?.iter().filter_map(|(key, bytes)| {
+            let ((topic, index), commit) = (split_offset_key(key, name)?, Committed::decode(bytes).ok()?);
+            Some((locate(topic, index, Some(commit.topic))?, Some(u64::try_from(commit.offset).ok()?)))
+        }));
+        let state = rebalancing.get(name).copied().unwrap_or(stored.phase.name());
+        let mut group = Group { members: stored.members.len(), state, positions: BTreeMap::new() };
+        for ((place, partition), committed) in offsets {
+            group.positions.entry(place).or_default().push(Position { partition, committed });
+        }
+        groups.insert(name.to_string(), group);
     }
     Ok(groups)
 }

@@ -1,4 +1,4 @@
-//! The limits of the server. `docs/SERVER.md` lists them, so change both together.
+//! The limits of the server. `docs/server/REFERENCE.md` lists them, so change both together.
 
 use std::time::Duration;
 

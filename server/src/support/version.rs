@@ -10,11 +10,15 @@ pub fn set_commit(commit: Option<&'static str>) {
     let _ = COMMIT.set(commit);
 }
 
+pub fn commit() -> Option<&'static str> {
+    COMMIT.get().copied().flatten()
+}
+
 /// For example "0.1.1 (commit 5e246bc1, format level 8)". The level is the highest that it can read.
 pub fn version() -> &'static str {
     static TEXT: OnceLock<String> = OnceLock::new();
     TEXT.get_or_init(|| {
-        let commit = COMMIT.get().copied().flatten().map(|id| format!("commit {id}, ")).unwrap_or_default();
+        let commit = commit().map(|id| format!("commit {id}, ")).unwrap_or_default();
         format!(
             "{} ({commit}format level {})",
             env!("CARGO_PKG_VERSION"),

@@ -1,6 +1,6 @@
 //! Looks at the files of a machine, copies them, and damages them.
 //!
-//! Invariant: damage stays within what `docs/CLUSTER.md` says a node can notice. So the witnesses are
+//! Invariant: damage stays within what `docs/library/CLUSTER.md` says a node can notice. So the witnesses are
 //! on the disk, and stay intact.
 
 use std::collections::BTreeMap;

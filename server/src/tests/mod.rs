@@ -1,4 +1,4 @@
-//! Runs whole servers in one thread, with clients, faults and an operator. `docs/TESTING.md` has the
+//! Runs whole servers in one thread, with clients, faults and an operator. `docs/internals/TESTING.md` has the
 //! invariants.
 //!
 //! | module | what it does |
@@ -7,6 +7,7 @@
 //! | `cases` | rare faults that the search has found, as fixed stories |
 //! | `steps`, `faults`, `aim` | what happens at random |
 //! | `archive` | a faulty bucket, and restores of any moment |
+//! | `declared` | topics from the settings file, under crashes |
 //! | `operator`, `recovery` | follow the printed advice |
 //! | `judge` | what must be there, and whether it is |
 //! | `traffic`, `clients` | producers, consumers and the admin client |
@@ -18,6 +19,7 @@ mod aim;
 mod archive;
 mod cases;
 mod clients;
+mod declared;
 mod dice;
 mod disks;
 mod faults;

@@ -32,6 +32,7 @@ use crate::support::limits::Handles;
 use crate::support::recorder::Recorder;
 use crate::support::sockets::ADMIN;
 use crate::support::system::random;
+use crate::topics::declared::Declared;
 
 /// The machines of the cluster have the numbers from 1 to this one.
 pub const MACHINES: usize = 5;
@@ -140,6 +141,8 @@ pub struct World {
     pub network: Arc<Network>,
     pub traffic: Traffic,
     pub archive: Archive,
+    /// The topics in the settings file.
+    pub declared: Vec<Declared>,
     /// By their numbers. The operator works on the machine 0.
     pub machines: Vec<Machine>,
     disks: Rc<RefCell<Disks>>,
@@ -183,6 +186,7 @@ impl World {
             traffic: Traffic::new(&model),
             model,
             archive: Archive::default(),
+            declared: Vec::new(),
             network: Arc::new(Network::passing_closes()),
             machines: (0..=SPARE).map(|_| Machine::default()).collect(),
             disks,
@@ -292,7 +296,7 @@ impl World {
             Arc::<Notify>::default(),
             Arc::<Mutex<_>>::default(),
         );
-        let (stopped, opened) = (stop.clone(), port.clone());
+        let (stopped, opened, declared) = (stop.clone(), port.clone(), self.declared.clone());
         let end = tasks.run(async move {
             let mut settings = match arguments.command {
                 Some(Command::Replace(flags)) => flags.check_replacement()?,
@@ -301,6 +305,7 @@ impl World {
             let node = settings.node.disk(disk).segment_bytes(SEGMENT_BYTES as u64).reserve_bytes(64 << 10);
             settings.node = connected(node, network, machine);
             settings.admins = Some(Arc::new(Admins::parse(&[ADMIN.to_string()])?));
+            settings.topics = declared;
             let metrics = Recorder::default();
             let remember = |port: &Arc<Port>| *opened.lock().unwrap() = Arc::downgrade(port);
             serve(settings, metrics, |_| Handles::share(4096, 1000), stopped.notified(), remember).await

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::configs::{Configs, Defaults, Edit};
+use super::configs::{Configs, Defaults, Edit, Kept};
 use super::layout::Layout;
 use super::room::Room;
 use super::topic::{Phase, Stored, Topic, check_name, is_reserved, unified};
@@ -18,6 +18,7 @@ use crate::protocol::codes::{
     REQUEST_TIMED_OUT, Refusal, TOPIC_ALREADY_EXISTS,
 };
 use crate::registry::random_id;
+use crate::security::audit::{Author, audit};
 
 /// A request waits at least this long for new partitions. On busy nodes, one attempt to start many can
 /// time out, and clients do not repeat the request.
@@ -74,6 +75,30 @@ impl Plan {
     }
 }
 
+/// Logs the changes when it is dropped. A request can fail or be cancelled after it has sent them.
+struct Trail<'a> {
+    author: Author<'a>,
+    is_confirmed: bool,
+    changes: Vec<(&'a str, Option<&'a Stored>, Stored)>,
+}
+
+impl Drop for Trail<'_> {
+    fn drop(&mut self) {
+        for (topic, old, new) in &self.changes {
+            let verb = match old {
+                None => "created",
+                Some(_) if new.topic.is_going() => "deleted",
+                Some(_) => "reconfigured",
+            };
+            let configs =
+                new.own_configs(Kept::ALL).0.into_iter().map(|(name, value)| format!("{name}={value:.100}"));
+            let (partitions, factor, configs) =
+                (new.topic.wanted, new.layout.factor, Vec::from_iter(configs).join(" "));
+            audit!(self.author, self.is_confirmed, topic, partitions, factor, configs, "a topic is {verb}");
+        }
+    }
+}
+
 fn above(partitions: i32, before: u32) -> Answer<u32> {
     let wanted = u32::try_from(partitions).ok().filter(|wanted| *wanted > before);
     wanted.ok_or_else(|| {
@@ -90,7 +115,13 @@ fn configured(topic: Topic, configs: Configs, layout: Layout, defaults: Defaults
 /// In each function, the names must differ from each other. The answers have their order. With
 /// `is_trial`, a function only checks its arguments.
 impl Topics {
-    pub async fn create(&self, new: &[NewTopic<'_>], is_trial: bool, timeout_ms: i32) -> Vec<Answer<Stored>> {
+    pub async fn create(
+        &self,
+        new: &[NewTopic<'_>],
+        is_trial: bool,
+        timeout_ms: i32,
+        author: Author<'_>,
+    ) -> Vec<Answer<Stored>> {
         if new.is_empty() {
             return Vec::new();
         }
@@ -119,7 +150,7 @@ impl Topics {
             let topic = Topic { id, phase: Phase::Changing, partitions: 0, wanted, kept: defaults.kept };
             Ok(configured(topic, configs, layout, defaults))
         };
-        self.update(&wishes, is_trial, timeout_ms, create).await
+        self.update(&wishes, is_trial, timeout_ms, author, create).await
     }
 
     async fn finish_deletions(&self, names: &[&str]) -> Answer<()> {
@@ -137,6 +168,7 @@ impl Topics {
         check: impl Fn(&str, &Layout, u32) -> Answer<Vec<Vec<i32>>>,
         is_trial: bool,
         timeout_ms: i32,
+        author: Author<'_>,
     ) -> Vec<Answer<Stored>> {
         let defaults = self.defaults();
         let grow = |plan: &mut Plan, name: &str, &partitions: &i32| {
@@ -150,7 +182,7 @@ impl Topics {
             plan.room.reserve(&layout, topic.wanted..wanted)?;
             Ok(Stored { topic: Topic { phase: Phase::Changing, wanted, ..topic }, configs, layout })
         };
-        self.update(wanted, is_trial, timeout_ms, grow).await
+        self.update(wanted, is_trial, timeout_ms, author, grow).await
     }
 
     /// Unless `is_incremental`, all configs without an edit go back to their defaults.
@@ -159,6 +191,7 @@ impl Topics {
         edits: &[(&str, &[(String, Edit)])],
         is_incremental: bool,
         is_trial: bool,
+        author: Author<'_>,
     ) -> Vec<Answer<Stored>> {
         self.learn_level().await;
         let (defaults, placements) = (self.defaults(), self.placements());
@@ -176,28 +209,42 @@ impl Topics {
             }
             Ok(new)
         };
-        self.update(edits, is_trial, 0, configure).await
+        self.update(edits, is_trial, 0, author, configure).await
     }
 
     /// Stores the factor for new partitions. It gives this many `copies`.
-    pub(super) async fn note_factor(&self, name: &str, factor: u32, copies: usize) -> Answer<()> {
+    pub(super) async fn note_factor(
+        &self,
+        name: &str,
+        factor: u32,
+        copies: usize,
+        author: Author<'_>,
+    ) -> Answer<()> {
         let set = |plan: &mut Plan, name: &str, _: &()| {
             let mut new = plan.live(name)?;
             new.configs.check_copies(copies)?;
             new.layout.factor = Some(factor);
             Ok(new)
         };
-        self.update(&[(name, ())], false, 0, set).await.into_iter().try_for_each(|noted| noted.map(drop))
+        self.update(&[(name, ())], false, 0, author, set)
+            .await
+            .into_iter()
+            .try_for_each(|noted| noted.map(drop))
     }
 
     /// With an id, this deletes no later topic of the same name.
-    pub async fn delete(&self, topics: &[(&str, Option<i64>)], timeout_ms: i32) -> Vec<Answer<Stored>> {
+    pub async fn delete(
+        &self,
+        topics: &[(&str, Option<i64>)],
+        timeout_ms: i32,
+        author: Author<'_>,
+    ) -> Vec<Answer<Stored>> {
         let delete = |plan: &mut Plan, name: &str, id: &Option<i64>| {
             let old = plan.old.get(name).filter(|old| id.is_none_or(|id| id == old.topic.id));
             let old = old.cloned().ok_or_else(unknown)?;
             Ok(Stored { topic: Topic { phase: Phase::Deleting, ..old.topic }, ..old })
         };
-        self.update(topics, false, timeout_ms, delete).await
+        self.update(topics, false, timeout_ms, author, delete).await
     }
 
     async fn update<T>(
@@ -205,13 +252,14 @@ impl Topics {
         wishes: &[(&str, T)],
         is_trial: bool,
         timeout_ms: i32,
+        author: Author<'_>,
         decide: impl Fn(&mut Plan, &str, &T) -> Answer<Stored>,
     ) -> Vec<Answer<Stored>> {
         if wishes.is_empty() {
             return Vec::new();
         }
         let allowed = Instant::now() + Duration::from_millis(timeout_ms.try_into().unwrap_or(0));
-        let mut answers = match self.note(wishes, is_trial, timeout_ms, decide).await {
+        let mut answers = match self.note(wishes, is_trial, timeout_ms, author, decide).await {
             Ok(answers) if is_trial => return answers,
             Ok(answers) => answers,
             Err(refusal) => return vec![Err(refusal); wishes.len()],
@@ -251,6 +299,7 @@ impl Topics {
         wishes: &[(&str, T)],
         is_trial: bool,
         timeout_ms: i32,
+        author: Author<'_>,
         decide: impl Fn(&mut Plan, &str, &T) -> Answer<Stored>,
     ) -> Answer<Vec<Answer<Stored>>> {
         loop {
@@ -258,15 +307,17 @@ impl Topics {
             let old: BTreeMap<String, Stored> = self.all_stored()?.into_iter().collect();
             let mut plan = Plan { room: self.room(&old), old };
             let answers: Vec<_> = wishes.iter().map(|(name, wish)| decide(&mut plan, name, wish)).collect();
-            let mut change = None;
+            let (mut change, mut trail) = (None, Trail { author, is_confirmed: false, changes: Vec::new() });
             for ((name, _), new) in wishes.iter().zip(&answers) {
                 if let Some(new) = new.as_ref().ok().filter(|new| plan.old.get(*name) != Some(new)) {
                     change = Some(swap(change.unwrap_or_default(), name, plan.old.get(*name), Some(new)));
+                    trail.changes.extend((!is_trial).then(|| (*name, plan.old.get(*name), new.clone())));
                 }
             }
             let Some(change) = change.filter(|_| !is_trial) else { return Ok(answers) };
             let begun = Instant::now();
             if self.registry.log.with_timeout(allowed_time(timeout_ms)).change(change).await? {
+                trail.is_confirmed = true;
                 return Ok(answers);
             }
             // The cluster repeats a slow change, which then fails because of its own first attempt.
@@ -274,9 +325,11 @@ impl Topics {
                 self.registry.catch_up().await?;
                 let mut all = wishes.iter().zip(&answers);
                 if all.all(|((name, _), new)| new.iter().all(|new| self.is_noted(name, new))) {
+                    trail.is_confirmed = true;
                     return Ok(answers);
                 }
             }
+            trail.changes.clear();
         }
     }
 

@@ -7,6 +7,7 @@
 
 pub mod changes;
 pub mod configs;
+pub mod declared;
 pub mod ids;
 pub mod layout;
 mod orphans;

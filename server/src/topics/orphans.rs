@@ -11,6 +11,8 @@ use super::Topics;
 use super::topic::{log_prefix, partition_of};
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, Refusal, UNKNOWN_TOPIC_OR_PARTITION};
 use crate::registry::soon;
+use crate::security::acl::Client;
+use crate::security::audit::{Author, audit};
 
 impl Topics {
     /// Those of `logs` that have no topic, as far as this node knows.
@@ -25,7 +27,7 @@ impl Topics {
         Ok(logs.into_iter().filter(is_orphan).map(String::from).collect())
     }
 
-    pub async fn delete_orphan(&self, name: &str) -> Answer<()> {
+    pub async fn delete_orphan(&self, name: &str, client: &Client) -> Answer<()> {
         // The handle comes before the check, so that it cannot be that of a later topic's new log.
         soon(self.node.logs()).await?;
         let log = match self.node.existing_log(name).await {
@@ -41,7 +43,7 @@ impl Topics {
             self.orphans([name])?.first().map(drop).ok_or(Refusal::new(POLICY_VIOLATION, why))
         };
         self.node.delete_unclaimed(&log, has_no_topic).await?;
-        tracing::info!(log = name, "an operator has deleted a log without a topic");
+        audit!(Author::Client(client), true, log = name, "an operator has deleted a log without a topic");
         Ok(())
     }
 }

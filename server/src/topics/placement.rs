@@ -16,6 +16,8 @@ use super::{Topics, unknown};
 use crate::protocol::codes::{
     Answer, INVALID_REPLICATION_FACTOR, POLICY_VIOLATION, REQUEST_TIMED_OUT, Refusal,
 };
+use crate::security::acl::Client;
+use crate::security::audit::Author;
 
 /// This many changes of placements share an entry of the catalogue.
 pub const AT_ONCE: usize = 32;
@@ -120,7 +122,7 @@ impl Topics {
 
     /// Gives a topic a factor, and leaves all its partitions to the balancer. Returns the number of
     /// copies. After a failure, only some partitions may have the factor.
-    pub async fn set_factor(&self, name: &str, factor: u32) -> Answer<usize> {
+    pub async fn set_factor(&self, name: &str, factor: u32, client: &Client) -> Answer<usize> {
         self.check_moves().await?;
         let (nodes, layout) = (self.nodes().len(), Layout::of_factor(Some(factor)));
         if !(1..=nodes).contains(&(factor as usize)) {
@@ -128,7 +130,7 @@ impl Topics {
             return Err(Refusal::new(INVALID_REPLICATION_FACTOR, why));
         }
         let count = layout.count(0, nodes);
-        self.note_factor(name, factor, count).await?;
+        self.note_factor(name, factor, count, Author::Client(client)).await?;
         let partitions: Vec<u32> = (0..self.current(name).await?.ok_or_else(unknown)?.partitions).collect();
         for some in partitions.chunks(AT_ONCE) {
             let placed = join_all(some.iter().map(|partition| self.place(name, &layout, *partition))).await;

@@ -1,7 +1,7 @@
 //! Every topic config of Kafka 4.4: its type, its range, and what `stonelogd` does about it. All is pure.
 //!
 //! Invariant: no value passes whose promise the server would break. A test compares the table with
-//! `docs/SERVER.md`.
+//! `docs/server/REFERENCE.md`.
 
 use std::collections::BTreeSet;
 
@@ -297,7 +297,8 @@ mod tests {
     #[test]
     fn the_manual_lists_each_config_in_its_class() {
         let manual =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/SERVER.md")).unwrap();
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/server/REFERENCE.md"))
+                .unwrap();
         let mut listed = Vec::new();
         for heading in ["Honoured", "Stored", "Partly refused"] {
             let item = manual.split_once(&format!("\n- **{heading}")).expect(heading).1;

@@ -16,7 +16,7 @@ from confluent_kafka import Producer, TopicPartition
 from harness import PATIENCE
 from viewing import Viewing, commit
 
-PICTURE = pathlib.Path(__file__).resolve().parents[3] / "docs/page.png"
+PICTURE = pathlib.Path(__file__).resolve().parents[3] / "docs/server/page.png"
 # The partitions of each topic, and the records that each gets in a second.
 TOPICS = {"clicks": (18, 40), "orders": (12, 9), "payments": (6, 7), "stock": (4, 3)}
 # The topic of each group, and for how many seconds it is behind as time goes by.

@@ -160,7 +160,7 @@ class Permissions(Comparison):
 
 class Manual(unittest.TestCase):
     def test_the_manual_lists_the_intended_differences(self):
-        manual = (jvm.HERE.parents[2] / "docs/SERVER.md").read_text()
+        manual = (jvm.HERE.parents[2] / "docs/server/REFERENCE.md").read_text()
         section = manual.split("\n## Differences from Kafka\n")[1].split("\n## ")[0]
         listed = [" ".join(item.split()) for item in re.findall(r"(?m)^- (.*(?:\n  .*)*)", section)]
         self.maxDiff = None

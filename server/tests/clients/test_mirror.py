@@ -1,4 +1,4 @@
-"""Follows docs/FROM-KAFKA.md: MirrorMaker 2 copies Apache Kafka to three nodes.
+"""Follows docs/server/FROM-KAFKA.md: MirrorMaker 2 copies Apache Kafka to three nodes.
 
 The config and the commands come from the page itself.
 """
@@ -17,7 +17,7 @@ from harness import PATIENCE, Cluster, refusal, run
 from processing import Processing, RealKafka, only_full
 from test_tools import CLASSES
 
-PAGE = (jvm.HERE.parents[2] / "docs/FROM-KAFKA.md").read_text()
+PAGE = (jvm.HERE.parents[2] / "docs/server/FROM-KAFKA.md").read_text()
 PARTITIONS = [("orders", 0), ("orders", 1), ("prices", 0), ("payments", 0), ("large", 0), ("refused", 0)]
 RECORDS, TRIMMED, LAGGING = 1000, 300, 900
 LONG_AGO = 1_600_000_000_000

@@ -48,7 +48,7 @@ class OneNode(Viewing):
         self.visit(self.node)
         self.tab.until("#headline", ["Nothing is wrong"])
         self.tab.until("#nodes", f"rack {MARKUP}")
-        self.tab.until("#groups td", [shown, "1", "5", ""])
+        self.tab.until("#groups td", [shown, "stable", "1", "5", ""])
         self.assert_sound()
         self.tab.click("#groups a")
         self.tab.until("#group-name", [shown])
@@ -73,6 +73,7 @@ class OneNode(Viewing):
         )
         self.visit(self.node, topic="orders", offset=0)
         self.tab.until(OFFSETS, numbers(7))
+        self.tab.run("document.querySelectorAll('.fold').forEach((it) => it.remove())")
         *values, binary, deep, huge = self.tab.texts(VALUES)
         self.assertEqual(values, [MARKUP, indented, "null", "empty"])
         self.assertEqual(binary.split(), "000 00 ff 68 69 ..hi".split())
@@ -278,7 +279,7 @@ class ThreeNodes(Viewing):
         for node in (one, two, three):
             self.visit(node)
             self.tab.until("#headline", ["Nothing is wrong"])
-            self.tab.until("#groups td", ["readers", "0", "2", ""])
+            self.tab.until("#groups td", ["readers", "empty", "0", "2", ""])
             self.tab.until("#legend span", ["3", "4"])
         self.visit(one, topic="alone")
         self.tab.until(VALUES, ["last", "spoilt", "first"])
@@ -289,7 +290,7 @@ class ThreeNodes(Viewing):
         self.tab.until("#problems b", ["1 partition has no leader", "Node 3 is down"])
         self.tab.until("#problems pre", f"stonelogd remove 3 --server {one.address}")
         self.tab.until("#nodes .state", ["up", "up", "down"])
-        self.assertEqual(self.tab.texts("#groups td")[2], "\u2013")
+        self.assertEqual(self.tab.texts("#groups td")[3], "\u2013")
         self.assert_sound()
 
         spoil(three, "alone-0", b"spoilt")
@@ -316,7 +317,7 @@ class ThreeNodes(Viewing):
             const [box, run] = [map.getBoundingClientRect(), mapped.runs.find((it) => it.name === "large")];
             map.dispatchEvent(new MouseEvent("click", {clientX: box.x + run.x + 5, clientY: box.y + run.y + 5}));
         }""")
-        self.tab.until("#partitions", "3 arriving")
+        self.tab.until("#partitions", "node 3 arriving")
 
         self.visit(one)
         for node in (two, three):
@@ -388,11 +389,14 @@ class Permissions(Viewing):
         self.assertEqual(self.tab.texts("#verdict, #nodes, #map, main a"), [])
         self.allow(ResourceType.TOPIC, "open", AclOperation.DESCRIBE)
         self.allow(ResourceType.GROUP, "shared", AclOperation.DESCRIBE)
-        self.tab.until("#groups td", ["shared", "1", "2", ""])
+        self.tab.until("#groups td", ["shared", "stable", "1", "2", ""])
         self.tab.click("#topics a", "open")
         self.tab.until("#records-note", "need the permission Read")
         self.assertEqual(self.tab.texts("#configs-section"), [])
-        self.assertEqual(fetch(node, "records", bob, topic="open", partition=0)[0], 403)
+        reads = ("records", "record", "bounds", "search")
+        place = {"partition": 0, "partitions": 0, "offset": 0, "ranges": "0-1"}
+        for what in (*reads, "acls"):
+            self.assertEqual(fetch(node, what, bob, topic="open", **place)[0], 403, what)
 
         self.allow(ResourceType.TOPIC, "open", AclOperation.READ, AclOperation.DESCRIBE_CONFIGS)
         self.allow(ResourceType.BROKER, "kafka-cluster", AclOperation.DESCRIBE)
@@ -409,7 +413,15 @@ class Permissions(Viewing):
         self.assertEqual([totals["topics"], totals["partitions"], totals["groups"], own["copies"]], [1] * 4)
         self.assertEqual([totals["bytes"], own["bytes"]], [overview["topics"]["rows"][0]["bytes"]] * 2)
         self.assertEqual(overview["cluster"]["problems"], [])
-        for what in ("topic", "records", "group"):
-            forbidden = fetch(node, what, bob, topic="secret", group="secret-group", partition=0)
-            self.assertEqual(forbidden, fetch(node, what, bob, topic="missing", group="missing", partition=0))
+        for what in ("topic", "group", *reads):
+            forbidden = fetch(node, what, bob, topic="secret", group="secret-group", **place)
+            self.assertEqual(forbidden, fetch(node, what, bob, topic="missing", group="missing", **place))
             self.assertEqual(forbidden[0], 404)
+
+        self.allow(ResourceType.GROUP, MARKUP, AclOperation.READ)
+        self.visit(node, bob)
+        self.tab.click("#where a", "ACLs")
+        self.tab.until("#rules td:first-child", ["User:bob"] * 6)
+        self.tab.fill("#find-rule", "onerror")
+        self.tab.until("#rules td", ["User:bob", "Allow", "Read", "Group", MARKUP, "*"])
+        self.assert_sound()

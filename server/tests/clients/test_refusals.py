@@ -163,7 +163,7 @@ class Refusals(Guarded):
         allowed += ["DescribeAcls", "CreateAcls", "DeleteAcls"]
         hidden = {"AlterPartitionReassignments": {29}, "ElectLeaders": {29}}
         self.try_everything(REFUSALS | dict.fromkeys(allowed, set()) | hidden)
-        for path in PAGES:
+        for path in *PAGES, "/status?json":
             self.read("bob", path)
         for path in "/status", "/status?brief", "/metrics":
             until(

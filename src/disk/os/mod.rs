@@ -9,7 +9,7 @@
 //! never deletes the lock file. Otherwise, two processes could hold the lock: one on the deleted
 //! file, and one on a new file.
 //!
-//! On Windows, a log uses paths for all files. docs/PLATFORMS.md lists what differs on each system.
+//! On Windows, a log uses paths for all files. docs/library/PLATFORMS.md lists what differs on each system.
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,

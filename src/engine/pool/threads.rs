@@ -8,7 +8,7 @@
 //! running, it runs again after it finishes. The supervisor runs tasks only as a fallback, when it
 //! cannot start any worker.
 //!
-//! See docs/DECISIONS.md.
+//! See docs/internals/DECISIONS.md.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,

@@ -11,7 +11,7 @@
 //!
 //! The leader is normally a caller's thread, not a background thread. This saves two context
 //! switches per record. If no caller is waiting, a background thread writes the records. See
-//! docs/DECISIONS.md.
+//! docs/internals/DECISIONS.md.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Tests for bugs that were found by attacks on the log. Each bug has a small test. The comment of
 //! the test describes the bug and the fix. The comment also says which promise of
-//! docs/GUARANTEES.md was broken.
+//! docs/library/GUARANTEES.md was broken.
 //!
 //! The tests do not measure time. So if a wake-up is lost, the test hangs.
 

@@ -112,7 +112,7 @@ fn as_found(outcome: &Outcome, frames: Vec<(u64, u32)>) -> reference::Found {
 }
 
 /// The scanner must find the same frames as the reference scanner. The scanner must not hash more
-/// bytes than docs/GUARANTEES.md allows.
+/// bytes than docs/library/GUARANTEES.md allows.
 pub fn scan(data: &[u8]) {
     let mut input = Bytes(data);
     let shape = input.u8();

@@ -1,4 +1,4 @@
-//! Long runs on several filesystems. docs/TESTING.md describes these runs under "long runs".
+//! Long runs on several filesystems. docs/internals/TESTING.md describes these runs under "long runs".
 //!
 //! `tests/system/kill` contains another long run, with random kills.
 

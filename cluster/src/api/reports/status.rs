@@ -393,6 +393,8 @@ fn report_health(log: &LogStatus, no_redundancy: &mut Streak) {
         let labels = [("log", log.name.clone()), ("health", health.name().to_string())];
         metrics::gauge!("stonelog_cluster_health", &labels).set(f64::from(log.health == health));
     }
+    // Prometheus would miss the first repair of a counter that appears with it.
+    metrics::counter!("stonelog_cluster_healed_total", &labels).increment(0);
     metrics::gauge!("stonelog_cluster_entries_to_heal", &labels).set(log.entries_to_heal as f64);
     metrics::gauge!("stonelog_cluster_spare_voters", &labels)
         .set(log.spare_voters.map_or(-1.0, |spare| spare as f64));
@@ -417,6 +419,7 @@ fn forget_former<T>(status: &Status, known: &mut BTreeMap<String, T>) {
 
 /// Updates the metrics once a second. Emits an event when the leader of a log changes.
 pub(crate) async fn report(node: Weak<Host>) {
+    super::help::describe();
     let (mut leaders, mut spares, mut told) =
         (BTreeMap::new(), BTreeMap::<String, Streak>::new(), Told::default());
     for round in 0_u64.. {

@@ -200,7 +200,9 @@ mod tests {
     async fn a_deleted_log_outlasts_a_passing_error_but_no_lasting_one() {
         let holds = Holds::new(true, Arc::new(Space::new(Arc::new(SimDisk::new(0)), "/".as_ref(), 0)));
         let keeps = |key, kind: io::ErrorKind| holds.keeps(key, || Err(kind.into()));
-        assert!(!keeps("absent", NotFound) && !holds.keeps("damaged", || Err(crate::support::io::damaged("x"))));
+        assert!(
+            !keeps("absent", NotFound) && !holds.keeps("damaged", || Err(crate::support::io::damaged("x")))
+        );
         assert!(keeps("passing", OutOfMemory) && keeps("lasting", OutOfMemory));
         tokio::time::sleep(GRACE / 2).await;
         assert!(holds.keeps("passing", || Ok((0..7, 0))) && keeps("lasting", OutOfMemory));

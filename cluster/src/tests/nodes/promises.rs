@@ -1,4 +1,4 @@
-//! End-to-end tests for promises in `docs/CLUSTER.md`. Each promise has one test.
+//! End-to-end tests for promises in `docs/library/CLUSTER.md`. Each promise has one test.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Tests that metrics and events have the names listed in `docs/CLUSTER.md`. Programs depend on
+//! Tests that metrics and events have the names listed in `docs/library/CLUSTER.md`. Programs depend on
 //! these names.
 
 use std::collections::{BTreeMap, BTreeSet};

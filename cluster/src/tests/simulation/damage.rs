@@ -1,6 +1,6 @@
 //! Faults that destroy data on a disk, and the check that a node is whole again.
 //!
-//! Invariant: unless the plan says `beyond`, the faults stay within the limits in docs/CLUSTER.md.
+//! Invariant: unless the plan says `beyond`, the faults stay within the limits in docs/library/CLUSTER.md.
 //! Only a minority is damaged or being replaced at a time, and a witness has reached the disk.
 
 use std::path::{Path, PathBuf};

@@ -163,7 +163,7 @@ fn simulate(number: u64, plan: Plan) -> Result<Report, String> {
 }
 
 /// The first `usual` seeds, or the first `full` ones in a full run.
-/// `STONELOG_CLUSTER_SEEDS=first..last` overrides both. See docs/TESTING.md.
+/// `STONELOG_CLUSTER_SEEDS=first..last` overrides both. See docs/internals/TESTING.md.
 fn seeds(usual: u64, full: u64) -> Range<u64> {
     let chosen = std::env::var("STONELOG_CLUSTER_SEEDS").ok();
     match chosen.as_deref().map(|range| range.split_once("..").unwrap()) {

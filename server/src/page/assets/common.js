@@ -70,7 +70,7 @@ async function ask(what, query, signal) {
   signal.throwIfAborted();
   if (response.ok) return JSON.parse(text);
   const isJson = response.headers.get("Content-Type") === "application/json";
-  throw new Error(isJson ? JSON.parse(text).error : text.trim());
+  throw Object.assign(new Error(isJson ? JSON.parse(text).error : text.trim()), { status: response.status });
 }
 
 const sentence = (text) => `${text[0]?.toUpperCase() ?? ""}${text.slice(1)}.`;

@@ -41,6 +41,7 @@ function showOverview(answer) {
   show("verdict", VERDICTS[worst]);
   show("headline", headlineOf(answer));
   show("where", `stonelogd ${answer.version}, seen from node ${answer.node}`,
+    cluster && [" \u00b7 ", link({ acls: "" }, "ACLs")],
     !cluster && ". The state of the cluster needs the permission Describe on the cluster");
   const up = cluster?.nodes.filter((node) => node.state !== "down").length;
   figures("totals", [

@@ -50,7 +50,18 @@ function fieldOf(field, isBlock) {
   const { text, hex, bytes, shown } = field;
   const cut = shown < bytes && el("i", ` cut after ${size(shown)} of ${size(bytes)}`);
   if (!isBlock) return [hex && el("i", "hex "), el("code", hex ? hex.match(/../g).join(" ") : text), cut];
-  return [hex ? el("pre.hex", hexDump(hex)) : el("pre", isJson(text, shown < bytes) ? indented(text) : text), cut];
+  return [folded(hex ? el("pre.hex", hexDump(hex)) : el("pre", isJson(text, shown < bytes) ? indented(text) : text)), cut];
+}
+
+function folded(block) {
+  if (block.textContent.length <= 800 && block.textContent.split("\n").length <= 12) return block;
+  const button = el("button.fold");
+  button.onclick = () => {
+    button.ariaExpanded = String(!block.classList.toggle("folded"));
+    button.textContent = button.ariaExpanded === "true" ? "Fold" : "Unfold";
+  };
+  button.click();
+  return [block, button];
 }
 
 // The time in the zone of the browser, as an input of the type `datetime-local` has it.
@@ -60,7 +71,8 @@ function localTime(millis) {
   return isNaN(shifted) ? null : shifted.toISOString().slice(0, -1);
 }
 
-function itemOf(item) {
+// `source` is its topic and its partition. A record from a search links to its neighbours.
+function itemOf(item, source, isFound) {
   if (item.gap) {
     const [[tone, why], first, last] = [GAPS[item.why], BigInt(item.gap[0]), BigInt(item.gap[1]) - 1n];
     return el(`li.card.gap.${tone}`, first === last ? `Offset ${first}` : `Offsets ${first} to ${last}`, `: ${why}.`);
@@ -72,7 +84,10 @@ function itemOf(item) {
   const time = item.time && (localTime(Number(item.time))?.replace("T", " ") ?? `${item.time} ms`);
   const headers = item.headers.map(([name, value]) => el("div", fieldOf(name), el("code", ": "), fieldOf(value)));
   return el("li.card.record",
-    el("p.top", el("b.mono", item.offset), fate && el("b.fate", fate), el("span.faint", time)),
+    el("div.top",
+      isFound && link({ ...source, offset: item.offset }, `partition ${source.partition}`),
+      el("b.mono", item.offset), fate && el("b.fate", fate), el("span.faint", time),
+      recordButtons({ ...source, offset: item.offset }, Boolean(item.value))),
     el("dl",
       el("dt", "key"), el("dd.key", fieldOf(item.key)),
       headers.length > 0 && [el("dt", "headers"),
@@ -90,7 +105,7 @@ async function showRecords(source, place, signal) {
   const isForward = start === "offset" || start === "time";
   const order = items.length ? (isForward ? "" : " The newest record is first.") : " No record is that late.";
   show("records-note", describeOffsets(offsets), offsets[0] !== offsets[1] && (items.length > 0 || isForward) && order);
-  $("records").replaceChildren(...(isForward ? items : items.reverse()).map(itemOf));
+  $("records").replaceChildren(...(isForward ? items : items.reverse()).map((item) => itemOf(item, source)));
   show("records-more", joined([
     covered[0] !== offsets[0] && link({ ...source, before: covered[0] }, "Older records"),
     covered[1] !== offsets[1] && link({ ...source, offset: covered[1] }, "Newer records"),
@@ -104,7 +119,7 @@ function followRecords(source, signal, fail) {
     if (since != null && BigInt(covered[0]) > BigInt(since)) items.unshift({ gap: [since, covered[0]], why: "skipped" });
     since = covered[1];
     show("records-note", el("b", "Live. "), describeOffsets(offsets), " The newest record is first.");
-    $("records").prepend(...items.reverse().map(itemOf));
+    $("records").prepend(...items.reverse().map((item) => itemOf(item, source)));
     [...$("records").children].slice(LIVE_RECORDS).forEach((old) => old.remove());
   };
   repeat(1000, signal, () => poll().catch(fail));
@@ -112,13 +127,17 @@ function followRecords(source, signal, fail) {
 
 function showInputs() {
   for (const id of ["offset", "time"]) $(id).hidden = $(id).disabled = $("start").value !== id;
+  if ($("start").value !== "newest") $("partition").value ||= 0;
 }
 
 // Fills the form from the address, and shows the records that it names.
-function openRecords(place, mayRead, signal) {
+function openRecords(place, { mayRead, topic }, signal) {
   const source = { topic: place.get("topic"), partition: place.get("partition") ?? 0 };
-  $("seek").hidden = !mayRead;
-  $("partition").value = source.partition;
+  const isOne = topic.partitions === 1 || ["partition", "offset", "time", "live", "before"].some((name) => place.has(name));
+  $("seek").hidden = $("search").hidden = !mayRead;
+  $("partition").value = isOne ? source.partition : "";
+  $("search-state").hidden = true;
+  fillSearch(place);
   $("start").value = ["offset", "time", "live"].find((name) => place.has(name)) ?? "newest";
   $("offset").value = place.get("offset") ?? 0;
   $("time").value = localTime(Number(place.get("time") ?? Date.now() - 600000))?.slice(0, -4) ?? "";
@@ -126,8 +145,11 @@ function openRecords(place, mayRead, signal) {
   ["records", "records-more"].forEach((id) => show(id));
   show("records-note", mayRead ? "Reading\u2026" : "The records need the permission Read on the topic.");
   const fail = (error) => signal.aborted || show("records-note", el("span.state.failure", sentence(error.message)));
-  if (mayRead && place.has("live")) followRecords(source, signal, fail);
-  else if (mayRead) showRecords(source, place, signal).catch(fail);
+  if (!mayRead) return;
+  const partitions = isOne ? [Number(source.partition)] : [...Array(topic.partitions).keys()];
+  if (!isOne || CONDITIONS.some((name) => place.has(name))) new Search(place, partitions, signal).run();
+  else if (place.has("live")) followRecords(source, signal, fail);
+  else showRecords(source, place, signal).catch(fail);
 }
 
 function watchRecords(reload) {
@@ -135,13 +157,17 @@ function watchRecords(reload) {
     showInputs();
     if (["newest", "live"].includes($("start").value)) $("seek").requestSubmit();
   });
-  $("seek").addEventListener("submit", (event) => {
+  const go = (event, more) => {
     event.preventDefault();
-    const starts = { offset: $("offset").value, time: new Date($("time").value).getTime(), live: 1 };
-    const [topic, start] = [new URLSearchParams(location.hash.slice(1)).get("topic"), $("start").value];
-    const place = { topic, partition: $("partition").valueAsNumber, ...(start in starts && { [start]: starts[start] }) };
-    const hash = "#" + new URLSearchParams(place);
+    const [topic, partition] = [new URLSearchParams(location.hash.slice(1)).get("topic"), $("partition").valueAsNumber];
+    const hash = "#" + new URLSearchParams({ topic, ...(partition >= 0 && { partition }), ...more });
     if (hash === location.hash) reload();
     else location.hash = hash;
+  };
+  $("seek").addEventListener("submit", (event) => {
+    const starts = { offset: $("offset").value, time: new Date($("time").value).getTime(), live: 1 };
+    const start = $("start").value;
+    go(event, start in starts && { [start]: starts[start] });
   });
+  $("search").addEventListener("submit", (event) => go(event, typedConditions()));
 }

@@ -1,13 +1,40 @@
 // The tables and plots of topics and groups, and the pages of one topic and of one group.
 
-// A column whose title begins with ">" has numbers. `total` counts the rows that the server left out too.
-function table(titles, rows, { empty, total = rows.length, rest = "", chosen } = {}) {
+// The field by which the viewer sorts each table. The server sorts, because it has the rows beyond the limit too.
+const orders = {};
+
+function heading(name, column) {
+  const [[title, field], key] = [column.replace(">", "").split(":"), `sort-${name}`];
+  const cell = el(column.startsWith(">") ? "th.num" : "th", field ? el("button", title) : title);
+  if (!field) return cell;
+  // Each click takes the next step. Numbers begin with the highest.
+  const steps = column.startsWith(">") ? [`-${field}`, field, ""] : [field, `-${field}`, ""];
+  Object.assign(cell.dataset, { key, next: steps[steps.indexOf(orders[key]) + 1] });
+  if (steps.includes(orders[key])) cell.ariaSort = orders[key] === field ? "ascending" : "descending";
+  return cell;
+}
+
+function watchTables(refresh) {
+  addEventListener("click", async ({ target }) => {
+    const [{ key, next } = {}, box] = [target.closest?.("th")?.dataset, target.closest?.("div")];
+    if (!key) return;
+    if (next) orders[key] = next;
+    else delete orders[key];
+    const column = target.closest("th").cellIndex;
+    await refresh();
+    box.querySelectorAll("th")[column]?.querySelector("button")?.focus();
+  });
+}
+
+// A column is "title:field", and begins with ">" if it has numbers. `total` counts the rows that the server left
+// out too.
+function table(name, titles, rows, { empty, total = rows.length, rest = "", chosen } = {}) {
   if (!rows.length) return el("p.faint", empty);
   const cell = (tag, column, content) => el(titles[column].startsWith(">") ? `${tag}.num` : tag, content);
-  const head = el("tr", titles.map((title, column) => cell("th", column, title.replace(">", ""))));
+  const head = el("tr", titles.map((title) => heading(name, title)));
   const body = rows.map((row, place) =>
     el(place === chosen ? "tr.chosen" : "tr", row.map((content, column) => cell("td", column, content))));
-  const more = total > rows.length && el("p.faint", `And ${count(total - rows.length)} more. `, rest);
+  const more = total > rows.length && el("p.faint", `And ${count(total - rows.length)} more. `, !orders[`sort-${name}`] && rest);
   return [el("table", el("thead", head), el("tbody", body)), more];
 }
 
@@ -31,9 +58,16 @@ function plot(group) {
 // The lag is too low while a partition does not answer.
 const lagOf = (group) => (group.silent && group.lag != null ? "\u2265 " : "") + count(group.lag);
 
+const toneOf = (group) => (group.state.endsWith("Rebalance") ? "warning" : "");
+const phaseOf = (group) => (toneOf(group) ? "rebalancing" : group.state.toLowerCase());
+
 function groupsTable({ rows, count: total }, empty) {
-  const cells = rows.map((it) => [link({ group: it.name }, it.name || '""'), count(it.members), lagOf(it), plot(it).svg]);
-  return table(["group", ">members", ">lag", ">last minutes"], cells, { empty, total, rest: "They have less lag." });
+  const cells = rows.map((it) => [
+    link({ group: it.name }, it.name || '""'), el(`span.state.word.${toneOf(it)}`, phaseOf(it)),
+    count(it.members), lagOf(it), plot(it).svg,
+  ]);
+  const titles = ["group:name", "state:state", ">members:members", ">lag:lag", ">trend"];
+  return table("groups", titles, cells, { empty, total, rest: "They have less lag." });
 }
 
 function topicsTable({ rows, count: total }, empty) {
@@ -41,7 +75,8 @@ function topicsTable({ rows, count: total }, empty) {
     [link({ topic: it.name }, it.name), it.troubled > 0 && el("div.state.warning", `${count(it.troubled)} with problems`)],
     count(it.partitions), count(it.copies), size(it.bytes), rate(it.rate),
   ]);
-  return table(["topic", ">partitions", ">copies", ">size", ">records/s"], cells, { empty, total, rest: "Search for them." });
+  const titles = ["topic:name", ">partitions:partitions", ">copies:copies", ">size:bytes", ">records/s:rate"];
+  return table("topics", titles, cells, { empty, total, rest: "Search for them." });
 }
 
 // The copies that are well are only their nodes. Each other copy gets a line.
@@ -49,7 +84,7 @@ function copiesOf({ leader, copies }) {
   const lines = (copies ?? []).filter((copy) => copy.state !== "good").map((copy) => {
     const { tone } = Object.values(STATES).find((it) => it.name === copy.state);
     const entries = copy.entries > 0 && `, lacks ${plural(copy.entries, "entry", "entries")}`;
-    return Object.assign(el(`div.state.${tone}`, `${copy.node} ${copy.state}`, entries), { title: copy.failure ?? "" });
+    return Object.assign(el(`div.state.${tone}`, `node ${copy.node} ${copy.state}`, entries), { title: copy.failure ?? "" });
   });
   const followers = (copies ?? []).filter((copy) => copy.state === "good" && copy.node !== leader);
   const first = leader == null ? el("b.state.failure", "no leader") : el("b", leader);
@@ -66,8 +101,10 @@ function partitionsTable({ topic, partitions }, chosen) {
   const [first, next] = [partitions[0].partition, partitions.at(-1).partition + 1];
   const turn = (partition, words) => link({ topic: topic.name, partition }, words);
   const rest = joined([first > 0 && turn(first - 1, "Earlier"), next < topic.partitions && turn(next, "Later")], " \u00b7 ");
-  const titles = ["", partitions[0].copies ? "leader, copies" : "leader", ">first..next", ">size"];
-  return table(titles, cells, { total: topic.partitions, rest, chosen: chosen - first });
+  const nodes = partitions[0].copies ? "nodes, leader first" : "leader";
+  const titles = ["number:partition", `${nodes}:leader`, ">first..next:offsets", ">size:bytes"];
+  const row = partitions.findIndex((it) => String(it.partition) === chosen);
+  return table("partitions", titles, cells, { total: topic.partitions, rest, chosen: row });
 }
 
 function showTopic(answer, chosen) {
@@ -81,9 +118,9 @@ function showTopic(answer, chosen) {
   ]);
   $("partition").max = topic.partitions - 1;
   show("partitions", partitionsTable(answer, chosen));
-  show("readers", groupsTable(groups, "No group has committed an offset."));
+  show("readers", groupsTable(groups, "No group reads this topic."));
   $("configs-section").hidden = !configs;
-  const list = (isDefault) => table(["config", "value"],
+  const list = (isDefault) => table("configs", ["config:name", "value:value"],
     (configs ?? []).filter((it) => it.isDefault === isDefault).map((it) => [it.name, el("code", it.value)]),
     { empty: "The topic has only defaults." });
   show("configs", list(false));
@@ -100,6 +137,7 @@ function showGroup({ group, members, offsets }) {
   document.title = `${plain(group.name)} \u00b7 stonelogd`;
   show("group-name", group.name || '""');
   figures("group-totals", [
+    ["state", phaseOf(group), toneOf(group)],
     counted(group.members, "member"), ["records behind", lagOf(group)], counted(offsets.count, "partition"),
     group.silent > 0 && ["without an answer", count(group.silent), "warning"],
   ]);
@@ -107,13 +145,28 @@ function showGroup({ group, members, offsets }) {
   const age = seconds < 120 ? `${seconds} s ago` : `${Math.round(seconds / 60)} min ago`;
   show("group-plot", svg
     ? [el("p.ends", `at most ${count(most)}`), svg, el("p.ends", el("span", age), el("span", "now"))]
-    : el("p.faint", "The plot begins a few seconds after the first commit."));
+    : el("p.faint", "The plot begins a few seconds after the group gets a partition."));
   const people = members.map((it) => [
     Object.assign(el("div", it.client, el("div.faint", it.host)), { title: plain(it.id) }), assignmentOf(it),
   ]);
-  show("members", table(["client", "partitions"], people, { empty: "The group has no members.", total: group.members }));
+  show("members", table("members", ["client:client", "partitions:count"], people,
+    { empty: "The group has no members.", total: group.members }));
   const commits = offsets.rows.map(({ topic, partition, offset, next, lag }) =>
-    [link({ topic, partition, offset }, `${topic} ${partition}`), offset, next ?? UNKNOWN, count(lag)]);
-  show("offsets", table(["partition", ">committed", ">end", ">lag"], commits,
+    [link({ topic, partition, offset: offset ?? 0 }, `${topic} ${partition}`), offset ?? "nothing", next ?? UNKNOWN, count(lag)]);
+  show("offsets", table("offsets", ["partition:topic", ">committed:offset", ">end:next", ">lag:lag"], commits,
     { empty: "The group has committed no offset.", total: offsets.count, rest: "They have less lag." }));
+}
+
+function showAcls({ areOn, rows, count: total }) {
+  document.title = "ACLs \u00b7 stonelogd";
+  show("acls-note", withCode(areOn
+    ? "The users of `--admins` may do everything. All others need a rule that allows, and none that denies."
+    : "This node runs without `--admins`, so every client may do everything."));
+  const cells = rows.map((it) => [
+    el("code", it.principal), el(`span.word.${it.permission === "Deny" ? "state.failure" : ""}`, it.permission),
+    it.operation, it.kind, [it.pattern === "Prefixed" && el("span.faint", "begins with "), el("code", it.name)], it.host,
+  ]);
+  const titles = ["user:principal", "effect:permission", "operation:operation", "on:kind", "name:name", "from:host"];
+  const empty = $("find-rule").value ? "No rule matches." : "There are no rules.";
+  show("rules", table("acls", titles, cells, { empty, total, rest: "Search for them." }));
 }

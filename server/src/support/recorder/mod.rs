@@ -53,8 +53,12 @@ impl Series {
     }
 }
 
+/// The value of a label, without its quotes.
+pub fn escaped(text: &str) -> String {
+    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+}
+
 fn line(key: &Key, suffix: &str, quantile: Option<f64>, value: impl std::fmt::Display) -> String {
-    let escaped = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     let labels = key.labels().map(|label| format!("{}=\"{}\"", label.key(), escaped(label.value())));
     let labels = Vec::from_iter(labels.chain(quantile.map(|quantile| format!("quantile=\"{quantile}\""))));
     match labels.is_empty() {

@@ -1,4 +1,4 @@
-//! Judges a run by the ten invariants of `docs/TESTING.md`.
+//! Judges a run by the ten invariants of `docs/internals/TESTING.md`.
 //!
 //! Invariant: what must exist follows from what users were told, and from the bytes on the disks. No
 //! check asks a node for its inner state.
@@ -9,7 +9,7 @@ pub mod model;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Its number in `docs/TESTING.md`.
+    /// Its number in `docs/internals/TESTING.md`.
     pub invariant: u8,
     pub why: String,
 }

@@ -1,4 +1,4 @@
-"""The intended differences from Kafka. docs/SERVER.md shows the same texts, and a test checks that.
+"""The intended differences from Kafka. docs/server/REFERENCE.md shows the same texts, and a test checks that.
 
 A rule says whether it covers one `compare.Difference`. Keep it narrow: name the field and both values
 where you can. The test fails if a rule covers nothing.

@@ -1,0 +1,90 @@
+# promtool test rules deploy/alerts.test.yaml
+rule_files: [alerts.yaml]
+tests:
+  # Only a group that is far behind, and stays so, causes an alert. A second node adds nothing.
+  - interval: 1m
+    input_series:
+      - series: stonelogd_group_lag_records{group="stuck",topic="t",partition="0",instance="a"}
+        values: 600+0x30
+      - series: stonelogd_group_lag_records{group="stuck",topic="t",partition="1",instance="a"}
+        values: 600+0x30
+      - series: stonelogd_group_lag_records{group="near",topic="t",partition="0",instance="a"}
+        values: 600+0x30
+      - series: stonelogd_group_lag_records{group="near",topic="t",partition="0",instance="b"}
+        values: 600+0x30
+      - series: stonelogd_group_lag_records{group="gains",topic="t",partition="0",instance="a"}
+        values: 9000-100x30
+    alert_rule_test:
+      - { alertname: StonelogdGroupFallsBehind, eval_time: 10m }
+      - alertname: StonelogdGroupFallsBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, group: stuck, topic: t }
+            exp_annotations: { summary: stuck does not catch up on t. }
+  # Each fault begins in minute 10. Its first sample causes no alert.
+  - interval: 1m
+    input_series:
+      - series: up{job="stonelogd",instance="a"}
+        values: 1+0x9 0+0x10
+      - series: stonelogd_healthy{instance="a"}
+        values: 1+0x9 0+0x10
+      - series: stonelog_cluster_disk_full{instance="a"}
+        values: 0+0x9 1+0x10
+      - series: stonelog_cluster_nodes_down{instance="a"}
+        values: 0+0x9 1+0x10
+      - series: stonelogd_unhealthy_partitions{instance="a"}
+        values: 0+0x9 2+0x10
+      - series: stonelogd_archive_lag_seconds{instance="a"}
+        values: 12+0x9 400+0x10
+      - series: stonelogd_oldest_transaction_seconds{instance="a"}
+        values: 60+0x9 1000+0x10
+    alert_rule_test:
+      - { alertname: StonelogdNodeDown, eval_time: 10m }
+      - alertname: StonelogdNodeDown
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, job: stonelogd }
+            exp_annotations:
+              summary: "a does not answer. Start it."
+      - { alertname: StonelogdUnhealthy, eval_time: 10m }
+      - alertname: StonelogdUnhealthy
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: "a takes no records. Run stonelogd status."
+      - { alertname: StonelogdDiskFull, eval_time: 10m }
+      - alertname: StonelogdDiskFull
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: "a has a full disk. Add space, or delete records."
+      - { alertname: StonelogdPeerDown, eval_time: 10m }
+      - alertname: StonelogdPeerDown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: "a cannot reach another node. Run stonelogd status."
+      - { alertname: StonelogdPartitionsUnhealthy, eval_time: 10m }
+      - alertname: StonelogdPartitionsUnhealthy
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: "a has partitions in trouble. Run stonelogd status."
+      - { alertname: StonelogdArchiveBehind, eval_time: 10m }
+      - alertname: StonelogdArchiveBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "The archive is behind. Run stonelogd status."
+      - { alertname: StonelogdOldTransaction, eval_time: 10m }
+      - alertname: StonelogdOldTransaction
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "An open transaction holds back consumers. Run stonelogd status."
