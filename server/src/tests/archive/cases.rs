@@ -178,11 +178,14 @@ fn a_restore_that_fails_halfway_says_what_helps() {
         world.disk(SPARE).set_capacity(Some(150 << 10));
         let full = world.run(SPARE, &line, seconds(60)).await;
         assert!(full.code == 1 && full.output.contains("the disk of /data is full"), "{}", full.output);
-        world.disk(SPARE).set_capacity(None);
+        world.wipe(SPARE, State::Stopped);
         world.disk(SPARE).crash_at_mutation(80);
         world.run(SPARE, &line, seconds(60)).await;
         world.disk(SPARE).process_crash();
-        world.run(SPARE, "stonelogd --data /data", seconds(10)).await;
+        world.configure(SPARE, "", 1, &[]);
+        world.start(SPARE);
+        sleep(seconds(2)).await;
+        world.failure(SPARE).unwrap();
         world.wipe(SPARE, State::Unused);
         Ok(())
     }
