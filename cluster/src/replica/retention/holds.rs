@@ -103,7 +103,8 @@ impl Holds {
         if error.kind() == io::ErrorKind::NotFound {
             return false;
         }
-        if is_damage(error) || self.space.is_full() || since.elapsed() >= GRACE {
+        let is_lasting = is_damage(error) || error.kind() == io::ErrorKind::InvalidData;
+        if is_lasting || self.space.is_full() || since.elapsed() >= GRACE {
             warn_of_loss(key, &error.to_string());
             return false;
         }
@@ -191,7 +192,7 @@ impl Drop for Hold {
 
 #[cfg(test)]
 mod tests {
-    use io::ErrorKind::{NotFound, OutOfMemory};
+    use io::ErrorKind::{InvalidData, NotFound, OutOfMemory};
     use stonelog::disk::sim::SimDisk;
 
     use super::*;
@@ -200,9 +201,7 @@ mod tests {
     async fn a_deleted_log_outlasts_a_passing_error_but_no_lasting_one() {
         let holds = Holds::new(true, Arc::new(Space::new(Arc::new(SimDisk::new(0)), "/".as_ref(), 0)));
         let keeps = |key, kind: io::ErrorKind| holds.keeps(key, || Err(kind.into()));
-        assert!(
-            !keeps("absent", NotFound) && !holds.keeps("damaged", || Err(crate::support::io::damaged("x")))
-        );
+        assert!(!keeps("absent", NotFound) && !keeps("damaged", InvalidData));
         assert!(keeps("passing", OutOfMemory) && keeps("lasting", OutOfMemory));
         tokio::time::sleep(GRACE / 2).await;
         assert!(holds.keeps("passing", || Ok((0..7, 0))) && keeps("lasting", OutOfMemory));
