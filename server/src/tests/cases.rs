@@ -15,6 +15,7 @@ use super::judge::losses::unwrapped;
 use super::steps::write;
 use super::world::{SPARE, State, World, seconds};
 use super::{Story, found, recovery, simulate};
+use crate::support::system::Rule;
 
 pub fn check(words: &str, story: Story) {
     let report = simulate(0, &[], story);
@@ -171,6 +172,27 @@ fn status_lists_nodes_in_the_order_of_their_ids() {
         Ok(())
     }
     check("Start nodes 2, 3, 4, 5,", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn backups_within_a_move_that_waits_have_the_copies_of_its_voters() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 5, None).await?;
+        let (_, partition) = create(world, &[1, 2, 3], false).await;
+        world.stop(&[3]).await;
+        sleep(seconds(2)).await;
+        let mut client = world.client();
+        client.metadata().await.unwrap();
+        client.reassign(&partition, Some(vec![4, 5, 3])).await.unwrap();
+        sleep(seconds(30)).await;
+        write(world).await;
+        sleep(seconds(2)).await;
+        recovery::back_up_some(world, 4).await;
+        recovery::trial(world).await
+    }
+    check("only member", |world| Box::pin(story(world)));
+    let broken = simulate(0, &[Rule::VotersHoldShares], |world| Box::pin(story(world)));
+    assert_eq!(broken.verdict.map_err(|wrong| wrong.invariant), Err(2), "{}", broken.history);
 }
 
 #[test]

@@ -18,10 +18,9 @@ const RECOVERIES: [(&str, Within); 2] = [("repair", Within::Pass), ("restore", W
 
 /// Each rule, the invariant that fails without it, and the seed that is tried first. A change of
 /// the code can give that seed another history. Then the search takes longer, and prints a new seed.
-const RULES: [(Rule, u8, u64); 22] = [
+const RULES: [(Rule, u8, u64); 21] = [
     (OldBrokersForgotten, 7, 2),
     (LostEndsNamed, 1, 3),
-    (VotersHoldShares, 2, 51),
     (PartialCopiesSaved, 2, 46),
     (IntactPiecesStay, 2, 298),
     (OlderRulesNamed, 3, 149),
