@@ -163,3 +163,20 @@ class Nodes(Case):
         first.start(["replace", *arguments])
         self.until_whole(pods)
         self.assertEqual(self.kcat(*client, "-C", "-c1"), "paid\n")
+        self.restore(pods)
+        self.assertEqual(self.kcat(*client, "-C", "-c1"), "paid\n")
+
+    def restore(self, pods):
+        """Only a backup of the second pod survives."""
+        program, backup = "/usr/local/bin/stonelogd", "/var/lib/stonelogd/backup"
+        until(
+            "the backup works", lambda: pods[1].execute(program, "backup", backup, "--share").returncode == 0
+        )
+        for pod in pods:
+            pod.stop()
+            shutil.rmtree(pod.volume / "data")
+        restored = run(*pods[1].command([program, "restore", backup]))
+        self.assertEqual(restored.returncode, 0, restored.stderr)
+        for pod in pods:
+            pod.start(CONTAINER["args"])
+        self.until_whole(pods)
