@@ -278,7 +278,11 @@ class Archive(Archiving):
         harness.STONELOGD, (first, second, third) = NEW, self.cluster.nodes
         for node in first, second:
             node.stop(signal.SIGTERM), node.start(), node.wait()
-        until("the status says why", lambda: "runs without --archive" in first.get("/status"))
+        if "--archive" in run(OLD, "--help").stdout:
+            catch_up(first)
+            self.assertEqual(run(OLD, "status", "--server", first.address).returncode, 0)
+        else:
+            until("the status says why", lambda: "runs without --archive" in first.get("/status"))
         self.assertEqual(self.cluster.produce("a", [b"mixed"]), [None])
         third.stop(signal.SIGTERM), third.start(), third.wait()
         catch_up(third)
