@@ -107,6 +107,8 @@ class OneNode(Viewing):
         self.visit(self.node, topic="orders", offset=0)
         self.tab.until(OFFSETS, ["0", "2", "aborted", "4", "waits for an open transaction"])
         self.tab.until(".gap", ["Offset 1: a transaction commits.", "Offset 3: a transaction aborts."])
+        self.visit(self.node, topic="orders", **{"from": 0})
+        self.tab.until(OFFSETS, ["4", "waits for an open transaction", "2", "aborted", "0"])
         self.assert_sound()
 
     def test_the_newest_records_an_offset_a_time_and_live(self):
