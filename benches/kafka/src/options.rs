@@ -40,7 +40,7 @@ latency            from producer to consumer, at 1,000 records a second
 txn-1, txn-64      transactions of ten records in three partitions, from one producer and from 64
 disk               the speed of the disk alone
 On one node only:
-idle               memory after the start, and with 1,000 idle partitions
+idle               memory after the start, and with 1,000 idle partitions before and after load
 wide               the cost of one record, with 500 idle partitions in the fetch
 tools              Kafka's own kafka-producer-perf-test and kafka-consumer-perf-test
 pass, keys, updates
@@ -50,6 +50,7 @@ On three nodes of stonelogd only:
 requests           the requests and the size of an archive with 1,000 slowly written partitions
 catch-up           a follower copies what it has missed, against one consumer that reads it from the disk
 busy               refused appends and elections, with 1,000 new partitions beside busy threads
+failover           the time without appends after the leader is killed, or frozen
 ";
 
 pub const SERVERS: [&str; 3] = ["stonelogd", "kafka", "kafka-sync"];

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-16k-1-cold, 1k-16k-10, \
     1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
-    txn-1, txn-64, pass, keys, updates, catch-up, busy, archive, requests";
+    txn-1, txn-64, pass, keys, updates, catch-up, busy, failover, archive, requests";
 
 #[derive(Clone)]
 pub struct Row {
@@ -27,6 +27,7 @@ pub enum Kind {
     Updates,
     CatchUp,
     Busy,
+    Failover,
     Archive,
     Requests,
 }
@@ -48,6 +49,7 @@ impl Row {
             "archive" => Kind::Archive,
             "requests" => Kind::Requests,
             "busy" => Kind::Busy,
+            "failover" => Kind::Failover,
             _ => Kind::Throughput(Shape::parse(name)?),
         };
         Ok(Row { name: name.replace("-cold", ""), kind })
@@ -59,7 +61,9 @@ impl Row {
             Kind::Throughput(_) | Kind::Latency | Kind::Transactions(_) => true,
             Kind::Tools => nodes == 1,
             Kind::Archive => nodes == 1 && server == "stonelogd",
-            Kind::CatchUp | Kind::Busy | Kind::Requests => nodes == 3 && server == "stonelogd",
+            Kind::CatchUp | Kind::Busy | Kind::Failover | Kind::Requests => {
+                nodes == 3 && server == "stonelogd"
+            }
             Kind::Idle | Kind::Wide | Kind::Pass | Kind::Keys | Kind::Updates => {
                 nodes == 1 && server != "kafka-sync"
             }

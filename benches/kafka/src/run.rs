@@ -76,10 +76,11 @@ impl Run<'_> {
                 servers.iter().filter(|server| row.applies_to(server, nodes)).map(|&server| (row, server)),
             );
         }
-        // Memory at rest is measured once, before any load.
+        // Memory at rest is measured before any load. Kafka starts only once, so it has one round of that.
         let (idle, loaded): (Vec<_>, Vec<_>) =
             turns.into_iter().partition(|(row, _)| matches!(row.kind, Kind::Idle));
         let (mut running, mut warm) = (None, false);
+        let idle = idle.repeat(if kafka { 1 } else { options.rounds });
         for (row, server) in idle.into_iter().chain(loaded.repeat(options.rounds)) {
             // An allocator keeps memory, so a row about memory gets a stonelogd of its own. So does a
             // row that disturbs the nodes.
@@ -91,6 +92,7 @@ impl Run<'_> {
                         | Kind::Keys
                         | Kind::CatchUp
                         | Kind::Busy
+                        | Kind::Failover
                         | Kind::Archive
                         | Kind::Requests
                 );

@@ -62,10 +62,16 @@ impl Process {
         Ok(Process(command.spawn().with_context(|| format!("starting {}", command.get_program().display()))?))
     }
 
+    pub fn signal(&mut self, signal: i32) {
+        if matches!(self.0.try_wait(), Ok(None)) {
+            // SAFETY: the child has not been waited for, so the id is still its own.
+            unsafe { libc::kill(self.0.id() as i32, signal) };
+        }
+    }
+
     /// Asks the process to end, and waits for that.
     pub fn terminate(&mut self) -> Result<()> {
-        // SAFETY: the child has not been waited for, so the id is still its own.
-        unsafe { libc::kill(self.0.id() as i32, libc::SIGTERM) };
+        self.signal(libc::SIGTERM);
         self.0.wait()?;
         Ok(())
     }

@@ -119,6 +119,12 @@ fn other(results: &Results) -> String {
             "idle",
             &["1000 partitions MiB", "1000 partitions RSS MiB"],
         ),
+        figures(
+            "the same, after each has been busy",
+            1,
+            "idle",
+            &["used partitions MiB", "used partitions RSS MiB"],
+        ),
         line("reconnects of the producers after a change of leader, worst row", &|server| {
             highest(results, server, &["produce retries"]).map_or("-".into(), |count| count.to_string())
         }),
@@ -180,6 +186,7 @@ fn replicas(results: &Results) -> String {
             &["follower MB/s", "scan MB/s"],
             number,
         ),
+        line("seconds without appends: leader killed / frozen", "failover", &["kill s", "freeze s"], number),
         line("busy machine: seconds until 1,000 new partitions have a record", "busy", &["first s"], number),
         line(
             "until then: refused first appends / changes of leader",

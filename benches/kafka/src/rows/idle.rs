@@ -7,20 +7,37 @@ use anyhow::{Result, ensure};
 use super::Turn;
 use crate::client::batch::Builder;
 use crate::client::consumer::Consumer;
-use crate::client::producer::{Identity, Producer};
-use crate::client::topic::Leader;
+use crate::client::producer::{IN_FLIGHT, Identity, Producer};
+use crate::client::topic::{Leader, Topic};
 use crate::payload::event;
+use crate::plan::Shape;
 
 /// Needs a server that has done nothing yet.
 pub fn memory(turn: &mut Turn) -> Result<()> {
     std::thread::sleep(Duration::from_secs_f64(turn.seconds / 2.0));
     turn.put("empty MiB", turn.cluster.memory("RssAnon")?);
     turn.put("empty RSS MiB", turn.cluster.memory("VmRSS")?);
-    turn.create(1000, &[])?;
+    let topic = turn.create(1000, &[])?;
     std::thread::sleep(Duration::from_secs_f64(turn.seconds * 3.0));
     turn.put("1000 partitions MiB", turn.cluster.memory("RssAnon")?);
     turn.put("1000 partitions RSS MiB", turn.cluster.memory("VmRSS")?);
+    fill(&topic, turn.bytes)?;
+    std::thread::sleep(Duration::from_secs_f64(turn.seconds * 3.0));
+    turn.put("used partitions MiB", turn.cluster.memory("RssAnon")?);
+    turn.put("used partitions RSS MiB", turn.cluster.memory("VmRSS")?);
     Ok(())
+}
+
+/// Spreads `bytes` over all partitions, in batches of 16 KiB.
+fn fill(topic: &Topic, bytes: usize) -> Result<()> {
+    let (address, body) = (topic.first_leader(), &Shape::parse("1k-16k-1")?.bodies()?[0]);
+    let mut producer = Producer::open(address, &topic.name, Identity::new(address)?)?;
+    let requests = topic.leaders[0].partitions.chunks(50).cycle();
+    for partitions in requests.take(bytes / (50 * body.bytes.len())) {
+        producer.send(partitions.iter().map(|&partition| (partition, body)))?;
+        producer.drain_to(IN_FLIGHT - 1)?;
+    }
+    producer.drain_to(0)
 }
 
 /// One record at a time goes to partition 0, while a consumer waits for it.

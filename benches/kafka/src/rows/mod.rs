@@ -6,6 +6,7 @@ mod archive;
 mod busy;
 mod compaction;
 pub mod disk;
+mod failover;
 mod idle;
 mod latency;
 mod throughput;
@@ -80,6 +81,7 @@ impl<'a> Turn<'a> {
             Kind::Updates => compaction::updates(&mut self),
             Kind::CatchUp => throughput::catch_up(&mut self),
             Kind::Busy => busy::measure(&mut self),
+            Kind::Failover => failover::measure(&mut self),
             Kind::Archive => archive::cost(&mut self),
             Kind::Requests => archive::requests(&mut self),
             Kind::Disk => Ok(()),
