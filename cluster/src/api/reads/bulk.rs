@@ -98,16 +98,14 @@ fn read_once(store: &Store, cache: &ReadCache, indexes: Range<u64>, wanted: Want
     entries.last().into_iter().for_each(|entry| store.note_landmark(&entry));
     let mut buffer = buffer.try_into_mut().ok()?;
     let places = complete(&mut buffer, &plan.batches)?;
-    let buffer = buffer.freeze();
+    let buffer = cache.lend(buffer);
     let chunks: Vec<Bytes> = places.into_iter().map(|place| buffer.slice(place)).collect();
     if plan.bytes >= BUFFER_BYTES / 2 {
-        return Some(Bulk { chunks, end: plan.next, buffer: Some(buffer) });
+        return Some(Bulk { chunks, end: plan.next });
     }
     // The caller counts only the length of a chunk, so a small one must not keep the buffer.
     let copy = Bytes::from(chunks.concat());
-    drop(chunks);
-    cache.give_back(buffer);
-    (!copy.is_empty()).then(|| Bulk { chunks: vec![copy], end: plan.next, buffer: None })
+    (!copy.is_empty()).then(|| Bulk { chunks: vec![copy], end: plan.next })
 }
 
 /// A batch in the buffer.

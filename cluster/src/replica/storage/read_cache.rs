@@ -22,7 +22,8 @@ pub(crate) const BUFFER_BYTES: usize = (1 << 20) + SLACK_BYTES;
 const MOST_READS: usize = 32;
 /// Reads that no consumer has asked for yet. They stay for their lifetime, which bounds the wasted work.
 const MOST_AHEAD: usize = MOST_READS / 2;
-const MOST_SPARES: usize = 8;
+/// A few consumers can each let go of a whole answer at once.
+const MOST_SPARES: usize = MOST_READS;
 const LIFETIME: Duration = Duration::from_secs(1);
 
 /// Consecutive Kafka batches, as a consumer gets them.
@@ -31,8 +32,6 @@ pub(crate) struct Bulk {
     pub(crate) chunks: Vec<Bytes>,
     /// The offset after the last batch.
     pub(crate) end: u64,
-    /// The buffer that the chunks lie in, unless they are a copy.
-    pub(crate) buffer: Option<Bytes>,
 }
 
 /// The first consumer fills it, and the others wait for that.
@@ -58,11 +57,34 @@ impl Read {
     }
 }
 
+type Spares = Arc<Mutex<Vec<BytesMut>>>;
+
+/// A filled buffer. It becomes a spare when its read has left the cache, and its last answer is sent.
+struct Lent {
+    buffer: BytesMut,
+    spares: Spares,
+}
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        &self.buffer
+    }
+}
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        let mut spares = lock(&self.spares);
+        if spares.len() < MOST_SPARES {
+            spares.push(std::mem::take(&mut self.buffer));
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct ReadCache {
     /// The oldest comes first.
     reads: Mutex<VecDeque<Read>>,
-    spares: Mutex<Vec<BytesMut>>,
+    spares: Spares,
 }
 
 impl ReadCache {
@@ -72,7 +94,7 @@ impl ReadCache {
             read.is_ahead = false;
             return read.slot.clone();
         }
-        self.add(&mut reads, Read::new(store, request, false))
+        add(&mut reads, Read::new(store, request, false))
     }
 
     /// A slot for a read that a consumer may ask for soon. `None` if it exists, or too many wait.
@@ -80,18 +102,7 @@ impl ReadCache {
         let mut reads = lock(&self.reads);
         let is_useful = reads.iter().filter(|read| read.is_ahead).count() < MOST_AHEAD
             && !reads.iter().any(|read| read.is_for(store, request));
-        is_useful.then(|| self.add(&mut reads, Read::new(store, request, true)))
-    }
-
-    fn add(&self, reads: &mut VecDeque<Read>, read: Read) -> Slot {
-        let oldest = reads.iter().position(|read| !read.is_ahead).filter(|_| reads.len() >= MOST_READS);
-        let oldest = oldest.and_then(|place| reads.remove(place));
-        if let Some(buffer) = oldest.and_then(|read| Arc::into_inner(read.slot)?.into_inner()?.buffer) {
-            self.give_back(buffer);
-        }
-        let slot = read.slot.clone();
-        reads.push_back(read);
-        slot
+        is_useful.then(|| add(&mut reads, Read::new(store, request, true)))
     }
 
     /// It may have old bytes of any log.
@@ -100,11 +111,9 @@ impl ReadCache {
         spare.unwrap_or_else(|| BytesMut::zeroed(BUFFER_BYTES))
     }
 
-    pub(crate) fn give_back(&self, buffer: Bytes) {
-        let mut spares = lock(&self.spares);
-        if spares.len() < MOST_SPARES {
-            spares.extend(buffer.try_into_mut());
-        }
+    /// Freezes a buffer from [`ReadCache::buffer`]. The cache gets it back after its last use.
+    pub(crate) fn lend(&self, buffer: BytesMut) -> Bytes {
+        Bytes::from_owner(Lent { buffer, spares: self.spares.clone() })
     }
 
     /// Call this regularly, so that a node without consumers keeps nothing.
@@ -114,5 +123,30 @@ impl ReadCache {
         if reads.is_empty() {
             lock(&self.spares).clear();
         }
+    }
+}
+
+fn add(reads: &mut VecDeque<Read>, read: Read) -> Slot {
+    if let Some(oldest) = reads.iter().position(|read| !read.is_ahead).filter(|_| reads.len() >= MOST_READS) {
+        reads.remove(oldest);
+    }
+    let slot = read.slot.clone();
+    reads.push_back(read);
+    slot
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_buffer_is_used_again_only_after_its_last_answer() {
+        let cache = ReadCache::default();
+        let mut buffer = cache.buffer();
+        buffer.fill(7);
+        let answer = cache.lend(buffer).slice(1..2);
+        assert_eq!(cache.buffer().first(), Some(&0));
+        drop(answer);
+        assert_eq!(cache.buffer().first(), Some(&7));
     }
 }
