@@ -12,7 +12,6 @@ use crate::net::tls::Tls;
 use crate::net::transport::{Tcp, Transport};
 use crate::support::error::{Error, Result};
 use crate::support::retention::Retention;
-use crate::support::rules::{Rule, broken};
 
 /// A builder for the configuration of a node.
 #[derive(Debug, Clone)]
@@ -268,6 +267,7 @@ impl Config {
             // `elections` has the timers. What remains are the time limits of requests and the
             // leader's lease, which must hold on a busy machine too.
             enable_tick: false,
+            enable_elect: false,
             heartbeat_interval: election.saturating_mul(6),
             election_timeout_min: election.saturating_mul(8),
             election_timeout_max: election.saturating_mul(12),
@@ -276,7 +276,7 @@ impl Config {
             // Each log would fill these tables, which nothing reads.
             log_stage_capacity: Some(1),
             // One entry is in flight at a time.
-            api_batch_capacity: 16,
+            api_batch_capacity: Some(16),
             // `replica::consensus::network` reports a shrunken log only after its node has fenced itself.
             allow_log_reversion: Some(true),
             install_snapshot_timeout: 30_000,
@@ -284,9 +284,8 @@ impl Config {
             // old entries.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: 0,
-            // A restarted leader must begin a new term. It cannot continue its old term, because it
-            // may have lost entries that its followers still have.
-            enable_leader_restore: Some(broken(Rule::NewTermAfterStart)),
+            // A restarted leader would campaign at once, even below its floor.
+            enable_leader_restore: Some(false),
             enable_pre_vote: Some(true),
             ..openraft::Config::default()
         };

@@ -20,8 +20,8 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 use openraft::entry::{RaftEntry, RaftPayload};
-use openraft::{EmptyNode, EntryPayload};
 
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::ids::{LeaderId, LogId, Membership, leader, membership, put_leader, put_membership};
@@ -45,7 +45,7 @@ const MOST_UNPACKED: usize = 64 << 20;
 /// So no entry has more records. Each needs four bytes for its length.
 pub(crate) const MOST_RECORDS: u64 = MOST_UNPACKED as u64 / 4;
 
-pub(crate) type Payload = EntryPayload<Operations, u64, EmptyNode>;
+pub(crate) type Payload = EntryPayload<Operations, Membership>;
 
 /// One entry of a Raft log.
 #[derive(Clone)]
@@ -349,10 +349,6 @@ impl RaftEntry for Entry {
 
     fn log_id_parts(&self) -> (&LeaderId, u64) {
         (self.log_id.committed_leader_id(), self.log_id.index())
-    }
-
-    fn set_log_id(&mut self, new: LogId) {
-        self.log_id = new;
     }
 
     fn get_membership(&self) -> Option<Membership> {

@@ -12,7 +12,7 @@ pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
 pub(crate) type Membership = openraft::Membership<u64, EmptyNode>;
-pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, u64, EmptyNode>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
 
 /// The higher of two votes. Any two votes can be compared, because a leader id names its node.
 pub(crate) fn higher(one: Option<Vote>, other: Option<Vote>) -> Option<Vote> {

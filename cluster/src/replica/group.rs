@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use openraft::{RaftMetrics, ReadPolicy, Snapshot, SnapshotMeta};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::files::space::Space;
 use crate::format::ids::{LogId, Vote};
+use crate::format::messages::appended::Appended;
 use crate::format::messages::wire::{Answer, Proposed, Reply, Request};
 use crate::format::state::State;
 use crate::format::types::Types;
@@ -286,7 +287,7 @@ impl Group {
             return Reply::Failed("the log is fenced on this node".to_string());
         }
         let answered = match request {
-            Request::Vote { pre, request, .. } => self.vote(pre, request).await,
+            Request::Vote { pre, is_transfer, request, .. } => self.vote(pre, is_transfer, request).await,
             Request::Append { request, .. } => self.append(request).await,
             Request::Snapshot { vote, state, .. } => self.install(vote, state).await,
             Request::Transfer { request, .. } => self.transfer(request).await,
@@ -307,17 +308,22 @@ impl Group {
         answered.unwrap_or_else(|error| Reply::Failed(error.to_string()))
     }
 
-    async fn vote(&self, pre: bool, request: VoteRequest<Types>) -> io::Result<Reply> {
+    async fn vote(&self, pre: bool, is_transfer: bool, mut request: VoteRequest<Types>) -> io::Result<Reply> {
         if request.last_log_id < self.floor && self.is_below_floor() {
             return Err(io::Error::other("the candidate lacks entries that this node may have lost"));
         }
-        self.wake_leader(&request);
+        // openraft lets a transfer override only the lease of the leader that it names.
+        request.leadership_transfer_from =
+            is_transfer.then(|| self.raft.server_metrics().borrow_watched().vote);
+        if !is_transfer {
+            self.wake_leader(&request);
+        }
         self.elections.trust.resign(&request.vote);
         // The lease of a parked leader has expired, although its followers are probably well.
         if self.rest.wake() && pre && self.elections.leads() {
             return Err(io::Error::other("the log was parked. Its leader will send a heartbeat"));
         }
-        if !request.leadership_transfer && self.elections.trusts_until().is_some() {
+        if !is_transfer && self.elections.trusts_until().is_some() {
             return Err(io::Error::other("the log has a leader"));
         }
         self.elections.end_lease().await;
@@ -332,10 +338,15 @@ impl Group {
         let peers = self.shared.peers.clone();
         let is_third = |leader: &u64| ![peers.raft(), request.vote.leader_id().node_id].contains(leader);
         let Some(leader) = self.leader().filter(is_third) else { return };
-        if request.leadership_transfer || !peers.pulses.is_up(leader) || broken(Rule::VotesWakeLeader) {
+        if !peers.pulses.is_up(leader) || broken(Rule::VotesWakeLeader) {
             return;
         }
-        let request = Request::Vote { log: self.name.to_string(), pre: true, request: request.clone() };
+        let request = Request::Vote {
+            log: self.name.to_string(),
+            pre: true,
+            is_transfer: false,
+            request: request.clone(),
+        };
         let patience = self.shared.config.election * 2;
         crate::support::runtime::spawn(async move {
             peers.links.call(leader, Lane::Control, &request, patience).await
@@ -353,7 +364,7 @@ impl Group {
         if self.shared.space.is_full() && self.refuses(&request) {
             return Ok(Reply::NoSpace);
         }
-        let response = self.raft.append_entries(request).await.map_err(other)?;
+        let response = self.raft.append_entries(request).await.map_err(other)?.into();
         Ok(Reply::Append { response, full: self.shared.space.is_full() })
     }
 
@@ -374,20 +385,18 @@ impl Group {
     }
 
     /// Installs a snapshot, unless the log has its last entry. That happens if the leader missed an
-    /// answer. openraft would then move its write position back, and stop applying the later entries.
+    /// answer. The entries then give the same state, and the store never has to keep some behind a snapshot.
     async fn install(&self, vote: Vote, bytes: bytes::Bytes) -> io::Result<Reply> {
         let state = State::decode(bytes.clone()).map_err(damaged)?;
         let _installing = self.installing.write().await;
-        if !broken(Rule::SnapshotCompared) {
-            // If the entry is there, this commits it, and waits until it is on disk.
-            let last = state.applied;
-            let probe =
-                AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
-            match self.raft.append_entries(probe).await.map_err(other)? {
-                AppendEntriesResponse::Success => return Ok(Reply::Snapshot(vote)),
-                AppendEntriesResponse::HigherVote(higher) => return Ok(Reply::Snapshot(higher)),
-                _ => {}
-            }
+        // If the entry is there, this commits it, and waits until it is on disk.
+        let last = state.applied;
+        let probe =
+            AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
+        match self.raft.append_entries(probe).await.map_err(other)?.into() {
+            Appended::Success => return Ok(Reply::Snapshot(vote)),
+            Appended::HigherVote(higher) => return Ok(Reply::Snapshot(higher)),
+            Appended::Conflict => {}
         }
         let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership };
         let snapshot = Snapshot { meta, snapshot: bytes };

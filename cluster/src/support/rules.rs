@@ -12,9 +12,6 @@ pub enum Rule {
     /// Before an entry is committed, a majority of the nodes must have it on disk. The leader is
     /// part of that majority only after it has synced the entry to its own disk.
     FlushedOnly,
-    /// A restarted leader begins a new term. It cannot continue its old term, because it may have
-    /// lost entries that its followers still have.
-    NewTermAfterStart,
     /// A new leader appends records only after it has applied an entry from its own term. Until
     /// then, its state may lack writes from previous terms.
     SettledLeader,
@@ -53,8 +50,6 @@ pub enum Rule {
     CreationConfirmed,
     /// A log holds only what its removed members can read too.
     FormerLevels,
-    /// A node installs no snapshot whose last entry is in its log.
-    SnapshotCompared,
     /// A leader names a read index only after it has committed an entry of its term.
     ReadIndexCommitted,
     /// Any work that fails on a full disk frees the reserve, not only a write to a log.

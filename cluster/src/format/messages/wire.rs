@@ -5,13 +5,12 @@
 //! has no side effects.
 
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
 
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
+use crate::format::messages::appended::Appended;
 use crate::format::messages::health::{HEALING, Question, Remembered, Told};
 use crate::format::messages::inquiry::{ARCHIVING, Inquiry, PLACING, Wire};
 use crate::format::messages::pulse::{Mark, Pulse};
@@ -152,7 +151,8 @@ pub(crate) const UNKNOWN_REQUEST: Malformed = Malformed("request: its kind is un
 #[derive(Debug, Clone)]
 pub(crate) enum Request {
     /// Asks for a vote. `pre` marks a pre-vote, which only asks whether the node would vote.
-    Vote { log: String, pre: bool, request: VoteRequest<Types> },
+    /// `is_transfer` says that a leader has asked the candidate to take over. Which leader is not sent.
+    Vote { log: String, pre: bool, is_transfer: bool, request: VoteRequest<Types> },
     /// Entries, or a heartbeat.
     Append { log: String, request: AppendEntriesRequest<Types> },
     /// A snapshot of the replicated state. The leader sends a snapshot if a follower needs entries
@@ -223,7 +223,7 @@ impl Proposed {
 pub(crate) enum Reply {
     Vote(VoteResponse<Types>),
     Append {
-        response: AppendEntriesResponse<Types>,
+        response: Appended,
         full: bool,
     },
     Snapshot(Vote),
@@ -321,11 +321,11 @@ impl Request {
             bytes.put_bytes(self.log().as_bytes());
         };
         match self {
-            Request::Vote { pre, request, .. } => {
+            Request::Vote { pre, is_transfer, request, .. } => {
                 start(&mut bytes, if *pre { PRE_VOTE } else { VOTE });
                 put_vote(&mut bytes, &request.vote);
                 put_log_id(&mut bytes, request.last_log_id.as_ref());
-                bytes.put_u8(u8::from(request.leadership_transfer));
+                bytes.put_u8(u8::from(*is_transfer));
             }
             Request::Append { request, .. } => {
                 start(&mut bytes, APPEND);
@@ -389,9 +389,8 @@ impl Request {
         let log = reader.string()?;
         let request = match kind {
             VOTE | PRE_VOTE => {
-                let mut request = VoteRequest::new(vote(&mut reader)?, log_id(&mut reader)?);
-                request.leadership_transfer = reader.flag()?;
-                Request::Vote { log, pre: kind == PRE_VOTE, request }
+                let request = VoteRequest::new(vote(&mut reader)?, log_id(&mut reader)?);
+                Request::Vote { log, pre: kind == PRE_VOTE, is_transfer: reader.flag()?, request }
             }
             APPEND => {
                 let vote = vote(&mut reader)?;
@@ -493,13 +492,9 @@ impl Reply {
                 bytes.put_u8(APPEND);
                 bytes.put_u8(u8::from(*full));
                 match response {
-                    AppendEntriesResponse::Success => bytes.put_u8(0),
-                    AppendEntriesResponse::PartialSuccess(last) => {
-                        bytes.put_u8(1);
-                        put_log_id(&mut bytes, last.as_ref());
-                    }
-                    AppendEntriesResponse::Conflict => bytes.put_u8(2),
-                    AppendEntriesResponse::HigherVote(vote) => {
+                    Appended::Success => bytes.put_u8(0),
+                    Appended::Conflict => bytes.put_u8(2),
+                    Appended::HigherVote(vote) => {
                         bytes.put_u8(3);
                         put_vote(&mut bytes, vote);
                     }
@@ -556,10 +551,10 @@ impl Reply {
             APPEND => {
                 let full = reader.flag()?;
                 let response = match reader.u8()? {
-                    0 => AppendEntriesResponse::Success,
-                    1 => AppendEntriesResponse::PartialSuccess(log_id(&mut reader)?),
-                    2 => AppendEntriesResponse::Conflict,
-                    3 => AppendEntriesResponse::HigherVote(vote(&mut reader)?),
+                    0 => Appended::Success,
+                    // No release has sent 1.
+                    2 => Appended::Conflict,
+                    3 => Appended::HigherVote(vote(&mut reader)?),
                     _ => return Err(Malformed("reply to entries")),
                 };
                 Reply::Append { response, full }

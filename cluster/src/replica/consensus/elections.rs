@@ -71,7 +71,6 @@ impl Elections {
         (metrics.vote, metrics.state)
     }
 
-    /// `Raft::as_leader` goes by the saved vote, so it also names a leader that has restarted.
     pub(crate) fn leads(&self) -> bool {
         self.standing().1 == ServerState::Leader
     }

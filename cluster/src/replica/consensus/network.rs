@@ -18,11 +18,13 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 
+use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote};
+use crate::format::messages::appended::Appended;
 use crate::format::messages::health::{HEALING, Question};
 use crate::format::messages::wire::{Reply, Request};
 use crate::format::types::Types;
@@ -34,8 +36,12 @@ use crate::support::io::damaged;
 /// The maximum number of in-flight AppendEntries requests per node. Each request carries at most
 /// about 1 MiB.
 const WINDOW: usize = 16;
+/// A stream begins with more than this only after the follower has shown that it can take the entries.
+const GUESS_BYTES: usize = 64 << 10;
 /// If a request makes no progress for this long, the request is repeated over a new connection.
 const SILENCE: Duration = Duration::from_secs(5);
+/// The time limit for a heartbeat, on nodes that are not busy.
+const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The time limit for installing a snapshot. A snapshot can be several megabytes in size.
 const INSTALLING: Duration = Duration::from_secs(30);
 /// The pause before entries are offered again to a node whose disk is full.
@@ -45,7 +51,7 @@ const FULL: Duration = Duration::from_millis(400);
 type Acknowledged = Arc<Mutex<BTreeMap<u64, (Vote, Option<LogId>)>>>;
 type RpcError = RPCError<Types>;
 /// The answer to one AppendEntries request.
-type Appended = Result<StreamAppendResult<Types>, RpcError>;
+type Answered = Result<AppendResult<Types>, RpcError>;
 
 /// Creates connections to the other nodes. Each log has its own `Network`.
 #[derive(Debug, Clone)]
@@ -124,7 +130,7 @@ impl Connection {
     }
 
     /// Converts the answer to an AppendEntries request.
-    async fn answered(&self, sent: Sent, reply: Reply) -> Appended {
+    async fn answered(&self, sent: Sent, reply: Reply) -> Answered {
         self.check_fence()?;
         let is_full = matches!(reply, Reply::NoSpace);
         let response = self.appended(reply);
@@ -134,14 +140,14 @@ impl Connection {
         let response = response?;
         let acknowledged = || self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
         match (&response, sent.previous) {
-            (AppendEntriesResponse::Success, _) => {
+            (Appended::Success, _) => {
                 let mut acknowledged = acknowledged();
                 let known = acknowledged.entry(self.target).or_insert((sent.vote, None));
                 if (sent.vote, sent.last) > *known {
                     *known = (sent.vote, sent.last);
                 }
             }
-            (AppendEntriesResponse::Conflict, Some(entry)) if sent.is_acknowledged => {
+            (Appended::Conflict, Some(entry)) if sent.is_acknowledged => {
                 // An older version cannot fence itself. It is still better off with the entries.
                 if self.peers.links.link(self.target, Lane::Control).await.map_err(rpc_error)?.peer.protocol
                     >= HEALING
@@ -157,7 +163,7 @@ impl Connection {
             }
             _ => {}
         }
-        Ok(stream_result(response, sent.previous, sent.last))
+        Ok(response.result(sent.previous, sent.last))
     }
 
     async fn ask(&self, request: Request, patience: Duration) -> Result<Reply, RpcError> {
@@ -175,14 +181,15 @@ impl Connection {
         request: VoteRequest<Types>,
         option: &RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
-        let request = Request::Vote { log: self.log.to_string(), pre, request };
+        let is_transfer = request.leadership_transfer_from.is_some();
+        let request = Request::Vote { log: self.log.to_string(), pre, is_transfer, request };
         match self.ask(request, option.hard_ttl()).await? {
             Reply::Vote(response) => Ok(response),
             reply => Err(rpc_error(unexpected(&reply))),
         }
     }
 
-    fn appended(&self, reply: Reply) -> Result<AppendEntriesResponse<Types>, RpcError> {
+    fn appended(&self, reply: Reply) -> Result<Appended, RpcError> {
         match reply {
             Reply::Append { response, full } => {
                 self.peers.pulses.report_full(self.target, full);
@@ -197,16 +204,13 @@ impl Connection {
         }
     }
 
-    async fn heartbeat(
-        &self,
-        request: AppendEntriesRequest<Types>,
-    ) -> Result<StreamAppendResult<Types>, RpcError> {
+    async fn heartbeat(&self, request: AppendEntriesRequest<Types>) -> Answered {
         if self.peers.pulses.is_down(self.target) {
             return Err(rpc_error(io::Error::other("the node answers no pings")));
         }
         let sent = self.sending(&request);
         let request = Request::Append { log: self.log.to_string(), request };
-        let reply = self.ask(request, Duration::from_secs(1)).await?;
+        let reply = self.ask(request, HEARTBEAT + self.peers.pulses.slack()).await?;
         self.answered(sent, reply).await
     }
 
@@ -215,7 +219,7 @@ impl Connection {
         &self,
         link: &Link,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<BoxFuture<'static, Appended>, RpcError> {
+    ) -> Result<BoxFuture<'static, Answered>, RpcError> {
         self.throttle.pass(self.target, &request.entries).await;
         let sent = self.sending(&request);
         let request = Request::Append { log: self.log.to_string(), request };
@@ -230,24 +234,11 @@ impl Connection {
     }
 }
 
-/// Wraps openraft's `into_stream_result`. If `previous` is `None`, that method panics on a
-/// `Conflict` response. The wrapper prevents a faulty peer from triggering that panic.
-fn stream_result(
-    response: AppendEntriesResponse<Types>,
-    previous: Option<LogId>,
-    last: Option<LogId>,
-) -> StreamAppendResult<Types> {
-    match response {
-        AppendEntriesResponse::Conflict if previous.is_none() => Ok(None),
-        response => response.into_stream_result(previous, last),
-    }
-}
-
 /// Sends the requests of one stream, and returns the answers in the same order.
 struct Pipeline<S> {
     connection: Connection,
     requests: stream::Fuse<S>,
-    answers: FuturesOrdered<BoxFuture<'static, Appended>>,
+    answers: FuturesOrdered<BoxFuture<'static, Answered>>,
     /// The data connection. `None` until the stream sends its first entries. The stream never
     /// switches to another connection, so its requests arrive in order.
     link: Option<Arc<Link>>,
@@ -256,7 +247,7 @@ struct Pipeline<S> {
 
 enum Event {
     Request(AppendEntriesRequest<Types>),
-    Answer(Appended),
+    Answer(Answered),
     End,
 }
 
@@ -292,17 +283,26 @@ where
     async fn send(
         &mut self,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<BoxFuture<'static, Appended>, RpcError> {
+    ) -> Result<BoxFuture<'static, Answered>, RpcError> {
         let connection = self.connection.clone();
-        let link = match &self.link {
-            Some(link) => link.clone(),
-            None => connection.peers.links.link(connection.target, Lane::Data).await.map_err(rpc_error)?,
-        };
+        if let Some(link) = &self.link {
+            return connection.send(link, request).await;
+        }
+        let link = connection.peers.links.link(connection.target, Lane::Data).await.map_err(rpc_error)?;
         self.link = Some(link.clone());
+        // openraft searches for a follower's last entry with full requests, and each guess is a new
+        // stream. A wrong guess must not use up the network, or the rate of a move.
+        if request.entries.iter().map(Entry::bytes).sum::<usize>() > GUESS_BYTES {
+            let empty = AppendEntriesRequest { entries: Vec::new(), ..request };
+            let answer = connection.send(&link, empty).await?.await;
+            if !matches!(answer, Ok(Ok(_))) {
+                return Ok(std::future::ready(answer).boxed());
+            }
+        }
         connection.send(&link, request).await
     }
 
-    async fn next(&mut self) -> Option<Appended> {
+    async fn next(&mut self) -> Option<Answered> {
         while !self.ended {
             let answer = match self.event().await {
                 Event::End => return None,
@@ -329,21 +329,18 @@ where
 impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = Bytes;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RpcError> {
+    async fn append_entries(&mut self, request: AppendEntriesRequest<Types>, option: RPCOption) -> Answered {
+        let sent = self.sending(&request);
         let request = Request::Append { log: self.log.to_string(), request };
         let reply = self.ask(request, option.hard_ttl()).await?;
-        self.appended(reply)
+        self.answered(sent, reply).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Answered>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {

@@ -37,9 +37,8 @@ pub(super) fn needs(rule: Rule, seed: u64, scenario: impl AsyncFn()) {
 
 #[test]
 fn each_broken_rule_of_consensus_is_caught() {
-    let rules: [(Rule, &[Fault]); 6] = [
+    let rules: [(Rule, &[Fault]); 5] = [
         (Rule::SameNumber, &[Kill, Lossy]),
-        (Rule::NewTermAfterStart, &[PowerCut, Blackout]),
         (Rule::VoteSynced, &[Deposed]),
         (Rule::FlushedOnly, &[PowerCut, Blackout, OneWay]),
         (Rule::SettledLeader, &[PowerCut, Kill, OneWay]),

@@ -15,12 +15,12 @@ use crate::format::state::CATALOGUE;
 use crate::support::rules::Rule;
 use crate::tests::simulation::scene::{SECOND, Scene};
 use crate::tests::simulation::world::{LOG, World};
-use crate::tests::simulation::{PLAN, Plan};
+use crate::tests::simulation::{PLAN, Plan, seeded};
 
 /// The follower has entries whose commit it does not know, and the leader has missed its answer.
 #[test]
 fn a_snapshot_that_ends_inside_the_log_does_not_stop_the_follower() {
-    needs(Rule::SnapshotCompared, 1, async || {
+    seeded(1, async {
         let scene = Scene::new(5).await;
         let [a, b, _] = scene.ids;
         let (leader, follower) = (scene.world.group(a).unwrap(), scene.world.group(b).unwrap());

@@ -200,6 +200,13 @@ fn a_node_without_a_majority_serves_what_it_knew_to_be_committed() {
     });
 }
 
+/// A simulated disk has no background thread. Only a change deletes old segments.
+fn delete_old_segments(world: &World, id: usize) {
+    if let Some(group) = world.group(id) {
+        group.store.put_vote(group.store.vote().unwrap().unwrap()).unwrap();
+    }
+}
+
 #[test]
 fn one_full_disk_stops_nobody_and_a_truncation_reaches_it() {
     for role in 0..=sized(0, 1) {
@@ -218,9 +225,7 @@ fn one_full_disk_stops_nobody_and_a_truncation_reaches_it() {
             // The entries that the full node lacks are kept, so it gets no snapshot.
             scene.logs[other - 1].truncate_front(390).await.unwrap();
             let has_caught_up = |world: &World| {
-                // A simulated disk has no background thread. Only a change deletes old segments.
-                let store = &world.group(full).unwrap().store;
-                store.put_vote(store.vote().unwrap().unwrap()).unwrap();
+                delete_old_segments(world, full);
                 status(world, full).unwrap().next_offset == 420
             };
             scene.until("the node has caught up", has_caught_up).await;
@@ -232,8 +237,7 @@ fn one_full_disk_stops_nobody_and_a_truncation_reaches_it() {
 #[test]
 fn full_disks_on_a_majority_reject_appends_until_records_are_removed() {
     for count in 2..=sized(2, 3) {
-        // The seed decides whether a simulated log deletes its files at once, or at its next call.
-        seeded(sized(10, 12), async {
+        seeded(10, async {
             let mut scene = Scene::new(400).await;
             let log = scene.logs[scene.ids[0] - 1].clone();
             scene.ids.into_iter().rev().take(count).for_each(|id| scene.limit_disk(id, sized(90, 150) << 10));
@@ -246,7 +250,12 @@ fn full_disks_on_a_majority_reject_appends_until_records_are_removed() {
             };
             assert!(matches!(refusal, Error::NoSpace { .. }), "{refusal:?}");
             log.truncate_front(next).await.unwrap();
-            sleep(5 * SECOND).await;
+            let has_space = |world: &World| {
+                (1..=3).for_each(|id| delete_old_segments(world, id));
+                world.machines.iter().take(3).all(|machine| !machine.node().unwrap().status().disk_full)
+            };
+            scene.until("the disks have space", has_space).await;
+            sleep(SECOND).await;
             assert_eq!(log.append(record(next)).await.unwrap(), next);
             scene.finish(next..next + 1).await;
         });
