@@ -64,10 +64,7 @@ pub(super) fn reachable_leader(group: &Group) -> Option<(u64, u64)> {
     let (metrics, pulses) = (group.raft.server_metrics(), &group.shared.peers.pulses);
     let metrics = metrics.borrow_watched();
     let leader = metrics.current_leader.filter(|leader| !pulses.is_down(*leader))?;
-    let mut sets = metrics.membership_config.membership().get_joint_config().iter();
-    let is_alone = leader == metrics.id
-        && sets
-            .any(|voters| voters.iter().filter(|voter| pulses.is_down(**voter)).count() * 2 >= voters.len());
+    let is_alone = leader == metrics.id && !pulses.reach_majority(metrics.membership_config.membership());
     (!is_alone).then_some((leader, metrics.vote.leader_id().term))
 }
 

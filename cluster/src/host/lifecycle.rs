@@ -436,7 +436,8 @@ impl Run<'_> {
         let group = tokio::select! {
             biased;
             remedy = &mut healing => return Ok(remedy),
-            group = Group::open(shared, self.name, parts, first) => group,
+            // Without the box, each running log would keep the memory of this call.
+            group = Box::pin(Group::open(shared, self.name, parts, first)) => group,
         };
         let group = Arc::new(group.map_err(|error| stopped(error.to_string()))?);
         self.node.logs.serve_log(self.name, Serving::Running(group.clone()));

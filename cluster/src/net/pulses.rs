@@ -3,12 +3,13 @@
 //! Invariant: a peer that has never answered a ping, or whose version has none, is not *up*. No log
 //! is parked with such a peer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::format::ids::Membership;
 use crate::format::messages::pulse::{Mark, Pulse};
 
 /// How long a peer's report about its disk stays valid. Each answer to a heartbeat repeats it.
@@ -58,6 +59,12 @@ impl Pulses {
 
     pub(crate) fn is_up(&self, raft: u64) -> bool {
         matches!(self.heard(raft), Heard { mark: Some(_), is_down: false, .. })
+    }
+
+    /// Whether the voters that are not down form a quorum.
+    pub(crate) fn reach_majority(&self, members: &Membership) -> bool {
+        let down = |voters: &BTreeSet<u64>| voters.iter().filter(|voter| self.is_down(**voter)).count();
+        members.get_joint_config().iter().all(|voters| down(voters) * 2 < voters.len())
     }
 
     /// The round trip to the nearest peer that is up.

@@ -59,7 +59,7 @@ pub(crate) struct Group {
     pub(crate) store: Arc<Store>,
     pub(crate) applied: Arc<Applied>,
     pub(crate) io: Io,
-    proposals: mpsc::Sender<Proposal>,
+    proposals: mpsc::Sender<Box<Proposal>>,
     pub(crate) shared: Shared,
     /// See `Standing::floor`.
     pub(crate) floor: Option<LogId>,
@@ -239,7 +239,7 @@ impl Group {
     pub(crate) async fn propose(&self, proposed: Proposed, sent: &AtomicBool) -> Answer {
         let queued = if proposed.wait {
             let (answer, outcome) = oneshot::channel();
-            let queued = self.proposals.send(Proposal { proposed, answer }).await;
+            let queued = self.proposals.send(Box::new(Proposal { proposed, answer })).await;
             queued.map(|()| outcome).map_err(|_| Answer::NotLeader(None))
         } else {
             self.enqueue(proposed)
@@ -256,7 +256,7 @@ impl Group {
     /// Queues an operation, if the queue has room now.
     pub(crate) fn enqueue(&self, proposed: Proposed) -> Result<oneshot::Receiver<Answer>, Answer> {
         let (answer, outcome) = oneshot::channel();
-        match self.proposals.try_send(Proposal { proposed, answer }) {
+        match self.proposals.try_send(Box::new(Proposal { proposed, answer })) {
             Ok(()) => Ok(outcome),
             Err(mpsc::error::TrySendError::Full(_)) => Err(Answer::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(Answer::NotLeader(None)),

@@ -7,9 +7,11 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -25,6 +27,7 @@ use crate::net::peers::Peers;
 use crate::replica::consensus::admission::{Gathered, Limits, Place, Proposal, gather};
 use crate::replica::consensus::levels::FormerLevels;
 use crate::replica::consensus::rest::Rest;
+use crate::replica::consensus::trust::PATIENCE;
 use crate::replica::retention::expiry::Expired;
 use crate::replica::storage::machine::{Applied, Raft};
 use crate::support::io::Io;
@@ -42,9 +45,10 @@ const BYTES_EACH_MICRO: usize = 400;
 const SLOW: Duration = Duration::from_millis(250);
 /// See [`Linger`].
 const LONGEST_LINGER: Duration = Duration::from_millis(5);
-/// The timeout for a new leader to apply its first entry. After the timeout, callers look for
-/// another leader.
-const SETTLING: Duration = Duration::from_millis(500);
+/// A leader that cannot take entries yet looks this often whether its callers should try elsewhere.
+const LOOK: Duration = Duration::from_millis(500);
+/// They should after this many election timeouts, even if the other nodes answer pings.
+const MOST_WAIT: u32 = 12;
 
 /// Turns proposals into entries while this node is the leader.
 #[derive(Debug)]
@@ -57,7 +61,8 @@ pub(crate) struct Proposer {
     pub(crate) former: Arc<FormerLevels>,
     pub(crate) place: Place,
     pub(crate) election: Duration,
-    pub(crate) queue: mpsc::Receiver<Proposal>,
+    /// With boxes, because an empty queue keeps room for 32 of its items.
+    pub(crate) queue: mpsc::Receiver<Box<Proposal>>,
     /// Receives reports about expired records from `expiry::watch`.
     pub(crate) expired: mpsc::Receiver<Expired>,
     /// Receives the pieces of compaction. Each gets an entry of its own.
@@ -82,7 +87,7 @@ impl Proposer {
                     continue;
                 }
                 () = std::future::ready(()), if left_over.is_some() => left_over.take(),
-                first = self.queue.recv() => first,
+                first = self.queue.recv() => first.map(|first| *first),
             };
             let Some(first) = first else { return };
             // Some writers have just received an answer, and will now send their next record. Let
@@ -134,7 +139,7 @@ impl Proposer {
             };
             let Some(next) = next else { break };
             bytes += size(&next);
-            proposals.push(next);
+            proposals.push(*next);
         }
         waiting.into_iter().for_each(|since| linger.note_wait(since.elapsed()));
         (proposals, bytes)
@@ -170,7 +175,10 @@ impl Proposer {
     async fn lead(&self) -> Result<LeaderId, Option<u64>> {
         self.rest.wake();
         if self.rest.was_parked_within(self.election) {
-            let _ = tokio::time::timeout(SETTLING, self.lease_renewed()).await;
+            // Another node may have taken over meanwhile, so only a new answer counts.
+            self.patiently(self.lease_renewed(self.election)).await;
+        } else if self.reaches_majority() {
+            self.patiently(self.lease_renewed(self.election * PATIENCE)).await;
         }
         let leader = self.raft.as_leader().map_err(|other| other.leader_id)?.to_committed_leader_id();
         if broken(Rule::SettledLeader) {
@@ -178,17 +186,38 @@ impl Proposer {
         }
         let mut progress = self.applied.progress();
         let settled = progress.wait_for(|progress| progress.leader == Some(leader));
-        match tokio::time::timeout(SETTLING + self.peers.pulses.slack() * 2, settled).await {
-            Ok(Ok(_)) => Ok(leader),
-            _ => Err(None),
+        self.patiently(settled.map(|settled| settled.is_ok())).await.filter(|is_ok| *is_ok).ok_or(None)?;
+        Ok(leader)
+    }
+
+    /// Waits for `ready`, as long as the other nodes may only be busy. A refusal would send the
+    /// callers to look for another leader, and there is none.
+    async fn patiently<T>(&self, ready: impl Future<Output = T>) -> Option<T> {
+        let (begun, mut ready) = (Instant::now(), pin!(ready));
+        loop {
+            if let Ok(ready) = tokio::time::timeout(LOOK, &mut ready).await {
+                return Some(ready);
+            }
+            let is_late = begun.elapsed() >= self.election * MOST_WAIT + self.peers.pulses.slack() * 2;
+            if is_late || self.raft.as_leader().is_err() || !self.reaches_majority() {
+                return None;
+            }
+            // Without a new entry the log looks idle, and a parked one sends no heartbeats.
+            self.rest.wake();
         }
     }
 
-    /// A parked leader lets its lease expire, and openraft takes no entry without one.
-    async fn lease_renewed(&self) {
+    fn reaches_majority(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        self.peers.pulses.reach_majority(metrics.borrow_watched().membership_config.membership())
+    }
+
+    /// Waits until a majority has answered within `age`. openraft takes no entry without a lease, and
+    /// that of a parked or a busy leader expires.
+    async fn lease_renewed(&self, age: Duration) {
         // The age counts only until now, because a round trip can take longer than the limit.
         let begun = Instant::now();
-        let is_fresh = |heard| openraft::Instant::elapsed(&heard) < self.election + begun.elapsed();
+        let is_fresh = |heard| openraft::Instant::elapsed(&heard) < age + begun.elapsed();
         let mut metrics = self.raft.metrics();
         // The only voter needs no lease, and nobody would ever renew it.
         if metrics.borrow_watched().membership_config.voter_ids().all(|voter| voter == self.peers.raft()) {

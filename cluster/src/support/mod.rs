@@ -2,6 +2,7 @@
 //!
 //! Invariant: nothing here imports another folder.
 
+mod channel;
 pub(crate) mod compaction;
 pub(crate) mod error;
 pub(crate) mod io;

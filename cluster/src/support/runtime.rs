@@ -21,6 +21,7 @@ use rand::Rng;
 use stonelog::disk::{Disk, OsDisk};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
+use crate::support::channel::BoxedChannel;
 use crate::support::seed;
 #[cfg(any(test, feature = "_sim"))]
 pub use crate::support::watch;
@@ -224,7 +225,7 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + Send> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = Random;
-    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Mpsc = BoxedChannel;
     #[cfg(not(any(test, feature = "_sim")))]
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     #[cfg(any(test, feature = "_sim"))]

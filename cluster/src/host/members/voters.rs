@@ -67,9 +67,10 @@ impl Voters {
         loop {
             group.rest.awake().await;
             tokio::time::sleep(PAUSE).await;
+            // Without the boxes, each parked log would keep the memory of these calls.
             let looked = match self.map.get(&group.name) {
-                Some(placement) => mover.look(&self.router, group, &placement).await,
-                None => self.look(group).await,
+                Some(placement) => Box::pin(mover.look(&self.router, group, &placement)).await,
+                None => Box::pin(self.look(group)).await,
             };
             if let Err(error) = looked {
                 tracing::info!(log = %group.name, %error, "the change of members will continue later");

@@ -1,12 +1,16 @@
 //! What many logs need: parking, balanced leaders, one memory budget, deletion, and own retention.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
 use super::broken_rules::needs;
 use crate::format::ids::LogId;
+use crate::format::messages::wire::{Answer, Proposed};
+use crate::format::operation::Operation;
+use crate::format::state::Outcome;
 use crate::support::rules::{Rule, break_rule};
 use crate::tests::simulation::damage::files;
 use crate::tests::simulation::scene::{SECOND, Scene, record};
@@ -54,6 +58,30 @@ fn a_parked_log_keeps_its_leader_and_wakes_for_an_append() {
         timeout(SECOND, scene.logs[other - 1].wait_for(7)).await.unwrap().unwrap();
         assert_eq!(term(&scene), before);
         scene.finish(0..7).await;
+    });
+}
+
+/// Kafka's clients get each refusal, so one attempt must do.
+#[test]
+fn a_parked_leader_waits_for_slow_followers_but_not_for_dead_ones() {
+    seeded(1, async {
+        let mut scene = parked_scene().await;
+        let [leader, follower, other] = scene.ids;
+        let group = scene.world.group(leader).unwrap();
+        let attempt = async || {
+            let forget = Proposed::alone(Operation::Forget { consumer: "billing".to_string() });
+            group.propose(forget, &AtomicBool::default()).await
+        };
+        for millis in [50, 100, 200, 300, 400, 400] {
+            scene.world.network.set_distance(Duration::from_millis(millis));
+            sleep(2 * SECOND).await;
+        }
+        assert!(is_parked(&scene.world, leader));
+        assert_eq!(attempt().await, Answer::Outcome(Outcome::Done));
+        [follower, other].into_iter().for_each(|id| scene.world.crash(id, false));
+        sleep(20 * SECOND).await;
+        assert!(matches!(timeout(SECOND, attempt()).await, Ok(Answer::NotLeader(_))));
+        scene.world.crash(leader, false);
     });
 }
 
