@@ -16,7 +16,8 @@ use clap::Parser;
 
 use crate::security::users::edit;
 use crate::settings::Flags;
-use crate::support::system::print_error;
+use crate::support::allocator::trim_when_idle;
+use crate::support::system::{print_error, spawn};
 use crate::support::version::{set_commit, version};
 use remote::Remote;
 
@@ -158,6 +159,7 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
 }
 
 async fn parse_and_run() -> ExitCode {
+    spawn(trim_when_idle());
     let arguments = match Arguments::try_parse() {
         Err(error) if error.use_stderr() && std::env::args_os().nth(1).is_some_and(|it| it == "repair") => {
             let _ = error.print();

@@ -1,5 +1,6 @@
 //! What all layers use. Invariant: nothing here knows a request, a topic or a group.
 
+pub mod allocator;
 pub mod bucket;
 pub mod limits;
 pub mod listeners;
