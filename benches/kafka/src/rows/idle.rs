@@ -22,7 +22,8 @@ pub fn memory(turn: &mut Turn) -> Result<()> {
     turn.put("1000 partitions MiB", turn.cluster.memory("RssAnon")?);
     turn.put("1000 partitions RSS MiB", turn.cluster.memory("VmRSS")?);
     fill(&topic, turn.bytes)?;
-    std::thread::sleep(Duration::from_secs_f64(turn.seconds * 3.0));
+    // Idle threads end after ten seconds.
+    std::thread::sleep(Duration::from_secs_f64(turn.seconds * 7.5));
     turn.put("used partitions MiB", turn.cluster.memory("RssAnon")?);
     turn.put("used partitions RSS MiB", turn.cluster.memory("VmRSS")?);
     Ok(())
