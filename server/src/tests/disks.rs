@@ -29,6 +29,8 @@ pub struct Backup {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Damage {
     AnyEntry,
+    /// Far from both ends of the log, whatever the seed is.
+    MiddleEntry,
     RecentEntry,
     LastEntry,
     /// The newest entry of the kind with this number. So rare kinds are hit as often as records.
@@ -129,6 +131,7 @@ pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Numbers {
     let (stores, mut lost) = (ending(&own, ".store", 1200), entries(disk, "/data", log));
     let file = match damage {
         Damage::AnyEntry => pick(&stores),
+        Damage::MiddleEntry => stores.get(stores.len() / 2).cloned(),
         Damage::RecentEntry | Damage::LastEntry => stores.into_iter().max(),
         Damage::NewestOfKind(_) | Damage::LastSurvivors => {
             spoil_newest(disk, &ending(&own, ".store", 0), &lost, damage);
@@ -144,6 +147,7 @@ pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Numbers {
     if let Some((end, file)) = file.map(|file| (used(disk, &file) - 40, file)) {
         let position = match damage {
             Damage::LastEntry => end - 48,
+            Damage::MiddleEntry => end - end / 4,
             Damage::RecentEntry => end - below(800),
             _ => below(end),
         };

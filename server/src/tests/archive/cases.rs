@@ -339,8 +339,7 @@ fn the_placeholders_of_a_repair_complete_no_earlier_moment() {
         world.archive.set(Condition::Down);
         produce(world, &partition, 200).await;
         world.stop(&[1]).await;
-        // An older entry could be in the archive already.
-        spoil(world, vec![1], "a-0", Damage::RecentEntry);
+        spoil(world, vec![1], "a-0", Damage::MiddleEntry);
         world.archive.set(Condition::Fine);
         sleep(seconds(5)).await;
         let line = format!("stonelogd restore --data /data {URL} --time {}", world.clock()());

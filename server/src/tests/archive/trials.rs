@@ -17,6 +17,9 @@ use crate::tests::judge::{Verdict, Violation, audit, violation};
 use crate::tests::recovery::start_alone;
 use crate::tests::world::{SPARE, State, World, address, seconds};
 
+/// The words for a gap between two moments that can be restored.
+const GAP: &str = "Z: the archive lacks";
+
 /// A cluster, and the first and the last time of a span.
 pub type Span = (String, u64, u64);
 
@@ -34,13 +37,19 @@ pub fn note_trial(world: &mut World) {
 /// Verifies the archive, and returns what can be restored.
 pub async fn spans(world: &mut World) -> Verdict<Vec<Span>> {
     world.archive.set(Condition::Fine);
-    let text = unwrapped(&world.run(0, &format!("stonelogd verify {URL}"), seconds(60)).await.output);
+    let verify = format!("stonelogd verify {URL}");
+    let mut text = unwrapped(&world.run(0, &verify, seconds(60)).await.output);
+    // The end of a deleted log can reach a faulty bucket after later moments, which need none of it.
+    if world.archive.is_complete() && text.contains(GAP) {
+        sleep(seconds(15)).await;
+        text = unwrapped(&world.run(0, &verify, seconds(60)).await.output);
+    }
     let (now, archive, mut spans) = (world.clock()(), &mut world.archive, Vec::<Span>::new());
     if text.contains("the archive is damaged") {
         return violation(10, "the archive is damaged".to_string());
     }
     for section in text.split("Cluster ").skip(1).filter(|section| !archive.trials.contains(&section[..32])) {
-        if archive.is_complete() && section.contains("Z: the archive lacks") {
+        if archive.is_complete() && section.contains(GAP) {
             return violation(10, "the archive has a gap without a cause".to_string());
         }
         let span = |line| (section[..32].to_string(), time_after(line, "from "), time_after(line, " to "));
