@@ -19,6 +19,8 @@ use crate::support::io::{damaged, is_damage};
 pub const BEHIND: &str = "_behind";
 /// This says that all logs are from one moment. So the registry knows each transaction that was committed.
 pub const EXACT: &str = "_exact";
+/// The "values" of this name are the logs that have lost records, but whose state is exact.
+pub const GAPS: &str = "_gaps";
 
 /// The names of the logs whose state may be outdated, each with the names of its doubtful values.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stonelog_cluster::kafka::{Decisions, Open, Transactions};
-use stonelog_cluster::offline::tool::{BEHIND, EXACT};
+use stonelog_cluster::offline::tool::{BEHIND, EXACT, GAPS};
 
 use super::head::Head;
 use super::stored::{HEAD, MARKED, Marked, Target, Values};
@@ -27,6 +27,11 @@ pub fn log_of(target: &Target) -> Option<String> {
 /// Whether the recovery concerns all logs. Otherwise the cluster has gone on, and some partitions were repaired.
 pub fn is_total(doubtful: &Doubtful) -> bool {
     doubtful.contains_key(BEHIND) || doubtful.contains_key(registry::NAME)
+}
+
+/// Whether the recovery has given up entries of this log.
+pub fn has_lost(doubtful: &Doubtful, log: &str) -> bool {
+    doubtful.contains_key(log) || doubtful.get(GAPS).is_some_and(|logs| logs.iter().any(|name| name == log))
 }
 
 /// The logs whose markers may decide a transaction. In a moment of the archive, an abort marker can tell of a
@@ -111,11 +116,11 @@ impl Doubts {
                 .extend((log.commit_number() > if has_holes { 0 } else { commits }).then(|| name.clone()));
             doubts
                 .behind
-                .extend((doubtful.contains_key(name) && !log.producers().is_empty()).then(|| name.clone()));
+                .extend((has_lost(doubtful, name) && !log.producers().is_empty()).then(|| name.clone()));
         }
         for (rest, marked) in registry.decoded(MARKED, Marked::decode)? {
             doubts.note(Target::parse(&rest), |name| {
-                doubtful.contains_key(name) || logs.get(name).map_or(0, marked_end) < marked.end
+                has_lost(doubtful, name) || logs.get(name).map_or(0, marked_end) < marked.end
             });
         }
         for (target, it) in registry.unfinished()?.into_iter().flat_map(|transaction| transaction.enlisted) {
@@ -126,11 +131,11 @@ impl Doubts {
             });
         }
         if doubtful.contains_key(EXACT) {
-            doubts.behind.retain(|name| doubtful.contains_key(name));
+            doubts.behind.retain(|name| has_lost(doubtful, name));
         }
         if !is_total(doubtful) {
-            doubts.aborted.retain(|name, _| doubtful.contains_key(name));
-            doubts.behind.retain(|name| doubtful.contains_key(name));
+            doubts.aborted.retain(|name, _| has_lost(doubtful, name));
+            doubts.behind.retain(|name| has_lost(doubtful, name));
             doubts.ahead.clear();
         }
         Ok(doubts)
@@ -173,5 +178,21 @@ impl Doubts {
             all.push(format!("These groups commit their offsets in transactions: {}.", groups.join(", ")));
         }
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_that_has_lost_only_records_is_named() {
+        let marked = |partition| {
+            (Target::Partition("a".to_string(), partition).marked_key(), Marked { topic: 1, end: 0 }.encode())
+        };
+        let registry = BTreeMap::from([marked(0), marked(1)]);
+        let doubtful = Doubtful::from([(GAPS.to_string(), vec!["a-1".to_string()])]);
+        let doubts = Doubts::find(&registry, &Logs::new(), &doubtful).unwrap();
+        assert_eq!(doubts, Doubts { behind: ["a-1".to_string()].into(), ..Doubts::default() });
     }
 }

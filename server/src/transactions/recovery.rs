@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use stonelog_cluster::kafka::{Decisions, End, open_transactions};
 use stonelog_cluster::{Change, Health};
 
-use super::doubts::{Evidence, Logs, is_total, log_of, marked_end, witnesses};
+use super::doubts::{Evidence, Logs, has_lost, is_total, log_of, marked_end, witnesses};
 use super::head::Head;
 use super::stored::{COMMITS, HEAD, MARKED, Marked, Target, Values};
 use super::{Coordinator, swap};
@@ -23,7 +23,7 @@ impl Coordinator {
     pub async fn recover(&self, doubtful: &Doubtful) -> Answer<()> {
         let (registry, logs) = (&self.registry, self.local_logs(doubtful).await?);
         let evidence = Evidence::gather(registry, witnesses(&logs, doubtful))?;
-        let is_hurt = |target: &Target| log_of(target).is_some_and(|log| doubtful.contains_key(&log));
+        let is_hurt = |target: &Target| log_of(target).is_some_and(|log| has_lost(doubtful, &log));
         for old in registry.unfinished()? {
             if let Some(head) = old.head.filter(|_| old.is_open())
                 && (is_total(doubtful) || old.enlisted.keys().any(is_hurt))
@@ -56,7 +56,7 @@ impl Coordinator {
         };
         let (mut names, status) = (soon(self.node.logs()).await?, self.node.status());
         names.retain(|name| status.members.len() <= 1 || status.logs.iter().any(|log| log.name == *name));
-        names.retain(|name| is_total(doubtful) || doubtful.contains_key(name));
+        names.retain(|name| is_total(doubtful) || has_lost(doubtful, name));
         join_all(names.into_iter().map(read)).await.into_iter().flatten().collect()
     }
 

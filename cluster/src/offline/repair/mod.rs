@@ -23,7 +23,7 @@ use crate::config::Config;
 use crate::files::identity::Identity;
 use crate::files::ledger::{Ledger, Standing};
 use crate::files::logs::logs;
-use crate::files::recovered::Recovered;
+use crate::files::recovered::{GAPS, Recovered};
 use crate::files::unfinished;
 use crate::format::names;
 use crate::format::operation::{LEVEL, Operation};
@@ -273,10 +273,14 @@ impl Pass<'_> {
             Ledger::trust(&disk, directory, keys)?;
         }
         if self.report.loses() {
-            let outdated = self.report.findings.iter().filter_map(|finding| {
-                Some((names::split(&finding.key).0.to_string(), finding.outdated.as_ref()?.values.clone()))
+            let losses = self.report.findings.iter().filter(|finding| finding.loses()).map(|finding| {
+                let log = names::split(&finding.key).0.to_string();
+                match &finding.outdated {
+                    Some(outdated) => (log, outdated.values.clone()),
+                    None => (GAPS.to_string(), vec![log]),
+                }
             });
-            Recovered::add(&disk, directory, outdated)?;
+            Recovered::add(&disk, directory, losses)?;
         }
         if self.repair.leaves_cluster {
             unfinished::start_alone(&disk, directory).save(&[])?;

@@ -16,7 +16,7 @@ use stonelog::disk::Disk;
 
 use crate::api::node::Node;
 use crate::files::recovered::Recovered;
-pub use crate::files::recovered::{BEHIND, EXACT};
+pub use crate::files::recovered::{BEHIND, EXACT, GAPS};
 use crate::files::tree::remove_tree;
 use crate::offline::alone::{self, Position};
 pub use crate::offline::backup::{Mode, RestoreOptions};
@@ -144,7 +144,7 @@ pub fn start_alone(disk: &Arc<dyn Disk>, directory: &Path, lost: &[String], term
 
 /// Returns `Some` if the node's directory was restored, repaired with a loss, or made a new cluster.
 /// The map has the logs whose limits and values may be outdated, each with the names of those values.
-/// After a restore or `start_alone`, it also has [`BEHIND`].
+/// After a restore or `start_alone`, it also has [`BEHIND`]. After a repair, it may have [`GAPS`].
 ///
 /// # Errors
 /// Returns [`Error::Io`] if the note cannot be read.
