@@ -184,7 +184,8 @@ fn size_limit(state: &State, config: &Config) -> Option<u64> {
     has_only_values.then(|| compact_bytes(state)).or(retained.into_iter().chain(compacted).min())
 }
 
-/// Waits for the next check, and keeps the size of segments in step with the limits.
+/// Waits for the next check, and keeps the size of segments in step with the limits. New options of
+/// compaction end the wait, because whoever sets them often needs the space.
 async fn pause(config: &Config, applied: &Applied, store: &Store) {
     let lag =
         applied.state().kept.policy.map_or(PAUSE, |policy| Duration::from_millis(policy.max_lag_millis));
@@ -192,8 +193,13 @@ async fn pause(config: &Config, applied: &Applied, store: &Store) {
     loop {
         let segment = size_limit(&applied.state(), config).map_or(u64::MAX, segment_for);
         store.growth.limit_segments(segment);
-        if store.growth.bytes() - before >= segment || timeout_at(end, store.growth.grown()).await.is_err() {
+        if store.growth.bytes() - before >= segment {
             return;
+        }
+        tokio::select! {
+            biased;
+            () = applied.new_policy.notified() => return,
+            grown = timeout_at(end, store.growth.grown()) => if grown.is_err() { return },
         }
     }
 }

@@ -18,6 +18,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{Snapshot, SnapshotMeta};
 use stonelog::disk::Disk;
+use tokio::sync::Notify;
 
 use crate::files::sidecar::Sidecar;
 use crate::format::ids::{LeaderId, LogId, StoredMembership};
@@ -123,6 +124,8 @@ pub(crate) struct Applied {
     /// snapshot, so that nobody needs that entry any more.
     bypass: Mutex<Option<State>>,
     pub(crate) activity: Mutex<Activity>,
+    /// Notified when an entry changes the options of compaction.
+    pub(crate) new_policy: Notify,
     /// The newest entries that have raised the number of the last commit: each index, from what, and to what.
     /// `None` until the archive asks.
     commits: Mutex<Option<Commits>>,
@@ -259,6 +262,7 @@ impl Applied {
             progress: watch::Sender::default(),
             bypass: Mutex::default(),
             activity: Mutex::default(),
+            new_policy: Notify::new(),
             commits: Mutex::default(),
         };
         applied.publish(&state);
@@ -341,10 +345,13 @@ impl RaftStateMachine<Types> for Machine {
             self.since_bytes += entry.bytes();
             let outcomes = {
                 let mut state = self.applied.state();
-                let before = state.transactions.commit_number();
+                let (before, policy) = (state.transactions.commit_number(), state.kept.policy);
                 let outcomes = state.apply(&entry).map_err(|why| self.store.failed(damaged(why)))?;
                 self.applied.note_commit(entry.log_id.index(), before..state.transactions.commit_number());
                 self.applied.publish(&state);
+                if state.kept.policy != policy {
+                    self.applied.new_policy.notify_one();
+                }
                 outcomes
             };
             // Publish the new state before answering the client, so that the client can immediately

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::broken_rules::needs;
 use crate::format::operation::Operation;
 use crate::format::parts::kept::Kept;
+use crate::replica::storage::machine::Activity;
 use crate::support::rules::Rule;
 use crate::tests::simulation::damage::{files, flip_entry};
 use crate::tests::simulation::faults;
@@ -595,6 +596,24 @@ fn a_slow_node_never_switches_compaction_on_again() {
         };
         assert!(!slow.set_cleanup_from(outdated).await.unwrap());
         assert_eq!((slow.retention().await.unwrap(), slow.compaction().await.unwrap()), (None, None));
+        keyed.stop();
+    });
+}
+
+#[test]
+fn new_options_do_not_wait_for_the_next_check() {
+    seeded(1, async {
+        let keyed = Keyed::new(5).await;
+        let applied = keyed.scene.world.group(keyed.leader()).unwrap().applied.clone();
+        // The checks are 100 ms apart, so some of these changes come early in a pause.
+        for millis in (1000..1100).step_by(20) {
+            keyed.log().set_compaction(None).await.unwrap();
+            sleep(Duration::from_millis(millis)).await;
+            *applied.activity.lock().unwrap() = Activity::Unknown;
+            keyed.set(Compaction::new().min_lag(HOUR)).await;
+            sleep(SECOND / 100).await;
+            assert_eq!(*applied.activity.lock().unwrap(), Activity::Waits("the new records are too young"));
+        }
         keyed.stop();
     });
 }
