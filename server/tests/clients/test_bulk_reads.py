@@ -86,9 +86,12 @@ class BulkReads(Fetching):
         self.assertEqual(producer.flush(PATIENCE), 0)
         client = self.restart()
         until("both partitions are read", lambda: all(offsets(client.fetch({}, {"Partition": 1}))))
-        first = offsets(client.fetch())
-        other, committed = offsets(client.fetch({"Partition": 1})), offsets(client.fetch(IsolationLevel=1))
-        self.assertEqual(first + other + committed, [[0, 1, 2], [0], [0, 1]])
+        # The shorter partition comes first, because a read that ends too late is refused anyway.
+        other = offsets(client.fetch({"Partition": 1, "PartitionMaxBytes": MIB // 2}))
+        first, committed = (
+            offsets(client.fetch({"PartitionMaxBytes": MIB // 2}, IsolationLevel=level)) for level in (0, 1)
+        )
+        self.assertEqual(other + first + committed, [[0], [0, 1, 2], [0, 1]])
 
     def test_a_fetch_ends_before_a_damaged_batch(self):
         self.write([100_000] * 40)
