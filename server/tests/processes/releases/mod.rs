@@ -3,6 +3,7 @@
 #[path = "../../../../tests/releases/data.rs"]
 mod data;
 mod f9fe43e2;
+mod partial;
 mod placed;
 #[path = "5e246bc1.rs"]
 mod release_5e246bc1;
