@@ -232,9 +232,10 @@ impl Proposer {
 
     async fn propose(&self, leader: LeaderId, mut proposals: Vec<Proposal>) {
         let (full, low) = (self.disk_is_full(), self.space.is_low());
+        let is_level_unknown = !self.peers.knows_level();
         let level = self.former.limit(self.peers.level(), &self.raft);
         let (millis, place) = (self.space.disk().now_millis(), Some(self.place));
-        let limits = Limits { full, low, level, term: leader.term, millis, place };
+        let limits = Limits { full, low, level, is_level_unknown, term: leader.term, millis, place };
         if proposals.iter().any(|proposal| proposal.must_adapt(limits)) {
             let adapt = move || {
                 proposals.retain_mut(|proposal| proposal.adapt(limits).is_ok());

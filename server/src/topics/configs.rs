@@ -100,6 +100,19 @@ impl Defaults {
         self.level >= kafka::PLACEMENT_LEVEL
     }
 
+    /// Says why the level is too low for something. `lack` says what an older node would do.
+    pub fn why_too_low(&self, lack: &str) -> String {
+        match self.level {
+            // No release of the server is that old.
+            ..=1 => {
+                "this node has not read the catalogue, which has the versions of the nodes. Try again. If \
+                     this lasts, `stonelogd status` says why"
+                    .to_string()
+            }
+            _ => format!("a node runs an older version of stonelogd, which {lack}. Upgrade all nodes first"),
+        }
+    }
+
     /// With an older member, every node gets a copy.
     pub fn allowed(&self, layout: Layout) -> Layout {
         if self.can_place() { layout } else { Layout::default() }
@@ -260,10 +273,9 @@ impl Configs {
             return Err(invalid(format!("{MIN_LAG} must not exceed {MAX_LAG}")));
         }
         match self.0.iter().find(|(name, value)| level_for(name, value) > defaults.level) {
-            Some((name, value)) => Err(invalid(format!(
-                "a node runs an older version of stonelogd, which would ignore {name}={value}. Upgrade all \
-                 nodes first"
-            ))),
+            Some((name, value)) => {
+                Err(invalid(defaults.why_too_low(&format!("would ignore {name}={value}"))))
+            }
             None => Ok(self),
         }
     }

@@ -115,9 +115,9 @@ impl Topics {
     /// Fails while a member is too old for a partition to move.
     pub async fn check_moves(&self) -> Answer<()> {
         self.learn_level().await;
-        let why = "a node runs an older version of stonelogd, which cannot move partitions. Upgrade all \
-                   nodes first";
-        self.defaults().can_place().then_some(()).ok_or_else(|| Refusal::new(POLICY_VIOLATION, why))
+        let defaults = self.defaults();
+        let refusal = || Refusal::new(POLICY_VIOLATION, defaults.why_too_low("cannot move partitions"));
+        defaults.can_place().then_some(()).ok_or_else(refusal)
     }
 
     /// Gives a topic a factor, and leaves all its partitions to the balancer. Returns the number of

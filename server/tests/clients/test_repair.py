@@ -15,7 +15,8 @@ import time
 
 import aiokafka
 import kafka
-from confluent_kafka import KafkaError, Producer, TopicPartition
+from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import NewTopic
 
 from harness import PATIENCE, STONELOGD, Case, run, until
 
@@ -86,6 +87,15 @@ class OneNode(Case):
 
         asyncio.run(asyncio.wait_for(read(), PATIENCE))
         self.assertEqual(seen, kept * 2)
+
+    def test_a_damaged_catalogue_is_not_blamed_on_an_older_version(self):
+        self.node.stop(signal.SIGTERM)
+        os.remove(f"{self.node.data}/logs/_catalogue/MANIFEST")
+        self.node.start()
+        admin = self.cluster.admin()
+        for config in {}, {"cleanup.policy": "compact"}:
+            refused = admin.create_topics([NewTopic("new", 1, config=config)], request_timeout=PATIENCE)
+            self.assertRaisesRegex(KafkaException, "has not read the catalogue", refused["new"].result)
 
     def test_a_group_skips_nothing_after_a_backup_under_load(self):
         stop, backup = threading.Event(), f"{self.cluster.home}/backup"

@@ -28,6 +28,7 @@ pub(crate) struct Admission {
     gone: Mutex<BTreeSet<u64>>,
     /// The former members, also those that are still voters of some log.
     removed: Mutex<BTreeSet<u64>>,
+    /// It is 0 until the catalogue has told it.
     level: AtomicU32,
     notices: Notices,
 }
@@ -35,8 +36,7 @@ pub(crate) struct Admission {
 impl Admission {
     pub(super) fn new(identity: Arc<OwnIdentity>, addresses: Addresses, gate: Option<Gate>) -> Admission {
         let (gate, (gone, removed, notices)) = (gate.map(Arc::new), Default::default());
-        // Every node can read level 1.
-        Admission { identity, addresses, gate, gone, removed, level: AtomicU32::new(1), notices }
+        Admission { identity, addresses, gate, gone, removed, level: AtomicU32::new(0), notices }
     }
 
     /// `None` if the node has never had secrets, or if it has certificates.
@@ -190,7 +190,12 @@ impl Admission {
 
     /// The highest format version that all members can read. See `operation::LEVEL`.
     pub(super) fn level(&self) -> u32 {
-        self.level.load(Ordering::Relaxed)
+        // Every node can read level 1.
+        self.level.load(Ordering::Relaxed).max(1)
+    }
+
+    pub(super) fn knows_level(&self) -> bool {
+        self.level.load(Ordering::Relaxed) > 0
     }
 
     pub(crate) fn removed(&self) -> BTreeSet<u64> {

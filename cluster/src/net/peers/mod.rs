@@ -53,6 +53,10 @@ impl Peers {
         self.admission.level()
     }
 
+    pub(crate) fn knows_level(&self) -> bool {
+        self.admission.knows_level()
+    }
+
     pub(crate) fn learn(&self, catalogue: &Catalogue) {
         // The gate closes when it has the key of each known peer, so the peers come first.
         self.addresses.learn(catalogue);

@@ -42,6 +42,8 @@ pub(crate) struct Limits {
     pub(crate) low: bool,
     /// The highest format version that all members can read.
     pub(crate) level: u32,
+    /// Whether `level` is only the lowest one, because the node has not read the catalogue.
+    pub(crate) is_level_unknown: bool,
     pub(crate) term: u64,
     /// The leader's time, in milliseconds since the Unix epoch.
     pub(crate) millis: u64,
@@ -201,6 +203,10 @@ impl Gathered {
             _ if proposed.enlisted.is_some() && limits.level < TRANSACTIONS_LEVEL => {
                 Check::Answer(Answer::Busy)
             }
+            _ if proposed.operation.level() > limits.level && limits.is_level_unknown => refused(
+                "the leader has not read the catalogue, which has the versions of the members. Try again. If \
+                 this lasts, the node's status says why",
+            ),
             _ if proposed.operation.level() > limits.level => refused(
                 "a member runs an older version of Stonelog, which cannot read this data. Upgrade all members",
             ),

@@ -70,10 +70,9 @@ pub async fn change(
     let rates = rates(edits, is_incremental)?;
     if rates.values().any(Option::is_some) {
         broker.topics.learn_level().await;
-        if broker.node.level() < LEVEL {
-            let why =
-                "a node runs an older version of stonelogd, which has no throttles. Upgrade all nodes first";
-            return Err(Refusal::new(INVALID_REQUEST, why));
+        let defaults = broker.topics.defaults();
+        if defaults.level < LEVEL {
+            return Err(Refusal::new(INVALID_REQUEST, defaults.why_too_low("has no throttles")));
         }
     }
     if !is_trial && !rates.is_empty() {
