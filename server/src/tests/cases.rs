@@ -144,6 +144,26 @@ fn no_restored_partition_compacts_if_its_topic_does_not() {
 }
 
 #[test]
+fn a_restored_topic_shows_no_limit_that_a_partition_lacks() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 2, None).await?;
+        let (mut client, by_age) = (world.client(), Cleanup { by_age: true, ..Cleanup::default() });
+        world.model.borrow_mut().allow("a", by_age);
+        client.metadata().await.unwrap();
+        client.create("a", (-1, -1), vec![vec![1], vec![2]], Cleanup::default()).await.unwrap();
+        write(world).await;
+        let (older, _) = recovery::back_up(world, 1, "/backup").await;
+        client.configure("a", by_age).await.unwrap();
+        back_up(world, 2, 0).await;
+        world.backups.push(older);
+        recovery::restore_after_disaster(world).await
+    }
+    check("comes from an older backup", |world| Box::pin(story(world)));
+    let broken = simulate(0, &[Rule::LimitsCompared], |world| Box::pin(story(world)));
+    assert_eq!(broken.verdict.map_err(|wrong| wrong.invariant), Err(4), "{}", broken.history);
+}
+
+#[test]
 fn damaged_partitions_do_not_hold_up_the_metadata() {
     async fn story(world: &mut World) -> Verdict {
         found(world, 1, None).await?;

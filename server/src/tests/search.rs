@@ -18,27 +18,26 @@ const RECOVERIES: [(&str, Within); 2] = [("repair", Within::Pass), ("restore", W
 
 /// Each rule, the invariant that fails without it, and the seed that is tried first. A change of
 /// the code can give that seed another history. Then the search takes longer, and prints a new seed.
-const RULES: [(Rule, u8, u64); 21] = [
+const RULES: [(Rule, u8, u64); 20] = [
     (OldBrokersForgotten, 7, 2),
-    (LostEndsNamed, 1, 3),
-    (PartialCopiesSaved, 2, 46),
-    (IntactPiecesStay, 2, 298),
+    (LostEndsNamed, 1, 10_001),
+    (PartialCopiesSaved, 2, 41),
+    (IntactPiecesStay, 2, 158),
     (OlderRulesNamed, 3, 149),
-    (LimitsCompared, 4, 397),
-    (PartitionsSettleAlone, 4, 376),
-    (AdviceCoversLostMajority, 5, 65),
+    (PartitionsSettleAlone, 4, 59),
+    (AdviceCoversLostMajority, 5, 4),
     (VotersMakeMajority, 6, 343),
-    (SurvivorsEndTerms, 7, 10_024),
-    (OffsetsStayBehind, 8, 49),
+    (SurvivorsEndTerms, 7, 2),
+    (OffsetsStayBehind, 8, 10_032),
     (AbortsListed, 9, 0),
-    (OpenIsUnstable, 9, 0),
-    (AbortedNeverWins, 9, 0),
-    (TransactionsDeduplicate, 1, 10_004),
+    (OpenIsUnstable, 9, 1),
+    (AbortedNeverWins, 9, 1),
+    (TransactionsDeduplicate, 1, 10_002),
     (AllPartitionsCommit, 9, 0),
-    (ZombiesFenced, 9, 10_000),
+    (ZombiesFenced, 9, 0),
     (AbortDropsOffsets, 9, 3),
     (TimeoutsAbort, 5, 10_010),
-    (TornTransactionsNamed, 9, 10_019),
+    (TornTransactionsNamed, 9, 1),
     (CopiesSkipAborted, 10, 10_013),
 ];
 
