@@ -118,7 +118,8 @@ async fn mend(world: &mut World, problems: &[String]) -> Verdict<bool> {
                 continue;
             }
         } else if let Some((_, logs)) = title.split_once("no topic: ") {
-            if world.model.borrow().recoveries.is_empty() {
+            let is_known = logs.split(", ").all(|log| world.model.borrow().leftovers.contains(log));
+            if world.model.borrow().recoveries.is_empty() && !is_known {
                 continue;
             }
             world.run(0, &command.replace("LOG...", &logs.replace(',', "")), seconds(12)).await;

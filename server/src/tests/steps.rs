@@ -294,7 +294,12 @@ async fn create(world: &World, client: &mut Client, name: &str) -> Option<(Strin
     let copies = pick(&[1, 1, 2, 3])?;
     let list = |_| shuffled(world.in_use()).into_iter().take(copies).map(|node| node as i32).collect();
     let lists: Vec<Vec<i32>> = (0..partitions).map(list).collect();
-    Some((format!("{name} on {lists:?}, {cleanup:?}"), client.create(name, (-1, -1), lists, cleanup).await))
+    let outcome = client.create(name, (-1, -1), lists.clone(), cleanup).await;
+    for (index, list) in lists.iter().enumerate().filter(|_| outcome.is_err()) {
+        let is_away = list.iter().any(|node| !world.running().contains(&(*node as usize)));
+        world.model.borrow_mut().leftovers.extend(is_away.then(|| format!("{name}-{index}")));
+    }
+    Some((format!("{name} on {lists:?}, {cleanup:?}"), outcome))
 }
 
 /// A rule is granted once and revoked once, so that no late request can undo a later one.

@@ -26,7 +26,7 @@ use crate::format::ids::{LeaderId, LogId, Membership, StoredMembership, Vote, un
 use crate::format::state::State;
 use crate::heal::inspect::{Need, Usable, directory, inspect, options, set_aside_states};
 use crate::offline::alone::restate;
-use crate::offline::kept::refilled;
+use crate::offline::kept::{outdated_end, refilled};
 use crate::replica::storage::machine::{Files, load};
 use crate::replica::storage::store::{intact, read, saved_base, saved_vote, with_marks};
 use crate::support::io::{damaged, is_damage};
@@ -221,6 +221,8 @@ impl Examined {
             self.is_salvaged = salvage(state, &self.base, gaps, self.config.disk.now_millis());
             if self.is_salvaged && !broken(Rule::IntactPiecesStay) {
                 state.kept.pieces = refilled(&state.kept.pieces, pieces).into();
+                finding.uncompacted =
+                    outdated_end(&state.kept.pieces, pieces).filter(|end| *end > state.first_offset);
             }
             finding.lost.extend(state.kept.lost(state.first_offset).into_iter().filter(|_| self.is_salvaged));
         } else if self.is_base_guessed && !gaps.is_empty() && doubt.is_some() && hints.has_records {

@@ -12,7 +12,7 @@ use openraft::EntryPayload;
 use crate::format::entry::{Entry, Operations};
 use crate::format::ids::{LeaderId, LogId};
 use crate::format::operation::Operation;
-use crate::format::parts::kept::Piece;
+use crate::format::parts::kept::Keep;
 use crate::format::state::{Outcome, State};
 use crate::offline::kept::piece_in;
 
@@ -101,8 +101,8 @@ pub(super) struct Replay {
     /// The highest term of all entries.
     pub(super) term: u64,
     pub(super) gaps: Vec<Gap>,
-    /// All intact pieces of compaction, oldest first, each with the offset at which it begins.
-    pub(super) pieces: Vec<(u64, Piece)>,
+    /// All intact pieces of compaction, oldest first.
+    pub(super) pieces: Vec<Keep>,
     pub(super) state: State,
     pub(super) doubt: Option<Doubt>,
 }

@@ -30,6 +30,8 @@ pub(crate) struct Finding {
     pub(crate) recovered: Vec<Range<u64>>,
     pub(crate) lost: Vec<Range<u64>>,
     pub(crate) is_compacted: bool,
+    /// Below this offset, the log has records again that compaction had dropped.
+    pub(crate) uncompacted: Option<u64>,
     /// The log has dropped these offsets. Only the lost entries knew whether a pass had kept their records.
     pub(crate) unexplained: Option<Range<u64>>,
     /// Set if the last entries are lost, and may have had records.
@@ -70,7 +72,7 @@ impl Finding {
     }
 
     pub(crate) fn loses(&self) -> bool {
-        !self.lost.is_empty() || self.end.is_some() || self.outdated.is_some()
+        !self.lost.is_empty() || self.end.is_some() || self.outdated.is_some() || self.uncompacted.is_some()
     }
 }
 

@@ -155,6 +155,12 @@ fn finding(finding: &Finding, terms: &dyn Terms) -> String {
     lines.extend(
         (!finding.recovered.is_empty()).then(|| format!("Recovered: {}.", records(&finding.recovered))),
     );
+    lines.extend(finding.uncompacted.map(|end| {
+        format!(
+            "Some records below offset {end} come from an earlier pass of compaction. So older values can be \
+             back, even of deleted keys. Each stays until its key is written again."
+        )
+    }));
     lines.extend((!finding.lost.is_empty()).then(|| format!("Lost: {}.", records(&finding.lost))));
     lines.extend(
         finding.unexplained.as_ref().map(|offsets| {

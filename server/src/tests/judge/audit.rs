@@ -242,18 +242,20 @@ async fn read_all(world: &World, client: &mut Client, probed: &[Probed]) -> Atte
         };
         let content = client.content(&now).await.map_err(refused(&format!("a read of {name}")))?;
         world.model.borrow_mut().judge(&name, Some(now.id), &content)?;
-        if let Some(what) = left_undone(probed.shown, &content).filter(|_| content.held.is_none()) {
+        let undone = left_undone(probed.shown, &content, world.model.borrow().uncompacted(&name));
+        if let Some(what) = undone.filter(|_| content.held.is_none()) {
             return Err(late(4, format!("{name} has {what}, but its topic shows {:?}", probed.shown)));
         }
     }
     Ok(())
 }
 
-fn left_undone(shown: Cleanup, Content { records, .. }: &Content) -> Option<&'static str> {
-    let keys: BTreeSet<_> = records.iter().map(|(_, record)| &record.key).collect();
+fn left_undone(shown: Cleanup, Content { records, .. }: &Content, uncompacted: i64) -> Option<&'static str> {
+    let compacted = records.iter().filter(|(offset, _)| *offset >= uncompacted);
+    let keys: BTreeSet<_> = compacted.clone().map(|(_, record)| &record.key).collect();
     let bytes: usize = records.iter().flat_map(|(_, record)| &record.value).map(Vec::len).sum();
     match () {
-        () if shown.compacts && keys.len() < records.len() => Some("a key twice"),
+        () if shown.compacts && keys.len() < compacted.count() => Some("a key twice"),
         () if shown.by_age && !records.is_empty() => Some("old records"),
         () if shown.by_size && bytes > RETENTION_BYTES + 2 * SEGMENT_BYTES => Some("too many bytes"),
         () => None,

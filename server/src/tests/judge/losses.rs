@@ -19,6 +19,8 @@ pub struct Named {
     pub from: Option<i64>,
     /// Transactions that began from here on may be aborted.
     pub aborted: Option<i64>,
+    /// Below this offset, records that compaction had dropped may be back.
+    pub uncompacted: Option<i64>,
     /// Whether the partition was given up with `--lost`.
     pub is_given_up: bool,
 }
@@ -74,6 +76,8 @@ impl Recovery {
             named.from = named.from.into_iter().chain(from.map(|offset| offset as i64)).min();
             named.aborted =
                 named.aborted.or(number_after(rest, "The first began at offset ").map(|it| it as i64));
+            let uncompacted = number_after(rest, "Some records below offset ");
+            named.uncompacted = named.uncompacted.max(uncompacted.map(|it| it as i64));
             named.is_given_up |= rest.contains(": lost.");
         }
         let text = unwrapped(output);

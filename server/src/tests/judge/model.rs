@@ -72,6 +72,8 @@ pub struct Model {
     deletions: BTreeMap<Uuid, bool>,
     /// Whether each rule exists, if that is known.
     pub rules: BTreeMap<String, Option<bool>>,
+    /// The logs of failed creations whose nodes did not run. Nobody could check that they are empty, so they stay.
+    pub leftovers: BTreeSet<String>,
     /// The records in an entry that a fault has destroyed on some disk.
     pub damaged: Numbers,
     /// Those since all partitions were last judged.
@@ -85,6 +87,12 @@ pub struct Model {
 impl Model {
     pub fn count(&self) -> usize {
         self.sent.len()
+    }
+
+    /// The offset below which a repair has said that replaced records of this partition may be back.
+    pub fn uncompacted(&self, name: &str) -> i64 {
+        let all = self.earlier.iter().chain(&self.recoveries);
+        all.filter_map(|recovery| recovery.partitions.get(name)?.uncompacted).max().unwrap_or(0)
     }
 
     pub fn has_cleanup(&self) -> bool {
