@@ -152,7 +152,16 @@ async fn five_nodes_are_restored_as_one_that_grows_again() {
     settle(&nodes).await;
     home.run("backup n1 b1", 1, "Run `backup --share` on every node");
     assert!(!home.path("b1").exists());
-    home.back_up(1..=5);
+    // The balancer may still move logs, and a round of backups within a move can lack that log.
+    let places = || Vec::from_iter(nodes[0].placements().into_iter().map(|it| (it.nodes, it.is_moving)));
+    let back_up_at_rest = async || {
+        let before = places();
+        settle(&nodes).await;
+        home.back_up(1..=5);
+        settle(&nodes).await;
+        before.iter().all(|(_, is_moving)| !is_moving) && before == places()
+    };
+    until(back_up_at_rest).await;
     stop(nodes).await;
 
     home.run("restore b1 new", 1, "by-hand");
