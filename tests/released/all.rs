@@ -3,6 +3,7 @@
 #[macro_use]
 #[path = "main.rs"]
 mod fb34738d;
+mod e2ee60d3;
 mod f9fe43e2;
 #[path = "5e246bc1.rs"]
 mod release_5e246bc1;

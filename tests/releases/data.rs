@@ -11,7 +11,7 @@ use std::net::UdpSocket;
 use std::path::Path;
 
 /// Oldest first.
-pub(crate) const RELEASES: [&str; 4] = ["16b4fb43", "fb34738d", "f9fe43e2", "5e246bc1"];
+pub(crate) const RELEASES: [&str; 5] = ["16b4fb43", "fb34738d", "f9fe43e2", "5e246bc1", "e2ee60d3"];
 
 /// The releases from `first` on.
 pub(crate) fn since(first: &str) -> &'static [&'static str] {

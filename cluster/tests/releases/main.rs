@@ -6,6 +6,7 @@ mod fb34738d;
 
 #[path = "../../../tests/releases/data.rs"]
 mod data;
+mod e2ee60d3;
 mod f9fe43e2;
 mod levels;
 #[path = "5e246bc1.rs"]

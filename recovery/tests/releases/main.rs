@@ -2,6 +2,7 @@
 
 #[path = "../../../tests/releases/data.rs"]
 mod data;
+mod e2ee60d3;
 mod f9fe43e2;
 #[path = "../released.rs"]
 mod fb34738d;

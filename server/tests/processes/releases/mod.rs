@@ -1,7 +1,9 @@
 //! The flags, the routes and the stored data of every release still work.
 
+mod archive;
 #[path = "../../../../tests/releases/data.rs"]
 mod data;
+mod e2ee60d3;
 mod f9fe43e2;
 mod partial;
 mod placed;

@@ -14,12 +14,13 @@ use crate::raw::{Raw, string};
 use crate::server::{Server, stonelogd, until};
 
 /// Each release, whether it can compact, and whether it has transactions.
-const RELEASES: [(&str, bool, bool); 5] = [
+const RELEASES: [(&str, bool, bool); 6] = [
     ("caf1ac28", false, false),
     ("9e11d07d", true, false),
     ("5e246bc1", true, false),
     ("baededda", true, false),
     ("5f705af7", true, true),
+    ("e2ee60d3", true, true),
 ];
 const ONE: &[u8] = &[0, 0, 0, 1];
 
@@ -31,7 +32,7 @@ fn message(offset: i64, key: &str) -> (i64, Record) {
     (offset, Record { key: Some(key.into()), value, headers, timestamp })
 }
 
-async fn partition(server: &Server, topic: &str) -> PartitionClient {
+pub async fn partition(server: &Server, topic: &str) -> PartitionClient {
     let client = ClientBuilder::new(vec![server.address.clone()]).build().await.unwrap();
     crate::records::leader_of(&client, topic).await
 }
@@ -101,7 +102,7 @@ async fn has_table(server: &Server) {
     panic!("no pass has removed the first record: {:?}", read(&table, 0..21).await);
 }
 
-fn has_transactions(server: &Server) {
+pub fn has_transactions(server: &Server) {
     // A new producer aborts the open transaction, even if the clock is behind that of the data.
     let start = [&string("x")[..], &1000_i32.to_be_bytes()].concat();
     until("a producer starts", || {
