@@ -201,7 +201,8 @@ fn the_service_can_open_its_log_after_root_repaired_it() {
     }
     // Run `undo` as the user `SERVICE`. This user can lock the log and move every file.
     let tool = prepared.home.path().join("log-repair");
-    fs::copy(env!("CARGO_BIN_EXE_log-repair"), &tool).unwrap();
+    // A fork of another test would inherit our handle of the copy, which could then not be started.
+    assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_log-repair")).arg(&tool).status().unwrap().success());
     let mut command = Command::new(&tool);
     command.args(["undo", prepared.log.to_str().unwrap(), "--apply"]).uid(SERVICE).gid(SERVICE);
     let ran = command.output().unwrap();
